@@ -13,12 +13,26 @@ if TYPE_CHECKING:
     from callboard.queue import Queue
 
 _here: ContextVar[Queue | None] = ContextVar("callboard_queue_of_job", default=None)
+_real: ContextVar[bool] = ContextVar("callboard_pushes_are_real", default=False)
 _all: Final[list[Queue]] = []
+
+
+@contextmanager
+def real_pushes() -> Generator[None]:
+    """Jobs that are run from this context are no test's: they push where they would on a node."""
+    mark = _real.set(True)
+    try:
+        yield
+    finally:
+        _real.reset(mark)
 
 
 @contextmanager
 def running_jobs_of(queue: Queue) -> Generator[None]:
     """A job of this queue runs in this context, and in threads that it starts."""
+    if _real.get():
+        yield
+        return
     mark = _here.set(queue)
     _all.append(queue)
     try:

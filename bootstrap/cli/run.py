@@ -39,6 +39,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard import testing  # noqa: PLC0415 - only where it is used
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
+    from callboard.drained import real_pushes  # noqa: PLC0415 - as above
     from callboard.pushing import job_of_spec  # noqa: PLC0415 - as above
 
     config = Config(flags)
@@ -46,7 +47,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     definition, given = registry.get(name), pairs(texts, "--arg")
     job = job_of_spec(definition.spec(), json_arguments(jsons, given), {"max_attempts": 1}, given, definition)
     queue = testing.memory_queue()
-    with as_on_a_node(definition, trace=trace, as_json=as_json):
+    with as_on_a_node(definition, trace=trace, as_json=as_json), real_pushes():
         queue.store.push((job,))
         (ran,) = testing.drain(queue, max_jobs=1).runs
     return _tell(ran, queue.job(job.id), debug=debug, as_json=as_json)
