@@ -6,9 +6,6 @@ somebody else's package. The packages themselves are there, and the installed ca
 
 from __future__ import annotations
 
-from importlib.metadata import PackageNotFoundError, requires
-from shlex import quote
-
 from callboard.core.errors import UsageError
 
 
@@ -19,6 +16,9 @@ def not_installed(what: str, package: str, extra: str, cause: BaseException | No
 
 def install(extra: str, package: str) -> str:
     """The command that installs an extra's packages; the package alone where callboard runs from its source."""
+    from importlib.metadata import PackageNotFoundError, requires  # noqa: PLC0415 - 2 MiB, which no node shall load
+    from shlex import quote  # noqa: PLC0415 - as above
+
     try:
         found = [line.partition(";") for line in requires("callboard") or ()]
     except PackageNotFoundError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.metadata
 import re
 from importlib.metadata import metadata
 from pathlib import Path
@@ -51,8 +52,8 @@ def test_each_extra_is_named_by_its_packages(extra):
 
 def test_callboard_that_runs_from_its_source_names_the_package(monkeypatch):
     def nowhere(name):
-        raise extras.PackageNotFoundError(name)
+        raise importlib.metadata.PackageNotFoundError(name)
 
-    monkeypatch.setattr(extras, "requires", nowhere)
+    monkeypatch.setattr(importlib.metadata, "requires", nowhere)
     error = extras.not_installed("an address of Redis needs", "redis", "redis")
     assert error.message == "an address of Redis needs redis, which is not installed: pip install redis"
