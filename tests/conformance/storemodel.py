@@ -212,8 +212,7 @@ class Model:
 
     def may_get(self, session: int, queue: str) -> bool:
         """A session that may get jobs of the queue."""
-        return (session in self.sessions and self.sessions[session] not in self.draining and queue not in self.paused
-                and all(job.losses < 2 for job in self.held(session)))
+        return session in self.sessions and self.sessions[session] not in self.draining and queue not in self.paused
 
     def choose(self, session: int, queue: str, count: int) -> list[ModelJob]:
         """The jobs that an assignment gives."""
@@ -235,8 +234,10 @@ class Model:
         return fit[: min(count, room)]
 
     def choose_alone(self, session: int, job: ModelJob) -> list[ModelJob]:
-        """The job, if the session may have it alone."""
-        fits = self.may_get(session, job.new.queue) and not self.held(session) and not self.expired(job)
+        """The job, if the session has room for it and no other such job. That it has nothing else, leaders see to."""
+        queue = job.new.queue
+        fits = (self.may_get(session, queue) and len(self.held(session, queue)) < CAPACITY and not self.expired(job)
+                and all(other.losses < 2 for other in self.held(session)))
         return [job] if fits and job.state is JobState.READY and job.losses >= 2 else []
 
     def give(self, job: ModelJob, session: int, token: Token, *, run: bool) -> None:

@@ -1,5 +1,6 @@
 """What commands say when nodes are dead or stand still: the truth, and soon."""
 
+import re
 import signal
 import threading
 
@@ -49,8 +50,8 @@ def test_events_come_without_those_of_nodes_that_stand_still_and_name_them(place
         finally:
             two.signal(signal.SIGCONT)
     assert {event["node"] for event in found} == {"n1"}
-    assert missing == [("n2", "it did not answer within 2 s")]
-    assert "without the events of node n2: it did not answer" in shown.err
+    assert [(node, "not answer" in why) for node, why in missing] == [("n2", True)]  # its beat is late, or its events
+    assert re.search("without the events of node n2: .*not answer", shown.err)
     assert "n1" in shown.out
 
 

@@ -36,8 +36,9 @@ BODIES = {
     "a bomb": b"\xdd\xff\xff\xff\xff", "nested": b"\x91" * 5_000,
     "an extension": msgpack.packb(msgpack.ExtType(5, b"x")),
     "a pickle": b"cos\nsystem\n(S'true'\ntR.", "arguments that are no map": b"\x81\xa1a\xc3",
-    "more arguments": msgpack.packb({"a": {"to": "x", "nonsense": 1}}), "too large": b"\xc6" + bytes(2 << 20),
+    "too large": b"\xc6" + bytes(2 << 20),
 }
+"""Not among them: arguments that the job does not take. Newer code may, so these wait (test_rolling_deploy.py)."""
 COLUMNS = {
     "name": ("os:system", "os.system", "../x", "\x1b[31mred\x1b[0m", "x" * 100_000, ""),
     "backoff": (bytes(32), b"\xff" * 32, struct.pack("<4d", math.nan, -1.0, math.inf, 9.0)),
