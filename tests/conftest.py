@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-_LONG = ("faults", "sim", "integration", "conformance", "upgrade")  # folders
+_LONG = ("faults", "sim", "integration", "conformance", "upgrade", "systems")  # folders
 _STARTED_S = time.time()
 _END_S = 5.0  # for processes that are on their way out when the last test ends
 
@@ -91,11 +91,19 @@ def pytest_collection() -> Generator[None, Any, Any]:
         gc.enable()
 
 
+def _skip_what_is_linux(items: list[pytest.Item]) -> None:
+    for item in items:
+        if item.get_closest_marker("templates") or item.get_closest_marker("linux"):
+            item.add_marker(pytest.mark.skip(reason="of Linux alone"))
+
+
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Spread the files of each long folder evenly: some use the processors, others wait. Short ones come last.
 
     So few tests with many processes run side by side, and the run does not end with one process at work.
     """
+    if sys.platform != "linux":
+        _skip_what_is_linux(items)
     files = dict.fromkeys(item.path for item in items)
     places: dict[Path, float] = {}
     for folder in _LONG:

@@ -11,12 +11,13 @@ import secrets
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.backends.clock import SystemClock, machine_boot_id
+from callboard.backends.clock import SystemClock
 from callboard.backends.socket_bells import SocketBells
 from callboard.backends.store.sql.sqlite.database import Database
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.sqlite.schema import prepare
 from callboard.backends.store.sql.statements import PREFIX
+from callboard.backends.system import boot_id
 from callboard.core.codec import BROADCAST_MAX_BYTES
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
 from callboard.core.records import Characteristics, LockToken, NodeInfo, Term
@@ -93,7 +94,7 @@ class SqliteCluster(ClusterBase):
         """
         self._clock = clock or SystemClock()
         self._statements = sqlite_dialect(prefix).statements
-        self._machine = machine_boot_id() if machine is None else machine
+        self._machine = boot_id() if machine is None else machine
         with guarded():
             prepare(path, max(timeout_s, MIGRATION_S), prefix)
             self._database = Database(path, timeout_s, self._read_row)

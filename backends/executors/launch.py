@@ -9,8 +9,8 @@ import sys
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.executors.descriptors import raise_limit
 from callboard.backends.jobsecrets import hide
+from callboard.backends.system.posix import raise_file_limit
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -41,7 +41,8 @@ def start_template(variables: Mapping[str, str],
         ours.callback(os.close, output)
         its.callback(os.close, its_output)
         process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
-            [sys.executable, "-P", "-m", _TEMPLATE, str(its_sock.fileno()), str(os.getpid()), str(raise_limit())],
+            [sys.executable, "-P", "-m", _TEMPLATE, str(its_sock.fileno()), str(os.getpid()),
+             str(raise_file_limit())],
             pass_fds=[its_sock.fileno()], stdin=subprocess.DEVNULL, stdout=its_output, stderr=its_output,
             env=environment, start_new_session=True,
         )

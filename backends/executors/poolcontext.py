@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import threading
+from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.executors.pooljobs import PoolJobs
@@ -35,9 +36,13 @@ class ChildOwner(Protocol):
         """It is dead, and so is all that it started; or it never lived, for this reason."""
         ...
 
+    def outgrown(self, link: ChildLink) -> None:
+        """It has more memory than it may."""
+        ...
+
 
 class ForkingHost(Protocol):
-    """What a pool needs of its `TemplateHost`."""
+    """What a pool needs of its host."""
 
     kind: Kind
     options: ExecutorOptions
@@ -102,7 +107,7 @@ class PoolContext:
         self.events: ExecutorEvents | None = None
         self._look = look
         self._looks: list[ChildLink] = []
-        self._notes: list[ChildNote] = []
+        self._notes: deque[ChildNote] = deque()  # threads that read output add to it without the lock
         self._delivering = False
 
     # With the lock held, from any thread ------------------------------------------------------------------------------
@@ -196,7 +201,7 @@ class PoolContext:
         with self.lock:
             completed, self.jobs.completed = self.jobs.completed, []
             others, self.jobs.others = self.jobs.others, []
-            notes, self._notes = self._notes, []
+            notes = [self._notes.popleft() for _ in range(len(self._notes))] if self._notes else []
             poised, self.jobs.poised = self.jobs.poised, []
             self._delivering = True
         try:

@@ -24,6 +24,10 @@ if TYPE_CHECKING:
     from callboard.core.records import ErrorRecord, TakenJob, Token
 
 _NS: Final = 1e9
+OUTGROWN: Final = "it took more memory than"
+"""How the reason begins for which a child is killed where the system limits no memory."""
+_CRASH_CODES: Final = 0xC000_0000
+"""Those of Windows, which people look up in this form."""
 _INTERRUPTED: Final = error_record("Interrupted", "the node stopped before the job was done")
 
 
@@ -204,18 +208,18 @@ class PoolJobs:
             elif job is not None:
                 waiting.append(job)
         waiting += link.take_kept()
+        how = f"was killed: {link.killed_for}" if link.killed_for.startswith(OUTGROWN) else how_it_ended(status)
         for index, kind in verdict.ended:
             link.ended += 1
             duration_s = max(now_s - starts.get(index, now_s), 0.0)
-            self._died_under(entries[index], kind, status, duration_s, doubted=maybe_stop)
+            self._died_under(entries[index], kind, how, duration_s, doubted=maybe_stop)
         self.accept_again(waiting)
         for entry in entries.values():
             link.forget(entry)
 
-    def _died_under(self, entry: Entry, kind: EndKind, status: int | None, duration_s: float, *, doubted: bool) -> None:
+    def _died_under(self, entry: Entry, kind: EndKind, how: str, duration_s: float, *, doubted: bool) -> None:
         if entry.job is None:
             return
-        how = how_it_ended(status)
         error = {
             EndKind.TIMED_OUT: error_record(
                 "Timeout", f"the job ran longer than its timeout of {entry.timeout_s:g} s and its process was killed"),
@@ -272,6 +276,8 @@ def how_it_ended(status: int | None) -> str:
     """The end of a process in words; its status is negative for a signal."""
     if status is None:
         return "ended with the template process"
+    if status >= _CRASH_CODES:
+        return f"ended with exit status 0x{status:X}"
     if status >= 0:
         return f"ended with exit status {status}"
     try:

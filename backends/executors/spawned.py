@@ -9,9 +9,9 @@ from callboard.backends import jobsecrets
 from callboard.backends.executors import linux
 from callboard.backends.executors.aio import load_asyncio
 from callboard.backends.executors.app import import_app
-from callboard.backends.executors.child import run_child
 from callboard.backends.executors.childbase import ChildSettings
 from callboard.backends.executors.childio import Output
+from callboard.backends.executors.forked import run_child
 from callboard.backends.executors.inherited import Inherited
 from callboard.backends.executors.surroundings import surroundings
 from callboard.backends.executors.thread_interrupt import watch_sleep

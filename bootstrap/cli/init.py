@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import os
-import pwd
 import secrets
+import shlex
+import subprocess
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
+from callboard.backends.system import LINUX, WINDOWS, user_name
 from callboard.cli import starters
 from callboard.cli.options import EXIT_CODES, json_option
 from callboard.cli.output import hint, say, say_json
@@ -55,9 +57,10 @@ def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
     options = () if module in (read_settings(place, SETTINGS).values.get("app") or ()) else ("--app", module)
     if compose:
         _write_compose(files, options)
-    else:
+    elif LINUX:
+        owner = user_name(place.stat().st_uid)  # a node writes there
         files.write("callboard.service",
-                    lambda: starters.unit(_owner(place), _for_systemd(place), _program(), options, _reads(place)))
+                    lambda: starters.unit(owner, _for_systemd(place), _program(), options, _reads(place)))
     if as_json:
         say_json({"folder": str(place), "wrote": files.wrote, "kept": files.kept})
         return
@@ -80,7 +83,7 @@ class _Files:
         except FileExistsError:
             self.keep(name, "it is there already" + ("" if _has(path, needs) else f", and has to get a line {needs}"))
             return
-        with os.fdopen(descriptor, "w", encoding="utf-8") as file:
+        with os.fdopen(descriptor, "w", encoding="utf-8", newline="\n") as file:
             file.write(text())
         self.wrote.append(name)
         hint(printable(f"wrote {name}"))
@@ -126,15 +129,6 @@ def _write_compose(files: _Files, options: Sequence[str]) -> None:
     files.write_wheel()
 
 
-def _owner(folder: Path) -> str:
-    """Whose the folder is: a node writes there."""
-    number = folder.stat().st_uid
-    try:
-        return pwd.getpwuid(number).pw_name
-    except KeyError:
-        return str(number)
-
-
 def _for_systemd(folder: Path) -> str:
     if not str(folder).isprintable():
         raise InvalidArgument(f"systemd can't take the folder's name {str(folder)!r}: it has characters that are not "
@@ -153,9 +147,14 @@ def _reads(folder: Path) -> list[str]:
     return [str(Path(place).resolve()) for place in (folder, sys.executable, sys.prefix, sys.base_prefix, __file__)]
 
 
+def _quoted(path: str) -> str:
+    """As one word for this system's shell."""
+    return subprocess.list2cmdline([path]) if WINDOWS else shlex.quote(path)
+
+
 def _say_next(place: Path, options: Sequence[str], *, compose: bool) -> None:
     app = "".join(f" {word}" for word in options)
-    lines = [] if place == Path.cwd() else [(f"cd {place}", "")]
+    lines = [] if place == Path.cwd() else [(f"cd {_quoted(str(place))}", "")]
     if compose:
         lines += [("docker compose up --build --detach", "nodes, and their database"),
                   ("docker compose exec node callboard push greet --arg name=Ada", ""),
@@ -164,6 +163,8 @@ def _say_next(place: Path, options: Sequence[str], *, compose: bool) -> None:
         lines += [(f"callboard node{app}", "runs jobs until Ctrl-C; --reload starts it anew when you save a file"),
                   (f"callboard push greet --arg name=Ada{app}", "in another terminal"),
                   ("callboard events", "what it said")]
+        if WINDOWS:
+            lines.append(("callboard service install", "if a node shall start with the machine"))
     wide = max(len(command) for command, _ in lines)
     say("Next:")
     for command, what in lines:

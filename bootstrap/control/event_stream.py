@@ -11,6 +11,7 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from callboard.backends.system import WAIT_MAX_S
 from callboard.core.errors import QueueError, Unavailable
 from callboard.core.messages import KeptSent
 
@@ -137,7 +138,7 @@ class Following:
         end_s = time.monotonic() + for_s
         while (left_s := end_s - time.monotonic()) > 0:
             with suppress(queue.Empty):
-                yield self._lines.get(timeout=left_s)
+                yield self._lines.get(timeout=min(left_s, WAIT_MAX_S or left_s))
 
     def _first(self) -> list[dict[str, Any]]:
         """What the nodes kept, no more than is wanted, and what happened while it came."""

@@ -10,6 +10,7 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
+from callboard.backends.system import is_console
 from callboard.core.printable import printable_lines
 
 if TYPE_CHECKING:
@@ -115,9 +116,9 @@ class LogWriter:
 
 
 def _file_of(stream: TextIO) -> int | None:
-    """Its descriptor; None for an object of a program's own."""
+    """Its descriptor; None for an object of a program's own, and for a console of Windows."""
     try:
-        return stream.fileno()
+        return None if is_console(file := stream.fileno()) else file
     except (AttributeError, io.UnsupportedOperation):  # AttributeError: as Celery's, which passes lines on to a logger
         return None
 

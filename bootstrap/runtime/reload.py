@@ -8,13 +8,13 @@ import signal
 import subprocess
 import sys
 import threading
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from queue import SimpleQueue
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from callboard.backends.executors.linux import die_with_parent
 from callboard.backends.extras import not_installed
+from callboard.backends.system import OWN_GROUP, WAIT_MAX_S
 from callboard.config.files import OWN_FILE, SHARED_FILE
 from callboard.core.errors import Unavailable
 from callboard.runtime.serve import STOP_SIGNALS
@@ -79,13 +79,13 @@ def serve_reloading(args: Sequence[str], folders: Sequence[Path], say: Callable[
         args: of `callboard node`.
         folders: where changes count, at any depth.
         say: tells the user what happens.
-        command: what else starts the node; it has to end with this process.
+        command: what else starts the node; it has to call `callboard.runtime.watched.obey`.
 
     Raises:
         UsageError: Raised when the package that notices changes is missing.
         Unavailable: Raised when changes can't be noticed any more.
     """
-    starts = command or [sys.executable, "-m", "callboard.runtime.reload", str(os.getpid()), *args]
+    starts = command or [sys.executable, "-m", "callboard.runtime.watched", *args]
     news: SimpleQueue[_News] = SimpleQueue()
     with _watching(folders, news), _signals(news):
         while True:
@@ -107,12 +107,14 @@ def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
     while True:
         match _next(news):
             case _Ended(code):
+                if node.stdin is not None:
+                    node.stdin.close()
                 return code, cause
             case _Asked(number) as cause:
-                node.send_signal(number)
+                _signal(node, number)
             case _Changed(names) as change if cause is None:
                 say(f"{names} changed: the node stops and starts again")
-                node.terminate()  # a normal stop: what runs has its grace
+                _signal(node, signal.SIGTERM)  # a normal stop: what runs has its grace
                 cause = change
             case _Changed():
                 pass
@@ -120,7 +122,10 @@ def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
 
 def _next(news: SimpleQueue[_News]) -> _Changed | _Ended | _Asked:
     """What happens next."""
-    found = news.get()
+    found: _News | None = None
+    while found is None:
+        with suppress(Empty):
+            found = news.get(timeout=WAIT_MAX_S)
     if isinstance(found, _Blind):  # a node that runs ends with this process
         raise Unavailable(f"changed files can't be noticed: {found.error}", cause=found.error) from found.error
     return found
@@ -128,9 +133,16 @@ def _next(news: SimpleQueue[_News]) -> _Changed | _Ended | _Asked:
 
 def _start(command: Sequence[str], news: SimpleQueue[_News]) -> subprocess.Popen[bytes]:
     """A node in a process group of its own: what a terminal sends goes through us, and arrives once."""
-    node = subprocess.Popen(command, process_group=0)  # noqa: S603 - our own program
+    node = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, **OWN_GROUP)  # noqa: S603 - our own program
     threading.Thread(target=lambda: news.put(_Ended(node.wait())), name="callboard-reload", daemon=True).start()
     return node
+
+
+def _signal(node: subprocess.Popen[bytes], number: int) -> None:
+    """See `callboard.runtime.watched`."""
+    if node.stdin is not None:
+        with suppress(OSError):  # it has just ended, which is told
+            node.stdin.write(bytes([number]))
 
 
 @contextmanager
@@ -170,16 +182,3 @@ def _signals(news: SimpleQueue[_News]) -> Generator[None]:
     finally:
         for number, handler in before.items():
             signal.signal(number, handler)
-
-
-def _node() -> None:
-    """The node, in a process that ends with the one that watches."""
-    from callboard.cli.main import main  # noqa: PLC0415 - who watches has loaded it, or needs none of it
-
-    parent, *args = sys.argv[1:]
-    die_with_parent(int(parent), signal.SIGTERM)
-    main(["node", *args])
-
-
-if __name__ == "__main__":
-    _node()

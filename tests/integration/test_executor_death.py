@@ -132,6 +132,15 @@ def test_a_lost_job_is_given_an_empty_child_and_nothing_behind_it(rig, tmp_path)
     assert rig.kinds([lost, *behind]) == [EndKind.COMPLETED] * 6
 
 
+@pytest.mark.parametrize("kind", ["thread", "asyncio"])
+def test_other_slots_change_the_memory_limit_and_cost_no_child(rig):
+    rig.run("nothing")
+    rig.pool.resize(3)
+    eventually(lambda: rig.pool.children.links[0].slots == 3, 10, "the child was told")
+    rig.run("nothing")
+    assert not rig.told.of("job.left_behind")
+
+
 def test_allocation_without_end_is_a_memory_error_of_that_job_alone(rig):
     end = rig.run("hog", timeout_s=30.0)
     assert (end.kind, end.error.kind) == (EndKind.RAISED, "MemoryError")

@@ -28,7 +28,7 @@ def rig(hosts, request):
 @pytest.mark.parametrize("barrier", [True, False])
 def test_jobs_of_some_milliseconds_do_not_each_wake_the_node(rig, monkeypatch, barrier):
     if not barrier:
-        monkeypatch.setattr(rig.host._barrier, "_works", False)
+        monkeypatch.setattr(rig.host._barrier, "cross", lambda: False)
     rig.run("dozes", seconds=0.005)  # what it takes is known from now on
     heard, real = itertools.count(), Children._obey
 

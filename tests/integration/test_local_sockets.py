@@ -83,8 +83,11 @@ def test_what_a_killed_process_left_is_removed(base, bells, left):
     bells.listen("leader", lambda: None)
     (file,) = files(base)
     dead = file.with_name("leader.1.abcdef01" + (".new" if left == "half a file" else ""))
-    shutil.copy(file, dead)
-    os.utime(dead, (0, 0))
+    *rest, started = file.read_text().split()
+    dead.write_text(" ".join([*rest, str(int(started) - 1)]))  # this process has got a dead one's pid
+    if left == "half a file":
+        os.utime(dead, (0, 0))
+    os.utime(file, (0, 0))  # the machine has slept
     SocketBells("subject").listen("nodes", lambda: None).close()
     assert not dead.exists()
     assert file.exists()
@@ -93,7 +96,7 @@ def test_what_a_killed_process_left_is_removed(base, bells, left):
 def test_a_ring_removes_what_makes_no_sense(base, bells):
     bells.listen("leader", lambda: None)
     (file,) = files(base)
-    for text in ("", "x y z", "5"):
+    for text in ("", "x y z", "5", "99999 00 00 1 1", f"5 00 00 {2**70} 1"):
         odd = file.with_name("leader.1.abcdef01")
         odd.write_text(text)
         bells.ring("leader")
@@ -151,7 +154,8 @@ def test_a_greeting_may_come_in_pieces(control):
 def test_a_program_that_got_a_dead_nodes_port_does_not_pass_for_it(control):
     with socket.create_server(("127.0.0.1", 0)) as other:
         door = door_of(control.path)
-        Path(control.path).write_text(f"{other.getsockname()[1]} {door.call.hex()} {door.answer.hex()}")
+        Path(control.path).write_text(f"{other.getsockname()[1]} {door.call.hex()} {door.answer.hex()} "
+                                      f"{door.pid} {door.started}")
         answered = threading.Thread(target=lambda: other.accept()[0].sendall(b"x" * 16))
         answered.start()
         with pytest.raises(Unavailable, match="is no node of this user"):

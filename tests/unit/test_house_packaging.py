@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 FOLDERS = {"bootstrap": "callboard"} | {name: f"callboard.{name}" for name in ("core", "backends", "actors")}
-LOCKS = ("base", "dev", "audit", "lowest")
+LOCKS = ("base", "dev", "audit", "lowest", "windows")
 
 
 @pytest.fixture(scope="module")
@@ -45,16 +45,17 @@ def test_each_dependency_is_pinned_within_its_bounds(setup_cfg: configparser.Con
     locked = pins("base")
     for line in [*setup_cfg["options"]["install_requires"].split(), *build]:
         wanted = Requirement(line)
-        assert wanted.specifier.contains(locked[wanted.name.lower()]), f"{line}: `make lock` is due"
+        assert wanted.specifier.contains((pins("windows") if wanted.marker else locked)[wanted.name.lower()]), (
+            f"{line}: `make lock` is due")
 
 
 def test_the_lowest_versions_are_those_that_are_tested(setup_cfg: configparser.ConfigParser) -> None:
     """`make lowest` runs the tests on them: a lower bound that is not locked was tried by nobody."""
-    locked = pins("lowest")
     extras = [line for name, lines in setup_cfg["options.extras_require"].items() if name != "all"
               for line in lines.split()]
     for line in [*setup_cfg["options"]["install_requires"].split(), *extras]:
         wanted = Requirement(line)
+        locked = pins("windows" if wanted.marker else "lowest")
         (bound,) = [one.version for one in wanted.specifier if one.operator == ">="]
         assert Version(locked[wanted.name.lower()]) == Version(bound), f"{line}: `make lock`, then `make lowest`"
 

@@ -1,4 +1,4 @@
-"""What a Python was built without is there all the same; only one module asks what a system lacks."""
+"""What a Python was built without is there all the same; only one package asks what a system lacks."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import select
 import signal
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
-from kit import ROOT, require
+from kit import ROOT
 
 from callboard.backends import system
 from callboard.backends.waker import Waker
@@ -21,11 +22,13 @@ LACKING = ((os, "pidfd_open"), (os, "memfd_create"), (signal, "pidfd_send_signal
 
 
 @pytest.fixture(params=["as it is", "without the names"])
-def _python(request, monkeypatch):
-    require(sys.platform == "linux", "Linux has these system calls")
+def linux(request, monkeypatch):
+    if sys.platform != "linux":
+        pytest.skip("Linux has these system calls")
     if request.param != "as it is":
         for module, name in LACKING:
             monkeypatch.delattr(module, name, raising=False)
+    return import_module("callboard.backends.system.linux")
 
 
 @pytest.fixture
@@ -36,40 +39,30 @@ def sleeper():
     process.wait()
 
 
-@pytest.mark.usefixtures("_python")
-def test_a_process_is_seen_to_end_and_gets_signals(sleeper):
-    pidfd = system.open_pidfd(sleeper.pid)
+def test_a_process_is_seen_to_end_and_gets_signals(linux, sleeper):
+    pidfd = linux.open_pidfd(sleeper.pid)
     try:
         assert not os.get_inheritable(pidfd)
         assert not select.select([pidfd], [], [], 0)[0], "it lives"
-        system.signal_pidfd(pidfd, signal.SIGTERM)
+        linux.signal_pidfd(pidfd, signal.SIGTERM)
         assert select.select([pidfd], [], [], 10)[0], "it has ended"
         assert sleeper.wait() == -signal.SIGTERM
         with pytest.raises(ProcessLookupError):
-            system.signal_pidfd(pidfd, signal.SIGTERM)
+            linux.signal_pidfd(pidfd, signal.SIGTERM)
     finally:
         os.close(pidfd)
     with pytest.raises(ProcessLookupError):
-        system.open_pidfd(sleeper.pid)
+        linux.open_pidfd(sleeper.pid)
 
 
-@pytest.mark.usefixtures("_python")
-def test_a_file_in_memory_has_no_path():
-    fd = system.memory_file("callboard-test")
+def test_a_file_in_memory_has_no_path(linux):
+    fd = linux.new_memory(100)
     try:
-        os.ftruncate(fd, 100)
-        assert str(Path(f"/proc/self/fd/{fd}").readlink()).startswith("/memfd:callboard-test")
+        assert os.fstat(fd).st_size == 100
+        assert str(Path(f"/proc/self/fd/{fd}").readlink()).startswith("/memfd:callboard-child")
         assert not os.get_inheritable(fd)
     finally:
         os.close(fd)
-
-
-def test_where_there_is_no_such_system_call_it_is_an_error_of_the_system(monkeypatch):
-    for module, name in LACKING:
-        monkeypatch.delattr(module, name, raising=False)
-    monkeypatch.setattr(system, "LINUX", False)
-    with pytest.raises(OSError, match="not implemented"):
-        system.open_pidfd(os.getpid())
 
 
 def test_a_thread_that_waits_is_woken_once_for_many_rings():
@@ -91,11 +84,6 @@ def test_a_thread_that_waits_is_woken_once_for_many_rings():
 ASKED = {"os", "signal", "socket", "select", "time"}
 
 
-OTHERS = {"backends/windows.py", *(f"backends/executors/{name}.py" for name in
-                                   ("family", "shared", "spawnchild", "spawnhost"))}
-"""What runs on macOS or Windows alone: type checkers follow `sys.platform`, and nothing else."""
-
-
 def questions(source: str) -> list[str]:
     """Where the source asks what this system, or this Python, has."""
     found = []
@@ -109,11 +97,11 @@ def questions(source: str) -> list[str]:
     return found
 
 
-def test_one_module_knows_what_a_system_lacks():
+def test_one_package_knows_what_a_system_lacks():
     files = [path for part in ("core", "actors", "backends", "bootstrap") for path in (ROOT / part).rglob("*.py")]
     found = {str(path.relative_to(ROOT)): asked for path in files if (asked := questions(path.read_text()))}
-    assert found.pop("backends/system.py"), "it looks where the code is"
-    assert not {name: asked for name, asked in found.items() if name not in OTHERS or "(" in str(asked)}
+    assert found["backends/system/__init__.py"], "it looks where the code is"
+    assert not {name: asked for name, asked in found.items() if not name.startswith("backends/system/")}
 
 
 @pytest.mark.parametrize(("source", "found"), [

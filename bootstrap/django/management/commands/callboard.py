@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import argparse
 import os
-import signal
 import sys
 from functools import partial
 from importlib.util import find_spec
@@ -20,19 +19,19 @@ from django.conf import settings
 from django.core.management.base import BaseCommand, CommandError, SystemCheckError
 from django.utils.autoreload import get_child_arguments
 
-from callboard.backends.executors.linux import die_with_parent
 from callboard.cli.main import fail, main, run, summary
 from callboard.core.errors import UsageError
 from callboard.django import conf
 from callboard.django.apps import make_tables
+from callboard.runtime.watched import obey
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _OF_DJANGO: Final = ("--settings", "--pythonpath")
 """Options of every command of Django's, which it has read by now."""
-_WATCHED: Final = "--watched-by="
-"""Given by the process that starts a node again at each change, with its id."""
+_WATCHED: Final = "--watched"
+"""Given by the process that starts a node again at each change."""
 
 
 class Command(BaseCommand):
@@ -65,10 +64,9 @@ class Command(BaseCommand):
 
     def _ready_node(self, args: list[str]) -> list[str]:
         """Check the project. With DEBUG a node starts again when code changes, as `runserver` does."""
-        watcher = next((arg.removeprefix(_WATCHED) for arg in args if arg.startswith(_WATCHED)), "")
-        ours = [arg for arg in args if not arg.startswith(_WATCHED) and arg not in ("--reload", "--no-reload")]
-        if watcher:
-            die_with_parent(int(watcher), signal.SIGTERM)
+        ours = [arg for arg in args if arg not in (_WATCHED, "--reload", "--no-reload")]
+        if _WATCHED in args:
+            obey()
         elif "--reload" in args or (settings.DEBUG and "--no-reload" not in args):
             if "--reload" in args or find_spec("watchfiles"):
                 sys.exit(_serve_reloading())
@@ -82,7 +80,7 @@ def _serve_reloading() -> int:
     """This process only watches: each node reads the settings anew."""
     from callboard.runtime.reload import folders_of, serve_reloading  # noqa: PLC0415 - for development alone
 
-    command = [*map(str, get_child_arguments()), f"{_WATCHED}{os.getpid()}"]
+    command = [*map(str, get_child_arguments()), _WATCHED]
     return serve_reloading((), folders_of(_own_modules()), partial(click.echo, err=True), command)
 
 

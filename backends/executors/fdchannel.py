@@ -1,0 +1,62 @@
+"""Frames with file descriptors, between a node and its template."""
+
+from __future__ import annotations
+
+import array
+import os
+import socket
+from collections import deque
+from typing import Any, Final
+
+from callboard.backends.executors.wire import READ_BYTES, FrameReader, frame
+from callboard.core.errors import CodecError
+
+_FDS_MAX: Final = 8
+
+
+class FdChannel:
+    """A stream socket on which frames travel with file descriptors."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        """Take over a connected Unix stream socket, blocking."""
+        self.sock = sock
+        self.fds: deque[int] = deque()
+        self._reader = FrameReader()
+
+    def send(self, *parts: object, fds: tuple[int, ...] = ()) -> None:
+        """Send a frame whole; the descriptors arrive with its first byte. Raises OSError when the peer is gone."""
+        data = memoryview(frame(*parts))
+        ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", fds))] if fds else []
+        sent = self.sock.sendmsg([data], ancillary)
+        if sent < len(data):
+            self.sock.sendall(data[sent:])
+
+    def receive(self, flags: int = 0) -> list[list[Any]] | None:
+        """The frames that have come; None: the peer is gone. Descriptors go to `fds` in order.
+
+        Raises:
+            BlockingIOError: Raised with MSG_DONTWAIT when nothing has come.
+            CodecError: Raised when the peer sent what is no frame.
+        """
+        space = socket.CMSG_SPACE(_FDS_MAX * array.array("i").itemsize)
+        try:
+            data, ancillary, _, _ = self.sock.recvmsg(READ_BYTES, space, flags)
+        except ConnectionResetError:
+            return None
+        for level, kind, content in ancillary:
+            if level == socket.SOL_SOCKET and kind == socket.SCM_RIGHTS:
+                fds = array.array("i")
+                fds.frombytes(content[: len(content) - len(content) % fds.itemsize])
+                for fd in fds:
+                    os.set_inheritable(fd, False)  # noqa: FBT003 - the system's function takes it so
+                self.fds.extend(fds)
+        return self._reader.feed(data) if data else None
+
+    def arrived(self) -> list[list[Any]] | None:
+        """The frames that are there by now, perhaps none; None: no more will come, or what came is no frame."""
+        try:
+            return self.receive(socket.MSG_DONTWAIT)
+        except BlockingIOError:
+            return []
+        except (OSError, CodecError):
+            return None

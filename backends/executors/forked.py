@@ -1,0 +1,55 @@
+"""The first steps of a child of a template, on Linux."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import socket
+import threading
+from typing import TYPE_CHECKING
+
+from callboard.backends.executors import linux
+from callboard.backends.executors.child import live
+from callboard.backends.executors.shared import SharedState
+from callboard.backends.executors.stopsign import NodeSign
+
+if TYPE_CHECKING:
+    from callboard.backends.executors.childbase import ChildSettings
+    from callboard.backends.executors.childio import Output
+    from callboard.backends.executors.inherited import Inherited
+
+
+def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Output, template: int,
+              inherited: Inherited) -> None:
+    """Be a child until its end. Never returns.
+
+    Args:
+        fds: socket, shared memory, stdout, stderr, the node's sign that it stops; taken over.
+        ident: what it and its descendants are marked with.
+        settings: from the node.
+        output: whose streams are sys.stdout and sys.stderr already.
+        template: pid of the parent.
+        inherited: what the parent's import left open.
+    """
+    with contextlib.suppress(PermissionError):  # it leads a session already: it was not forked but executed
+        os.setsid()
+    linux.die_with_parent(template, signal.SIGKILL)
+    linux.mark(ident)
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGCHLD):
+        signal.signal(number, signal.SIG_DFL)
+    sock_fd, memory_fd, stdout_fd, stderr_fd, sign_fd = fds
+    os.dup2(stdout_fd, 1)
+    os.dup2(stderr_fd, 2)
+    memory = SharedState(memory_fd)
+    for fd in (memory_fd, stdout_fd, stderr_fd):
+        os.close(fd)
+    live(socket.socket(fileno=sock_fd), memory, NodeSign(sign_fd), settings, output, inherited)
+
+
+def threads() -> int:
+    """Threads of this process, of Python or not."""
+    try:
+        return len(os.listdir("/proc/self/task"))  # noqa: PTH208 - the number is all that is wanted
+    except OSError:
+        return threading.active_count()

@@ -1,0 +1,97 @@
+"""What differs between Linux, macOS and Windows: the one place that asks which of them this is.
+
+`linux`, `macos` and `windows` each have the names that are listed here; type checkers see to that, as they are run for
+all three. `posix` has what the first two share.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Any, Final
+
+if sys.platform == "linux":
+    from callboard.backends.system import linux as _own
+    from callboard.backends.system import posix as _family
+elif sys.platform == "darwin":
+    from callboard.backends.system import macos as _own
+    from callboard.backends.system import posix as _family
+elif sys.platform == "win32":
+    from callboard.backends.system import windows as _own
+
+    _family = _own
+else:
+    raise ImportError(f"callboard runs on Linux, macOS and Windows; this is {sys.platform}")
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from types import ModuleType
+
+LINUX: Final[bool] = sys.platform == "linux"
+WINDOWS: Final[bool] = sys.platform == "win32"
+NS: Final = 1_000_000_000
+
+
+def known(module: ModuleType, *names: str) -> dict[str, Any]:
+    """What a module of Python's has of these names here."""
+    return {name: getattr(module, name) for name in names if hasattr(module, name)}
+
+
+def at_fork(**calls: Callable[[], Any]) -> None:
+    """os.register_at_fork; where there is no fork, nothing."""
+    for register in known(os, "register_at_fork").values():
+        register(**calls)
+
+
+# The machine ----------------------------------------------------------------------------------------------------------
+
+boot_ns: Final = _own.boot_ns
+"""Nanoseconds of a clock that all processes of this machine share, and that goes on while it is suspended."""
+boot_id: Final = _own.boot_id
+machine_memory: Final = _family.machine_memory
+
+# Processes ------------------------------------------------------------------------------------------------------------
+
+SOFT_SIGNAL: Final[int] = _own.SOFT_SIGNAL
+"""Interrupts a child's main thread: its job has overrun, or blocks the event loop of others."""
+OWN_GROUP: Final = _family.OWN_GROUP
+"""Arguments of Popen: Ctrl-C in the terminal does not reach the new process."""
+OWN_SESSION: Final = _family.OWN_SESSION
+"""The same, and where that can be had nothing else of the terminal does."""
+WAIT_MAX_S: Final[float | None] = 0.25 if WINDOWS else None
+"""For a main thread that waits for a lock, an event or a queue: Windows lets no Ctrl-C in until such a wait is over."""
+process_space: Final = _own.process_space
+process_start: Final = _own.process_start
+resident_bytes: Final = _own.resident_bytes
+limit_own_memory: Final = _own.limit_own_memory
+signal_self: Final = _family.signal_self
+outlast_console: Final = _family.outlast_console
+fence: Final[Callable[[], object] | None] = _own.FENCE
+"""Orders what this thread has stored before what it loads next; None: `global_barrier` does it for all."""
+global_barrier: Final = _own.global_barrier
+
+# Users and files ------------------------------------------------------------------------------------------------------
+
+user_id: Final = _family.user_id
+user_name: Final = _family.user_name
+peer_uid: Final = _own.peer_uid
+locked_folder: Final = _family.locked_folder
+true_path: Final = _own.true_path
+FULL_SYNC: Final[bool] = _own.FULL_SYNC
+"""Whether fsync leaves data in the disk's cache, so that SQLite has to be told to ask for more."""
+
+# Descriptors ----------------------------------------------------------------------------------------------------------
+
+DONT_WAIT: Final[int] = _family.DONT_WAIT
+"""Flag of `recv`; 0: there is none, so ask `readable` before."""
+Ringer: Final = _own.Ringer
+new_memory: Final = _own.new_memory
+map_memory: Final = _family.map_memory
+never_block: Final = _family.never_block
+send_parts: Final = _family.send_parts
+readable: Final = _family.readable
+waiting_for: Final = _family.waiting_for
+input_until_end: Final = _own.input_until_end
+is_console: Final = _family.is_console
+show_colours: Final = _family.show_colours
+reader_left: Final = _family.reader_left

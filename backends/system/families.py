@@ -1,0 +1,15 @@
+"""Children that are executed, each with all that it starts: how they are started, limited and killed here.
+
+`Families` is a node's side, and makes a `Family` for each child. The two functions are the child's side.
+"""
+
+from __future__ import annotations
+
+import sys
+
+if sys.platform == "win32":
+    from callboard.backends.system.windows_families import Families, Family, end_own_family, take_socket
+else:
+    from callboard.backends.system.posix_families import Families, Family, end_own_family, take_socket
+
+__all__ = ["Families", "Family", "end_own_family", "take_socket"]

@@ -1,0 +1,212 @@
+"""Linux.
+
+conda-forge's Pythons, and older ones of uv's, are built for the C library of an old Linux: what came later is not in
+`os` there, though the kernel has it. So it is asked directly.
+"""
+
+from __future__ import annotations
+
+import os
+import resource
+import signal
+import socket
+import sys
+import time
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+assert sys.platform == "linux"  # noqa: S101 - for type checkers
+
+from callboard.backends.system.posix import has_process, input_of, unnamed_file  # noqa: E402 - as above
+from callboard.core.lives import GONE  # noqa: E402
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+SOFT_SIGNAL: Final = signal.SIGRTMIN + 11
+"""A real-time signal, as jobs may use the others themselves."""
+FULL_SYNC: Final = False
+FENCE: Final = None
+
+_PIDFD_SEND_SIGNAL: Final = 424  # system calls; these numbers hold on every machine but Alpha
+_PIDFD_OPEN: Final = 434
+_MEMBARRIER: Final = {"x86_64": 324, "aarch64": 283, "riscv64": 283, "ppc64le": 365, "s390x": 356}
+_QUERY, _GLOBAL_EXPEDITED, _REGISTER_GLOBAL_EXPEDITED = 0, 2, 4
+_CLOEXEC: Final = 1
+_UCRED_BYTES: Final = 12
+_STACK_BYTES: Final = 8 << 20
+_STATE, _THREADS, _STARTED = 0, 17, 19
+"""Where they stand in /proc/PID/stat, behind the command's name."""
+_NAMESPACES: Final = ("pid", "time")
+"""What pids and their start times are counted by. Ids of namespaces are used again, but only when nothing lives in the
+old one any more: then its processes have ended, too."""
+
+_setrlimit: Final = resource.setrlimit
+"""As it is before children watch its calls: ours are no job's, and shall not cost the process."""
+
+boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
+
+
+def boot_id() -> str:
+    """The kernel's id of this boot of the machine; "" where it tells none."""
+    with suppress(OSError):
+        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()[:64]
+    return ""
+
+
+# Processes ------------------------------------------------------------------------------------------------------------
+
+
+def process_space() -> list[str] | None:
+    """What else than the machine and its boot gives pids a meaning; None where /proc does not show our own ones."""
+    try:
+        status = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
+        pids = next(line.split()[1:] for line in status.splitlines() if line.startswith("NSpid:"))
+        spaces = [_namespace(name) for name in _NAMESPACES]
+    except (OSError, StopIteration):
+        return None
+    return spaces if pids == [str(os.getpid())] and spaces[0] else None  # /proc of an outer namespace has other pids
+
+
+def _namespace(name: str) -> str:
+    try:
+        return os.readlink(f"/proc/self/ns/{name}")  # noqa: PTH115 - not a path: "pid:[4026531836]"
+    except FileNotFoundError:  # a kernel without such namespaces
+        return ""
+
+
+def process_start(pid: int) -> int | None:
+    """When the process with this pid started; GONE; None if it can't be told. A dead one may wait for its parent."""
+    if not has_process(pid):
+        return GONE
+    try:
+        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        dead = fields[_STATE] in {b"Z", b"X"} and int(fields[_THREADS]) <= 1  # else only its first thread has ended
+        return GONE if dead else int(fields[_STARTED])
+    except (OSError, ValueError, IndexError):  # it has just ended, or is hidden
+        return None
+
+
+def resident_bytes(pid: int) -> int:
+    """Memory of a process, with what it shares; 0 when it has just died."""
+    try:
+        pages = int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1])
+    except (OSError, ValueError, IndexError):
+        return 0
+    return pages * os.sysconf("SC_PAGE_SIZE")
+
+
+def limit_own_memory(max_bytes: int, threads: int) -> None:
+    """Let an allocation without end raise MemoryError here, rather than have the system kill whom it likes.
+
+    The stacks of so many threads are counted by the system too, so they are added.
+    """
+    stack, _ = resource.getrlimit(resource.RLIMIT_STACK)
+    wanted = max_bytes + threads * (_STACK_BYTES if stack == resource.RLIM_INFINITY else stack)
+    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    _setrlimit(resource.RLIMIT_DATA, (wanted if hard == resource.RLIM_INFINITY else min(wanted, hard), hard))
+
+
+def open_pidfd(pid: int) -> int:
+    """A descriptor that can be read once this process has ended.
+
+    Raises:
+        OSError: Raised when there is no such process, or the system has no such descriptors (Linux before 5.3).
+    """
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    return _ask_kernel(_PIDFD_OPEN, pid, 0)
+
+
+def signal_pidfd(pidfd: int, number: int) -> None:
+    """Send a signal to the process behind the descriptor. Raises OSError; ProcessLookupError when it has ended."""
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(pidfd, number)
+    else:
+        _ask_kernel(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def input_until_end() -> Iterator[bytes]:
+    """What the parent says on standard input, until it closes that or ends."""
+    parent = os.getppid()
+    try:
+        return input_of(parent, open_pidfd(parent))
+    except OSError:  # an old kernel, or it is gone already
+        return input_of(parent)
+
+
+def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
+    """Linux' membarrier: what lets a process be reached, and what reaches all such (0: it did); None: there is none."""
+    import ctypes  # noqa: PLC0415 - for nodes alone
+
+    number = _MEMBARRIER.get(os.uname().machine, -1)
+    call = partial(ctypes.CDLL(None, use_errno=True).syscall, number)
+    supported = call(_QUERY, 0, 0) if number > 0 else -1
+    if supported <= 0 or not supported & _GLOBAL_EXPEDITED:
+        return None
+    return partial(call, _REGISTER_GLOBAL_EXPEDITED, 0, 0), partial(call, _GLOBAL_EXPEDITED, 0, 0)
+
+
+def _ask_kernel(number: int, *arguments: int) -> int:
+    """Make a system call that this Python was built without. Raises OSError."""
+    import ctypes  # noqa: PLC0415 - for such Pythons alone
+
+    result = int(ctypes.CDLL(None, use_errno=True).syscall(*map(ctypes.c_long, (number, *arguments))))
+    if result < 0:
+        why = ctypes.get_errno()
+        raise OSError(why, os.strerror(why))
+    return result
+
+
+# Files and descriptors ------------------------------------------------------------------------------------------------
+
+
+def peer_uid(connection: socket.socket) -> int:
+    """The user id of the process at the other end of a Unix socket, as the kernel knows it. Raises OSError."""
+    found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED_BYTES)  # struct ucred: pid, uid, gid
+    return int.from_bytes(found[4:8], sys.byteorder)
+
+
+def true_path(path: str) -> str:
+    """The one name of a file, however it was reached."""
+    return os.path.realpath(path)
+
+
+def new_memory(size: int) -> int:
+    """Where so many bytes are that a child can share: the descriptor of a file in memory, which has no path."""
+    fd = _memory_file("callboard-child")
+    os.ftruncate(fd, size)
+    return fd
+
+
+def _memory_file(name: str) -> int:
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name)
+    import ctypes  # noqa: PLC0415 - for such Pythons alone
+
+    with suppress(AttributeError):  # a C library of before 2018
+        if (fd := int(ctypes.CDLL(None).memfd_create(name.encode(), _CLOEXEC))) >= 0:
+            return fd
+    return unnamed_file(name)
+
+
+class Ringer:
+    """An eventfd, which takes one descriptor. Its methods raise OSError, and never block."""
+
+    def __init__(self) -> None:
+        """Nobody rang."""
+        self.fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
+
+    def ring(self) -> None:
+        """Make `fd` readable."""
+        os.eventfd_write(self.fd, 1)
+
+    def hear(self) -> None:
+        """Take the rings away."""
+        os.eventfd_read(self.fd)
+
+    def close(self) -> None:
+        """Close it."""
+        os.close(self.fd)

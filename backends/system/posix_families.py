@@ -1,0 +1,121 @@
+"""Families where no process adopts the orphans of others: a process group, and a mark for those that leave it."""
+
+from __future__ import annotations
+
+import os
+import secrets
+import signal
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, NoReturn
+
+assert sys.platform != "win32"  # noqa: S101 - for type checkers
+
+from callboard.backends.system import posix_guard  # noqa: E402 - as above
+from callboard.backends.system.posix import raise_file_limit  # noqa: E402
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+_GUARD_END_S: Final = 10.0
+
+
+class Families:
+    """Of one node. Their guard kills them if the node is killed: a child can't itself while a job holds the GIL."""
+
+    def __init__(self) -> None:
+        """Nothing runs yet."""
+        self._guard: subprocess.Popen[bytes] | None = None
+        self._living: dict[int, str] = {}
+
+    def start(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int | str) -> Family:
+        """Run a module as a child, with pipes as its streams, and hand it a socket and memory. Raises OSError."""
+        raise_file_limit()  # macOS begins with 256, and a child takes five
+        if self._guard is None or self._guard.poll() is not None:
+            self._start_guard()
+        family = Family(module, environment, sock, int(memory))
+        self._living[family.process.pid] = family.mark
+        self._tell(family.process.pid, family.mark)
+        return family
+
+    def forget(self, family: Family) -> None:
+        """It is buried; from the thread that starts them."""
+        if self._living.get(family.process.pid) == family.mark:
+            del self._living[family.process.pid]
+            self._tell(family.process.pid, "")
+
+    def close(self) -> None:
+        """End the guard, and with it whoever is left. Harmless when repeated."""
+        guard, self._guard = self._guard, None
+        if guard is not None:
+            try:
+                guard.communicate(timeout=_GUARD_END_S)
+            except subprocess.TimeoutExpired:
+                guard.kill()
+                guard.wait()
+
+    def _start_guard(self) -> None:
+        self.close()
+        self._guard = subprocess.Popen(  # noqa: S603 - our own interpreter, our own file
+            [sys.executable, "-I", "-S", posix_guard.__file__], stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL, start_new_session=True, bufsize=0)
+        for pid, mark in self._living.items():
+            self._tell(pid, mark)
+
+    def _tell(self, pid: int, mark: str) -> None:
+        if self._guard is not None and self._guard.stdin is not None:
+            with suppress(BrokenPipeError):  # somebody has killed it: the next child gets a new one
+                self._guard.stdin.write(f"{pid} {mark}\n".encode())
+
+
+class Family:
+    """One child, and all that it starts.
+
+    Attributes:
+        handed: what the child needs to know of its socket and its memory.
+    """
+
+    def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int) -> None:
+        """See `Families.start`."""
+        self.mark = secrets.token_hex(8)
+        self.handed: tuple[int | bytes, int | str] = (sock.fileno(), memory)
+        self.process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
+            [sys.executable, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+            env={**environment, posix_guard.MARK: self.mark}, pass_fds=(sock.fileno(), memory), start_new_session=True)
+
+    def limit_memory(self, max_bytes: int) -> None:
+        """Nothing: a process can only do that for itself."""
+        del max_bytes
+
+    def signal(self, number: int) -> bool:
+        """Send it to the child alone; False where there are no signals between processes."""
+        if self.process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.kill(self.process.pid, number)
+        return True
+
+    def kill(self) -> None:
+        """Kill the child; what it has started dies with it, or when it is buried."""
+        if self.process.returncode is None:  # else its number may be another's
+            posix_guard.kill_group(self.process.pid)
+
+    def bury(self) -> None:
+        """The child has just ended: end what it left. Takes some 20 ms."""
+        posix_guard.kill_group(self.process.pid)  # no other process gets its number while its group has members
+        posix_guard.kill_marked([self.mark])
+
+
+def take_socket(handed: int | bytes) -> socket.socket:
+    """In a child: the socket that its node has handed it."""
+    sock = socket.socket(fileno=int(handed))
+    sock.set_inheritable(False)
+    return sock
+
+
+def end_own_family() -> NoReturn:
+    """In a child whose node is gone: kill its group. The guard finds those that have left it."""
+    with suppress(OSError):
+        os.killpg(os.getpid(), signal.SIGKILL)
+    os._exit(0)

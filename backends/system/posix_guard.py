@@ -1,0 +1,73 @@
+"""Kills the families of a node's children; as a program, when the node has ended, however it did.
+
+It is run by its path, and loads nothing of callboard. Each line of its standard input is a child's pid and its mark, or
+the pid alone when that child is buried. The input ends with the node.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import sys
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+assert sys.platform != "win32"  # noqa: S101 - for type checkers
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+MARK: Final = "CALLBOARD_CHILD"
+"""A variable that a child is started with: `ps` shows it of what that forks and of what it executes."""
+_PS: Final = ("/bin/ps", "-AEww" if sys.platform == "darwin" else "axeww", "-o", "pid=,command=")
+_PS_S: Final = 5.0
+_LOOKS_MAX: Final = 20
+
+
+def kill_group(pid: int) -> None:
+    """All members of the group that this process led, if there are any."""
+    with suppress(OSError):
+        os.killpg(pid, signal.SIGKILL)
+
+
+def kill_marked(marks: Collection[str]) -> None:
+    """Again and again, as they may start others meanwhile; those of other users (sudo) are left."""
+    import subprocess  # noqa: PLC0415 - the guard waits without it
+
+    signs, tried = [f"{MARK}={mark}".encode() for mark in marks], set[int]()
+    for _ in range(_LOOKS_MAX):
+        try:
+            shown = subprocess.run(_PS, stdin=subprocess.DEVNULL, capture_output=True, check=False,  # noqa: S603 - ours
+                                   timeout=_PS_S).stdout
+        except (OSError, subprocess.TimeoutExpired) as error:
+            sys.stderr.write(f"callboard: programs that jobs have started may still run: {error}\n")
+            return
+        marked = [line.split(None, 1)[0] for line in shown.splitlines() if any(sign in line for sign in signs)]
+        found = {int(pid) for pid in marked if pid.isdigit()} - tried
+        if not found:
+            return
+        tried |= found
+        for pid in found:
+            with suppress(OSError):
+                os.kill(pid, signal.SIGKILL)
+
+
+def main() -> None:
+    """Wait for the node's end."""
+    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # sent to all processes, they begin the node's stop
+        signal.signal(number, signal.SIG_IGN)
+    marks: dict[int, str] = {}
+    for line in sys.stdin:
+        pid, _, mark = line.strip().partition(" ")
+        if mark:
+            marks[int(pid)] = mark
+        else:
+            marks.pop(int(pid), None)
+    for child in marks:
+        kill_group(child)
+    if marks:
+        kill_marked(marks.values())
+
+
+if __name__ == "__main__":
+    main()

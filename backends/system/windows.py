@@ -1,0 +1,254 @@
+"""Windows."""
+
+from __future__ import annotations
+
+import ctypes
+import errno
+import mmap
+import os
+import secrets
+import select
+import signal
+import subprocess
+import sys
+import threading
+import time
+from contextlib import contextmanager
+from functools import partial
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+assert sys.platform == "win32"  # noqa: S101 - for type checkers
+
+from callboard.backends.system.common import PairRinger, chunks, stored_spelling, take_input  # noqa: E402 - as above
+from callboard.core.lives import GONE  # noqa: E402
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+    from pathlib import Path
+
+    from callboard.backends.system.common import Source
+
+SOFT_SIGNAL: Final = signal.SIGBREAK
+"""No process sends it: a thread of the child raises it."""
+OWN_GROUP: Final[dict[str, Any]] = {"creationflags": subprocess.CREATE_NEW_PROCESS_GROUP}
+OWN_SESSION: Final = OWN_GROUP
+DONT_WAIT: Final = 0
+FULL_SYNC: Final = False
+Ringer: Final = PairRinger
+
+KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
+KERNEL.OpenProcess.restype = KERNEL.CreateJobObjectW.restype = ctypes.c_void_p
+FENCE: Final = KERNEL.FlushProcessWriteBuffers
+_MAY_ASK_AND_WAIT: Final = 0x1000 | 0x10_0000
+_NO_SUCH_PID: Final = 87
+_TIME_OF_DAY: Final = 3
+_CONSOLE_CLOSES: Final = 2
+
+boot_ns: Final[Callable[[], int]] = time.perf_counter_ns
+"""time.monotonic has steps of 16 ms before Python 3.13."""
+
+
+class _Times(ctypes.Structure):
+    """SYSTEM_TIMEOFDAY_INFORMATION. Who sets the clock moves `boot` and `boot_moved` by the same amount."""
+
+    _fields_ = (("boot", ctypes.c_int64), ("others", ctypes.c_int64 * 3), ("boot_moved", ctypes.c_int64),
+                ("slept", ctypes.c_int64))
+
+
+class _Memory(ctypes.Structure):
+    """MEMORYSTATUSEX."""
+
+    _fields_ = (("length", ctypes.c_uint32), ("load", ctypes.c_uint32), ("total", ctypes.c_uint64),
+                ("others", ctypes.c_uint64 * 6))
+
+
+class _Counters(ctypes.Structure):
+    """PROCESS_MEMORY_COUNTERS."""
+
+    _fields_ = (("size", ctypes.c_uint32), ("faults", ctypes.c_uint32), ("peak", ctypes.c_size_t),
+                ("resident", ctypes.c_size_t), ("others", ctypes.c_size_t * 6))
+
+
+def boot_id() -> str:
+    """Names this boot of the machine by the time that its clock showed then; "" where it tells none."""
+    times = _Times()
+    failed = ctypes.WinDLL("ntdll").NtQuerySystemInformation(_TIME_OF_DAY, ctypes.byref(times), ctypes.sizeof(times),
+                                                             None)
+    return "" if failed else f"windows-{times.boot - times.boot_moved}"
+
+
+def machine_memory() -> int:
+    """Bytes."""
+    memory = _Memory(length=ctypes.sizeof(_Memory))
+    KERNEL.GlobalMemoryStatusEx(ctypes.byref(memory))
+    return int(memory.total)
+
+
+# Processes ------------------------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def _opened(pid: int) -> Generator[ctypes.c_void_p]:
+    """A process's handle; false where there is none to be had."""
+    process = ctypes.c_void_p(KERNEL.OpenProcess(_MAY_ASK_AND_WAIT, 0, pid))
+    try:
+        yield process
+    finally:
+        if process:
+            KERNEL.CloseHandle(process)
+
+
+def process_space() -> list[str] | None:
+    """Nothing but the machine and its boot gives pids a meaning."""
+    return []
+
+
+def process_start(pid: int) -> int | None:
+    """When the process with this pid started; GONE; None if it can't be told. Others may keep a dead one's handle."""
+    with _opened(pid) as process:
+        if not process:
+            return GONE if ctypes.get_last_error() == _NO_SUCH_PID else None
+        if KERNEL.WaitForSingleObject(process, 0) == 0:
+            return GONE
+        times = [ctypes.c_uint64() for _ in ("start", "end", "kernel", "user")]
+        return times[0].value if KERNEL.GetProcessTimes(process, *map(ctypes.byref, times)) else None
+
+
+def resident_bytes(pid: int) -> int:
+    """Memory of a process, with what it shares; 0 when it has just died."""
+    counters = _Counters(size=ctypes.sizeof(_Counters))
+    with _opened(pid) as process:
+        if process:
+            KERNEL.K32GetProcessMemoryInfo(process, ctypes.byref(counters), ctypes.sizeof(counters))
+    return int(counters.resident)
+
+
+def limit_own_memory(max_bytes: int, threads: int) -> None:
+    """Nothing: the node sets it, on the child's job object."""
+    del max_bytes, threads
+
+
+def signal_self(number: int) -> None:
+    """As if it had come from outside; from any thread. os.kill would end the process at once."""
+    signal.raise_signal(number)
+
+
+@contextmanager
+def outlast_console() -> Generator[None]:
+    """A console that is closed is a SIGTERM, and this process has the five seconds that Windows gives.
+
+    Else it would be ended as soon as it had heard of it.
+    """
+    left = threading.Event()
+
+    def hear(event: int) -> bool:  # in a thread of Windows'
+        if event != _CONSOLE_CLOSES:
+            return False
+        signal.raise_signal(signal.SIGTERM)
+        return left.wait()
+
+    handler = ctypes.WINFUNCTYPE(ctypes.c_int, ctypes.c_uint32)(hear)
+    _handlers.append(handler)
+    KERNEL.SetConsoleCtrlHandler(handler, 1)
+    try:
+        yield
+    finally:
+        left.set()
+        KERNEL.SetConsoleCtrlHandler(handler, 0)
+
+
+_handlers: Final[list[object]] = []
+"""They must outlive their calls, of whose end nobody is told."""
+
+
+def input_until_end() -> Iterator[bytes]:
+    """What the parent says on standard input, until it closes that or ends: it has no forks that would keep it open."""
+    return chunks(take_input())
+
+
+def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
+    """None reaches other processes."""
+    return None
+
+
+# Users and files ------------------------------------------------------------------------------------------------------
+
+
+def user_id() -> int:
+    """What `os.stat` says of every file. The rights of a profile's folders keep other users out."""
+    return 0
+
+
+def user_name(number: int) -> str:
+    """Who runs this process, with the domain or machine that knows the name: there are no numbers."""
+    del number
+    return f"{os.environ.get('USERDOMAIN', '.')}\\{os.getlogin()}"
+
+
+def peer_uid(connection: socket.socket) -> int:
+    """Ours: it has read the secrets in the socket's file."""
+    del connection
+    return user_id()
+
+
+@contextmanager
+def locked_folder(folder: Path) -> Generator[None]:
+    """Nothing to lock: a socket's file appears whole, and names its process."""
+    del folder
+    yield
+
+
+def true_path(path: str) -> str:
+    """The one name of a file, however it was reached and spelt."""
+    return stored_spelling(os.path.realpath(path))
+
+
+# Descriptors ----------------------------------------------------------------------------------------------------------
+
+
+def new_memory(size: int) -> str:
+    """Where so many bytes are that a child can share: a name that nobody guesses. Who maps it first makes it."""
+    del size
+    return f"callboard-{secrets.token_hex(16)}"
+
+
+def map_memory(place: int | str, size: int) -> mmap.mmap:
+    """Map what `new_memory` named."""
+    return mmap.mmap(-1, size, tagname=str(place))
+
+
+def never_block(pipe: int) -> None:
+    """Raises OSError: a pipe can only be waited for by a thread of its own."""
+    raise OSError(errno.ENOTSUP, f"Windows can't watch the pipe {pipe}")
+
+
+def send_parts(sock: socket.socket, parts: Sequence[bytes | memoryview]) -> int:
+    """Send of the first piece as much as fits now; how many bytes. Raises OSError."""
+    return sock.send(parts[0])
+
+
+def readable(within_s: float | None, *descriptors: int) -> set[int]:
+    """Wait until one of these sockets can be read, or has ended, and return those that can."""
+    return set(select.select(descriptors, [], [], None if within_s is None else max(0.0, within_s))[0])
+
+
+def waiting_for(*sources: Source) -> Callable[[], Collection[int]]:
+    """A function that waits until some of these can be read, and returns their numbers."""
+    return partial(readable, None, *(source.fileno() for source in sources))
+
+
+def is_console(fd: int) -> bool:
+    """Whether bytes that are written there are read by a code page, so that text has to go through Python's stream."""
+    return os.isatty(fd)
+
+
+def show_colours() -> None:
+    """Have this process's console obey the codes for colours, which an older one would print."""
+    import_module("colorama").just_fix_windows_console()
+
+
+def reader_left(error: OSError) -> bool:
+    """Whether a write failed because nobody reads the pipe any more: "invalid argument" says so, too."""
+    return error.errno == errno.EPIPE or (error.errno == errno.EINVAL and not (error.filename or error.winerror))

@@ -1,0 +1,135 @@
+"""Families on Windows: job objects, which nothing leaves, and whose members the system kills when the node ends."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import socket
+import subprocess
+import sys
+import threading
+from typing import TYPE_CHECKING, Final, NoReturn
+
+assert sys.platform == "win32"  # noqa: S101 - for type checkers
+
+from callboard.backends.system.windows import KERNEL  # noqa: E402 - as above
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+_EXTENDED_LIMITS: Final = 9
+_LIMIT_PROCESS_MEMORY: Final = 0x100
+_DIE_WITHOUT_A_DIALOG: Final = 0x400
+_KILL_ON_CLOSE: Final = 0x2000
+_MAY_LIMIT_AND_END: Final = 0x100 | 0x1
+
+
+class _Basics(ctypes.Structure):
+    """JOBOBJECT_BASIC_LIMIT_INFORMATION."""
+
+    _fields_ = (("times", ctypes.c_int64 * 2), ("flags", ctypes.c_uint32), ("working_set", ctypes.c_size_t * 2),
+                ("processes", ctypes.c_uint32), ("affinity", ctypes.c_size_t), ("classes", ctypes.c_uint32 * 2))
+
+
+class _Limits(ctypes.Structure):
+    """JOBOBJECT_EXTENDED_LIMIT_INFORMATION."""
+
+    _fields_ = (("basics", _Basics), ("io", ctypes.c_uint64 * 6), ("process_bytes", ctypes.c_size_t),
+                ("others", ctypes.c_size_t * 3))
+
+
+def real_python() -> str:
+    """The interpreter itself. A virtual environment's python.exe only starts it, as a process with another pid."""
+    return str(getattr(sys, "_base_executable", sys.executable))
+
+
+class Families:
+    """Of one node. They need no guard."""
+
+    def start(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int | str) -> Family:
+        """Run a module as a child, with pipes as its streams, and hand it a socket and memory. Raises OSError."""
+        return Family(module, environment, sock, str(memory))
+
+    def forget(self, family: Family) -> None:
+        """It is buried."""
+        del family
+
+    def close(self) -> None:
+        """Nothing is left."""
+
+
+class Family:
+    """One child, and all that it starts.
+
+    Attributes:
+        handed: what the child needs to know of its socket and its memory.
+    """
+
+    def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: str) -> None:
+        """See `Families.start`. The child waits for its first input: it starts nothing before it is a member."""
+        self._lock = threading.Lock()  # else a kill may strike who got the handle of a job object that is closed
+        python = real_python()
+        of_venv = {} if python == sys.executable else {"__PYVENV_LAUNCHER__": sys.executable}  # as that python.exe does
+        self.process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
+            [python, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+            env={**environment, **of_venv}, creationflags=subprocess.CREATE_NO_WINDOW)  # no key reaches its console
+        self._job = ctypes.c_void_p(KERNEL.CreateJobObjectW(None, None))
+        try:
+            self._limit(0)
+            self._join()
+            self.handed: tuple[int | bytes, int | str] = (sock.share(self.process.pid), memory)
+        except OSError:
+            self.process.kill()
+            self.process.communicate()
+            self.bury()
+            raise
+
+    def _join(self) -> None:
+        process = ctypes.c_void_p(KERNEL.OpenProcess(_MAY_LIMIT_AND_END, 0, self.process.pid))
+        try:
+            if not KERNEL.AssignProcessToJobObject(self._job, process):
+                raise ctypes.WinError(ctypes.get_last_error())
+        finally:
+            KERNEL.CloseHandle(process)
+
+    def _limit(self, max_bytes: int) -> None:
+        flags = _KILL_ON_CLOSE | _DIE_WITHOUT_A_DIALOG | (_LIMIT_PROCESS_MEMORY if max_bytes else 0)
+        limits = _Limits(basics=_Basics(flags=flags), process_bytes=max_bytes)
+        if not KERNEL.SetInformationJobObject(self._job, _EXTENDED_LIMITS, ctypes.byref(limits), ctypes.sizeof(limits)):
+            raise ctypes.WinError(ctypes.get_last_error())
+
+    def limit_memory(self, max_bytes: int) -> None:
+        """From now on an allocation beyond this fails, in each member by itself. Raises OSError."""
+        with self._lock:
+            if self._job:
+                self._limit(max_bytes)
+
+    def signal(self, number: int) -> bool:
+        """False: there are no signals between processes."""
+        del number
+        return False
+
+    def kill(self) -> None:
+        """Kill them all. Harmless when repeated."""
+        with self._lock:
+            if self._job:
+                KERNEL.TerminateJobObject(self._job, 1)
+
+    def bury(self) -> None:
+        """The child has ended: end what it left."""
+        self.kill()
+        with self._lock:
+            job, self._job = self._job, ctypes.c_void_p()
+        KERNEL.CloseHandle(job)
+
+
+def take_socket(handed: int | bytes) -> socket.socket:
+    """In a child: the socket that its node has handed it."""
+    sock = socket.fromshare(bytes(handed))
+    sock.set_inheritable(False)
+    return sock
+
+
+def end_own_family() -> NoReturn:
+    """In a child whose node is gone: the job object has ended with it."""
+    os._exit(0)

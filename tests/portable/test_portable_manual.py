@@ -1,0 +1,89 @@
+"""The README's first example and the page on FastAPI, in their own words."""
+
+from __future__ import annotations
+
+import json
+import re
+from urllib.error import URLError
+from urllib.request import Request, urlopen
+
+from laptop import ROOT, WAIT_S, eventually, free_port, laptop  # noqa: F401 - a fixture
+
+FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+
+
+def page(laptop, name):
+    """Save its files; its text."""
+    text = (ROOT / name).read_text(encoding="utf-8")
+    for file, content in FILE.findall(text):
+        laptop.write(file, content)
+    return text
+
+
+def test_the_first_example(laptop):
+    install, start, push, status = re.findall(r"^\$ (.*)$", page(laptop, "README.md"), re.MULTILINE)
+    assert install.startswith("pip install . ")  # who runs these tests has done that
+    node = laptop.start(start)
+    node.says("dispatcher.term_begun")
+    job = laptop.run(push).strip()
+    node.says("hello, Ada")
+    assert laptop.queue().result(job, timeout=WAIT_S) is None
+    assert "healthy" in laptop.run(status)
+    node.ctrl_c()
+    assert node.wait() == 0
+    assert node.events("node.stopped")
+
+
+class Shop:
+    def __init__(self):
+        self.port = free_port()
+
+    def ask(self, path, data=None):
+        """The answer; None while there is no server."""
+        request = Request(f"http://127.0.0.1:{self.port}/{path}", data and json.dumps(data).encode(),
+                          {"Content-Type": "application/json"})
+        try:
+            with urlopen(request, timeout=WAIT_S) as answer:  # noqa: S310 - as above
+                return json.load(answer)
+        except URLError as error:
+            if not isinstance(error.reason, ConnectionRefusedError):
+                raise
+        return None
+
+    def sells(self):
+        bought = eventually(lambda: self.ask("orders", {"item": "tea"}), "the server answers")
+        eventually(lambda: self.ask(f"orders/{bought['order']}")["state"] == "packed", "the order is packed")
+        return bought["job"]
+
+
+def test_fastapi_with_a_node(laptop):
+    text = page(laptop, "docs/fastapi.md")
+    (route,) = re.findall(r"^```text\n(@app\.get.*?)^```$", text, re.DOTALL | re.MULTILINE)
+    laptop.write("web.py", (laptop.folder / "web.py").read_text(encoding="utf-8") + "\n\n" + route)
+    migrate, serve, start = re.findall(r"^(?:callboard|uvicorn) .*$", text, re.MULTILINE)
+    shop = Shop()
+    laptop.run(migrate)
+    server, node = laptop.start(serve, "--port", str(shop.port)), laptop.start(start)
+    assert shop.ask(f"jobs/{shop.sells()}") == "tea is packed"
+    node.ctrl_c()
+    assert node.wait() == 0
+    server.ctrl_c()
+    server.says("Application shutdown complete")
+
+
+def test_fastapi_with_one_process_less(laptop):
+    text = page(laptop, "docs/fastapi.md")
+    (lines,) = re.findall(r"^```text\n( +with callboard\.Worker.*?)^```$", text, re.DOTALL | re.MULTILINE)
+    web = (laptop.folder / "web.py").read_text(encoding="utf-8")
+    laptop.write("web.py", web.replace("    yield\n", lines, 1))
+    shop = Shop()
+    laptop.run("callboard migrate")
+    server = laptop.start("uvicorn web:app --port", str(shop.port))
+    shop.sells()
+    server.ctrl_c()
+    server.says("Application shutdown complete")
+
+
+def test_fastapi_s_own_test(laptop):
+    page(laptop, "docs/fastapi.md")
+    assert "1 passed" in laptop.run("python -m pytest -q -p no:cacheprovider test_shop.py")
