@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-_LONG = ("faults", "sim", "integration", "conformance", "upgrade", "systems")  # folders
+_LONG = ("faults", "sim", "integration", "conformance", "upgrade")  # folders
 _STARTED_S = time.time()
 _END_S = 5.0  # for processes that are on their way out when the last test ends
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 import time
 import traceback
 from pathlib import Path
@@ -100,8 +99,8 @@ def state_of(pid: int) -> str:
 
 
 def family(pid: int) -> list[int]:
-    """A process and its descendants, by parents; Linux only (elsewhere the process alone)."""
-    below = processes(pid) if sys.platform == "linux" else []
+    """A process and its descendants, by parents."""
+    below = processes(pid)
     members = [pid]
     for member in members:  # grows as it goes
         members += [process.pid for process in below if process.parent == member]

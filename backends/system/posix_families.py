@@ -101,10 +101,10 @@ class Family:
         if self.process.returncode is None:  # else its number may be another's
             posix_guard.kill_group(self.process.pid)
 
-    def bury(self) -> None:
-        """The child has just ended: end what it left. Takes some 20 ms."""
+    def bury(self) -> list[str]:
+        """The child has just ended: end what it left, in some 20 ms; what a person should know of what goes on."""
         posix_guard.kill_group(self.process.pid)  # no other process gets its number while its group has members
-        posix_guard.kill_marked([self.mark])
+        return posix_guard.kill_marked([self.mark])
 
 
 def take_socket(handed: int | bytes) -> socket.socket:

@@ -30,26 +30,31 @@ def kill_group(pid: int) -> None:
         os.killpg(pid, signal.SIGKILL)
 
 
-def kill_marked(marks: Collection[str]) -> None:
-    """Again and again, as they may start others meanwhile; those of other users (sudo) are left."""
+def kill_marked(marks: Collection[str]) -> list[str]:
+    """Again and again, as they may start others meanwhile; what a person should know of those that are left."""
     import subprocess  # noqa: PLC0415 - the guard waits without it
 
     signs, tried = [f"{MARK}={mark}".encode() for mark in marks], set[int]()
+    left: list[str] = []
     for _ in range(_LOOKS_MAX):
         try:
             shown = subprocess.run(_PS, stdin=subprocess.DEVNULL, capture_output=True, check=False,  # noqa: S603 - ours
                                    timeout=_PS_S).stdout
         except (OSError, subprocess.TimeoutExpired) as error:
-            sys.stderr.write(f"callboard: programs that jobs have started may still run: {error}\n")
-            return
+            return [*left, f"programs that jobs have started may still run: {error}"]
         marked = [line.split(None, 1)[0] for line in shown.splitlines() if any(sign in line for sign in signs)]
         found = {int(pid) for pid in marked if pid.isdigit()} - tried
         if not found:
-            return
+            break
         tried |= found
         for pid in found:
-            with suppress(OSError):
+            try:
                 os.kill(pid, signal.SIGKILL)
+            except ProcessLookupError:
+                continue
+            except PermissionError:
+                left.append(f"process {pid} outlives its job: it is another user's")
+    return left
 
 
 def main() -> None:
@@ -65,8 +70,8 @@ def main() -> None:
             marks.pop(int(pid), None)
     for child in marks:
         kill_group(child)
-    if marks:
-        kill_marked(marks.values())
+    for left in kill_marked(marks.values()) if marks else ():
+        sys.stderr.write(f"callboard: {left}\n")
 
 
 if __name__ == "__main__":

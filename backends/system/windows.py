@@ -100,6 +100,11 @@ def _opened(pid: int) -> Generator[ctypes.c_void_p]:
             KERNEL.CloseHandle(process)
 
 
+def real_python() -> str:
+    """The interpreter itself. A virtual environment's python.exe only starts it, as a process with another pid."""
+    return str(getattr(sys, "_base_executable", sys.executable))
+
+
 def process_space() -> list[str] | None:
     """Nothing but the machine and its boot gives pids a meaning."""
     return []

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 
 assert sys.platform == "win32"  # noqa: S101 - for type checkers
 
-from callboard.backends.system.windows import KERNEL  # noqa: E402 - as above
+from callboard.backends.system.windows import KERNEL, real_python  # noqa: E402 - as above
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -36,11 +36,6 @@ class _Limits(ctypes.Structure):
 
     _fields_ = (("basics", _Basics), ("io", ctypes.c_uint64 * 6), ("process_bytes", ctypes.c_size_t),
                 ("others", ctypes.c_size_t * 3))
-
-
-def real_python() -> str:
-    """The interpreter itself. A virtual environment's python.exe only starts it, as a process with another pid."""
-    return str(getattr(sys, "_base_executable", sys.executable))
 
 
 class Families:
@@ -115,12 +110,13 @@ class Family:
             if self._job:
                 KERNEL.TerminateJobObject(self._job, 1)
 
-    def bury(self) -> None:
-        """The child has ended: end what it left."""
+    def bury(self) -> list[str]:
+        """The child has ended: end what it left. Nothing of that goes on, so there is nothing to tell."""
         self.kill()
         with self._lock:
             job, self._job = self._job, ctypes.c_void_p()
         KERNEL.CloseHandle(job)
+        return []
 
 
 def take_socket(handed: int | bytes) -> socket.socket:

@@ -9,6 +9,7 @@ from typing import Final
 
 import click
 
+from callboard.backends.system.services import services
 from callboard.cli.main import SubGroup
 from callboard.cli.options import EXIT_CODES
 from callboard.cli.output import say
@@ -51,15 +52,12 @@ def install(name: str) -> None:
     The node has the settings of the folder's callboard.toml, and logs to NAME.log there. To stop the service stops the
     node as Ctrl-C does.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.backends.system import services  # noqa: PLC0415 - as in options.client_of
-
-    services.refuse_elsewhere()
-    folder = Path.cwd()
+    here, folder = services(), Path.cwd()
     if not read_settings(folder, SETTINGS).values.get("app"):
         raise UsageError(f"a service has neither your flags nor this terminal's variables: name the app in {OWN_FILE}, "
                          'as app = ["jobs"]; `callboard init` writes that file')
     log = folder / f"{name}.log"
-    account = services.install(name, folder, log, [sys.executable, "-m", "callboard.runtime.watched"])
+    account = here.install(name, folder, log, [sys.executable, "-m", "callboard.runtime.watched"])
     say(printable(f"The service {name} runs a node in {folder}, as {account}, and logs to {log.name}."))
     say("Next:")
     say(f"  services.msc  # {name} (callboard node), Properties, Log On: give it your password")
@@ -74,8 +72,5 @@ def remove(name: str) -> None:
     \b
       callboard service remove
     """  # noqa: D301 - as above
-    from callboard.backends.system import services  # noqa: PLC0415 - as in options.client_of
-
-    services.refuse_elsewhere()
-    services.remove(name)
+    services().remove(name)
     say(f"The service {name} is removed as soon as its node has stopped.")

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import sys
 import threading
+from importlib import import_module
 from pathlib import Path
 
 from executor_kit import running
-
-from callboard.backends.executors import host
 
 
 def main() -> None:
     kind, started, never, how, *rests = sys.argv[1:]
     if rests:
-        host.REST_S = (0.0, 0.0)
+        import_module("callboard.backends.executors.host").REST_S = (0.0, 0.0)  # Linux alone has it
     with running(kind, slots=2) as rig:
         rig.start("grandchildren", path=started, gate_path=never, how=how)
         Path(f"{started}.host").write_text(f"{rig.host.template_pid}\n")

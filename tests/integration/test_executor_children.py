@@ -26,7 +26,8 @@ def test_a_process_child_is_replaced_after_so_many_jobs_and_never_by_two_at_once
         for number in (1, 2):  # a child runs on until the next one is ready
             tokens += rig.submit(*(rig.job("alone", path=str(path)) for _ in range(30)))
             rig.told.wait(lambda told, number=number: len(told.of("child.recycled")) >= number, "a child is replaced")
-        assert rig.kinds(tokens) == [EndKind.COMPLETED] * 60
+        tokens += rig.submit(rig.job("alone", path=str(path)))  # the first two may have done all the others
+        assert rig.kinds(tokens) == [EndKind.COMPLETED] * 61
         recycled = rig.told.of("child.recycled")
         assert 2 <= len(recycled) <= 12
         assert all(note.fields["jobs"] >= 5 for note in recycled)
@@ -94,6 +95,7 @@ def test_a_child_is_replaced_after_a_job_never_before(kind):
         rig.told.wait(lambda told: told.of("child.recycled"), "it is replaced")
 
 
+@pytest.mark.templates
 def test_children_that_die_at_once_are_made_ever_more_slowly_and_ask_for_no_work(tmp_path):
     app = tmp_path / "app.py"
     app.write_text("import os, callboard\nos.register_at_fork(after_in_child=lambda: os._exit(4))\n"

@@ -141,6 +141,7 @@ def test_other_slots_change_the_memory_limit_and_cost_no_child(rig):
     assert not rig.told.of("job.left_behind")
 
 
+@pytest.mark.linux
 def test_allocation_without_end_is_a_memory_error_of_that_job_alone(rig):
     end = rig.run("hog", timeout_s=30.0)
     assert (end.kind, end.error.kind) == (EndKind.RAISED, "MemoryError")
@@ -148,6 +149,7 @@ def test_allocation_without_end_is_a_memory_error_of_that_job_alone(rig):
     assert not rig.told.of("child.died")
 
 
+@pytest.mark.linux
 def test_the_memory_limit_is_the_options(rig, kind, tmp_path):
     rig.run("soft_limit", path=str(tmp_path / "limit"), of="RLIMIT_DATA")
     (limit,) = pids(tmp_path / "limit")
@@ -222,6 +224,7 @@ linux.end_all_descendants()
 """
 
 
+@pytest.mark.linux
 def test_what_a_child_left_is_dead_after_its_kill_though_it_waits_for_a_processor():
     """A killed process dies when it next runs."""
     assert subprocess.check_output([sys.executable, "-c", STARVED], text=True, stdin=subprocess.PIPE) == "Z\n"
@@ -254,6 +257,7 @@ def nothing():
 """
 
 
+@pytest.mark.templates
 def test_what_another_user_runs_for_a_job_is_told_of_and_left(tmp_path):
     """Such as sudo."""
     app, started = tmp_path / "app.py", tmp_path / "started"
@@ -270,6 +274,24 @@ def test_what_another_user_runs_for_a_job_is_told_of_and_left(tmp_path):
     os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.skipif(sys.platform == "linux", reason="the test before")
+def test_without_a_template_what_another_user_runs_is_told_of_too(tmp_path, monkeypatch):
+    def refuse(_pid, _number):
+        raise PermissionError
+
+    app, started = tmp_path / "app.py", tmp_path / "started"
+    app.write_text(OTHERS)
+    with running("process", slots=1, app=(str(app),)) as rig, monkeypatch.context() as patch:
+        patch.setattr(os, "kill", refuse)  # here it is the node that kills
+        token = rig.start("as_root", started=str(started))
+        (pid,) = eventually(lambda: pids(started), 30, "its program runs")
+        rig.pool.cancel(token)
+        assert rig.end(token).kind == EndKind.CANCELLED
+    os.kill(pid, signal.SIGKILL)
+    assert f"process {pid} outlives its job: it is another user's" in rig.output()
+
+
+@pytest.mark.templates
 def test_a_daemon_that_took_off_its_marks_dies_with_the_template_at_the_latest(tmp_path):
     with running("process", slots=1) as rig:
         started, go = tmp_path / "pids", tmp_path / "go"

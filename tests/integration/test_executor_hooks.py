@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
@@ -143,7 +144,8 @@ def leaves():
         assert [note.fields["error"] for note in rig.told.of("child.hook_failed")] == [
             "HookFailed: the on_child_stop hook __callboard_main__.fails raised OSError: gone",
         ]
-    assert lines(path) == ["imported", "ran", "registered by a job"]
+    own = [] if sys.platform == "linux" else ["registered at import"]  # without a template the import is the child's
+    assert lines(path) == ["imported", "ran", "registered by a job", *own]
 
 
 def test_a_hook_is_a_function():
@@ -181,6 +183,7 @@ def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.templates
 def test_children_that_are_spawned_for_the_apps_threads_have_their_hooks_too(tmp_path, kind):
     path = tmp_path / "calls"
     app = app_of(tmp_path, f"""

@@ -89,6 +89,7 @@ def test_django_replaces_a_connection_that_was_cut(hosts, postgresql, kind, job)
         assert len(seen) == 3
 
 
+@pytest.mark.templates
 def test_what_nobody_knows_is_named(tmp_path, web):
     host, _, port = web.partition(":")
     app = tmp_path / "app.py"

@@ -31,7 +31,7 @@ kernel.FreeConsole()
 assert kernel.AttachConsole(int(sys.argv[1]))
 ignore = ctypes.WINFUNCTYPE(ctypes.c_int, ctypes.c_uint32)(lambda event: 1)
 kernel.SetConsoleCtrlHandler(ignore, 1)
-assert kernel.GenerateConsoleCtrlEvent(int(sys.argv[2]), 0)
+assert kernel.GenerateConsoleCtrlEvent(0, 0)
 os._exit(0)
 """
 """A key reaches all programs of a console, and only one of them can press it."""
@@ -83,9 +83,9 @@ class Terminal:
         lines = [json.loads(line) for line in self.text.splitlines() if line.startswith("{")]
         return [line for line in lines if line.get("event") == name]
 
-    def ctrl_c(self, *, or_break=False):
+    def ctrl_c(self):
         if WINDOWS:
-            subprocess.run([sys.executable, "-c", _PRESS, str(self.process.pid), str(int(or_break))], check=True,
+            subprocess.run([sys.executable, "-c", _PRESS, str(self.process.pid)], check=True,
                            stdin=subprocess.DEVNULL, creationflags=subprocess.CREATE_NO_WINDOW, timeout=WAIT_S)
         else:
             os.killpg(self.process.pid, signal.SIGINT)
@@ -146,9 +146,8 @@ class Laptop:
         return self._ending.enter_context(closing(callboard.connect(self.store)))
 
     def push(self, name, /, **arguments):
-        """By the command line; the job's id."""
-        given = [f"--arg-json={key}={json.dumps(value)}" for key, value in arguments.items()]
-        return self.run(f"callboard push {name} --app jobs", *given).split()[0]
+        """A job that a node knows; its id."""
+        return callboard.Client(self.store).push_named(name, arguments)
 
     def close(self):
         self._ending.close()

@@ -52,7 +52,7 @@ def test_ctrl_c_lets_jobs_end(laptop, executor):
     node, queue = laptop.node(f"--executor {executor}"), laptop.queue()
     waits, saves = laptop.push("wait_for", name="go"), laptop.push("until_stop")
     eventually(lambda: (laptop.folder / "go.begun").exists() and (laptop.folder / "begun").exists(), "both run")
-    node.ctrl_c(or_break=executor == "thread")
+    node.ctrl_c()
     assert queue.result(saves, timeout=WAIT_S) == "saved"
     (laptop.folder / "go").touch()
     assert node.wait() == 0

@@ -30,7 +30,7 @@ def test_a_service_runs_jobs_and_lets_them_end_when_it_is_stopped(laptop):
     try:
         assert "already" in laptop.run("callboard service install --name", name, code=1)
         assert sc("start", name) == 0
-        job = laptop.push("until_stop")
+        job = laptop.run("callboard push until_stop").split()[0]
         eventually((laptop.folder / "begun").exists, "the job runs")
     finally:
         laptop.run("callboard service remove --name", name)

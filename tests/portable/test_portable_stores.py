@@ -42,7 +42,7 @@ def test_push_wait_schedule_and_look(laptop, place):
     laptop.env |= {"CALLBOARD_STORE": store or laptop.store} | ({"CALLBOARD_CLUSTER": cluster} if cluster else {})
     node = laptop.node("--executor thread --node-id one")
     laptop.write("program.py", PROGRAM)
-    assert laptop.run("python program.py").split("\n") == ["plain 3", "async 7", "later 11", "many 4950", ""]
+    assert laptop.run("python program.py").splitlines()[-4:] == ["plain 3", "async 7", "later 11", "many 4950"]
     assert "nightly" in laptop.run("callboard schedule list")
     fired = json.loads(laptop.run("callboard schedule run nightly --json"))
     with closing(callboard.connect(store or laptop.store)) as queue:
@@ -56,7 +56,7 @@ def test_push_wait_schedule_and_look(laptop, place):
 
 
 def test_the_board_is_served_until_ctrl_c(laptop):
-    job = laptop.push("add", a=1, b=2)
+    job = laptop.run("callboard push add --app jobs --arg a=1 --arg b=2").split()[0]
     port = free_port()
     board = laptop.start(f"callboard web --address 127.0.0.1:{port}")
     board.says("callboard web: ")

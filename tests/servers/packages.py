@@ -149,7 +149,7 @@ def _find(recipe: Recipe) -> Programs:
     home = cache()
     home.mkdir(parents=True, exist_ok=True)
     root = home / f"{recipe.name}-{_key(recipe)}"
-    with _locked(home / "lock"):
+    with locked(home / "lock"):
         if not root.exists():
             _fetch(recipe, home, root)
     unpacked = _unpacked(recipe, root)
@@ -245,7 +245,7 @@ def _key(recipe: Recipe) -> str:
 
 
 @contextmanager
-def _locked(path: Path) -> Iterator[None]:
+def locked(path: Path) -> Iterator[None]:
     """One process at a time; a dead one's lock is free."""
     with path.open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
@@ -255,7 +255,7 @@ def _locked(path: Path) -> Iterator[None]:
 def install_once(home: Path, install: Callable[[], None]) -> None:
     """Have a folder that an installation has made whole; it is begun anew where one was cut off."""
     home.parent.mkdir(parents=True, exist_ok=True)
-    with _locked(home.with_name(f"{home.name}.lock")):
+    with locked(home.with_name(f"{home.name}.lock")):
         if not (home / "whole").exists():
             shutil.rmtree(home, ignore_errors=True)
             install()
@@ -312,7 +312,7 @@ class Apt:
             "Dir::Etc::sourceparts": folder / "sources",
             "Dir::State::lists": folder / "lists",
             "Dir::Cache": folder / "cache",
-            "Debug::NoLocking": 1,  # this machine's dpkg is only read; ours is locked by _locked
+            "Debug::NoLocking": 1,  # this machine's dpkg is only read; ours is locked by `locked`
             "APT::Sandbox::User": "" if os.getuid() else "root",
         }
         text = "".join(f'{name} "{value}";\n' for name, value in settings.items())

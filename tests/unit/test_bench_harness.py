@@ -40,6 +40,7 @@ def test_evidence_of_several_processes_is_in_one_file(tmp_path):
     assert marks[1] > marks[0]
 
 
+@pytest.mark.linux
 def test_cpu_and_memory_of_a_tree_with_its_ended_children():
     code = ("import subprocess, sys, time\n"
             "burn = 'import time\\nwhile time.process_time() < 0.2: pass'\n"
@@ -192,6 +193,7 @@ def test_the_server_that_jobs_call_answers_them(monkeypatch, tmp_path):
     assert [bool(at) for at in evidence.marks_of(path)] == [False, True]
 
 
+@pytest.mark.linux
 def test_callboard_alone_is_measured_on_both_stores():
     command = [sys.executable, str(PEERS.parent / "alone.py"), "--jobs", "200", "--pings", "3"]
     told = subprocess.run(command, capture_output=True, text=True, check=True, timeout=100).stdout
