@@ -81,3 +81,25 @@ def test_a_bell_is_heard(tmp_path):
 @pytest.mark.skipif(WINDOWS, reason="test_portable_service.py")
 def test_a_service_is_refused_with_what_to_do_instead(laptop):
     assert "`callboard init` writes a unit" in laptop.run("callboard service install", code=2)
+
+
+CLOSES = """
+import signal, threading
+from callboard.backends.system import outlast_console, windows
+
+heard = threading.Event()
+signal.signal(signal.SIGTERM, lambda *_: heard.set())
+with outlast_console():
+    closing = threading.Thread(target=windows._handlers[-1], args=(2,))  # as Windows calls it: CTRL_CLOSE_EVENT
+    closing.start()
+    while not heard.wait(0.1):
+        pass
+    closing.join(0.5)
+    assert closing.is_alive(), "Windows ends the process when that returns"
+closing.join()
+"""
+
+
+@pytest.mark.skipif(not WINDOWS, reason="a terminal sends SIGHUP")
+def test_a_console_that_closes_is_a_stop_that_is_waited_for():
+    subprocess.run([sys.executable, "-c", CLOSES], check=True, stdin=subprocess.DEVNULL, timeout=WAIT_S)

@@ -78,7 +78,7 @@ class Console:
 
     def __init__(self, windows, line, folder, **env):
         self._terminal, its_end = pty.openpty()
-        fcntl.ioctl(its_end, termios.TIOCSWINSZ, struct.pack("4H", 50, 200, 0, 0))
+        fcntl.ioctl(its_end, termios.TIOCSWINSZ, struct.pack("4H", 50, 600, 0, 0))  # no line is broken
         words = line.partition("#")[0].split()
         self.process = subprocess.Popen(["setsid", "--ctty", "--wait", windows.wine, *words], cwd=folder,
                                         env=windows.env | {"TERM": "xterm"} | env, stdin=its_end, stdout=its_end,
