@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import random
 import threading
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -69,6 +70,7 @@ class Parts:
         replays: which broadcasts came: outlives the actor that hears them.
         answer: the answer to what the node knows without an actor (its jobs, its events); None to anything else.
         has_ended: whether the node of a boot id is proven to be dead (`callboard.core.lives`).
+        draw: a random number in [0, 1), for jitter; a simulation has seeded ones.
         epoch: one cell: the epoch this node leads in, for events.
         deposed: one cell: the boot id of the node that led before this one; "" if that was this one itself.
         led: the epochs that this node has led in: its Dispatcher speaks of jobs of these only.
@@ -100,6 +102,7 @@ class Parts:
     replays: Replays = field(default_factory=Replays)
     answer: Callable[[Message], Message | None] = _no_answer
     has_ended: Callable[[str], bool] = _no_proof
+    draw: Callable[[], float] = random.random
     epoch: list[int] = field(default_factory=lambda: [0])
     deposed: list[str] = field(default_factory=lambda: [""])
     led: set[int] = field(default_factory=set[int])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from typing import assert_never
 
 from callboard.actors.base import CLUSTER, DISPATCHER, SCHEDULER, SUPERVISOR, Actor, Parts, handles
@@ -76,7 +75,7 @@ class Elector(Actor):
     def _step(self, event: election.Event) -> None:
         if not self.parts.config.lead:  # whatever the watch or the Dispatcher says
             return
-        self._state, actions = election.step(self._state, event, self.now(), random.random())  # noqa: S311 - spread only
+        self._state, actions = election.step(self._state, event, self.now(), self.parts.draw())
         for action in actions:
             self._perform(action)
 

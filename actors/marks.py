@@ -38,8 +38,10 @@ class Marks:
         started_s: when what ran at the last look was started.
     """
 
-    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[Marked], None]) -> None:
-        """`answer` tells the Worker, from the I/O thread."""
+    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[Marked], None],
+                 draw: Callable[[], float] = random.random) -> None:
+        """`answer` tells the Worker, from the I/O thread; `draw` is for jitter."""
+        self._draw = draw
         self._store = store
         self._executor = executor
         self._answer = answer
@@ -132,7 +134,7 @@ class Marks:
         if message.error:
             first_s, longest_s = RETRY_S
             pause_s = min(longest_s, max(first_s, self.retry_s * 2))
-            self.retry_s = pause_s * random.uniform(0.7, 1.0)  # noqa: S311 - jitter
+            self.retry_s = pause_s * (0.7 + 0.3 * self._draw())
             self._asked = {**asking, **self._asked}
             return False
         self.retry_s = 0.0

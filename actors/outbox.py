@@ -27,8 +27,10 @@ RETRY_S = (0.05, 2.0)
 class Outbox:
     """A Worker's outcomes. A batch stays here until the store has answered: what is sent twice counts once there."""
 
-    def __init__(self, store: JobStore, answer: Callable[[Finished], None]) -> None:
-        """`answer` tells the Worker, from the I/O thread."""
+    def __init__(self, store: JobStore, answer: Callable[[Finished], None],
+                 draw: Callable[[], float] = random.random) -> None:
+        """`answer` tells the Worker, from the I/O thread; `draw` is for jitter."""
+        self._draw = draw
         self._store = store
         self._answer = answer
         self._waiting: list[Outcome] = []
@@ -75,7 +77,7 @@ class Outbox:
     def failed(self) -> float:
         """The store could not take the batch: seconds until it is to be sent again, with jitter; 0: it never is."""
         first_s, longest_s = RETRY_S
-        self.retry_s = min(longest_s, max(first_s, self.retry_s * 2)) * random.uniform(0.7, 1.0)  # noqa: S311 - jitter
+        self.retry_s = min(longest_s, max(first_s, self.retry_s * 2)) * (0.7 + 0.3 * self._draw())
         self._under_way = False
         if self._over:
             self._over = False

@@ -36,7 +36,7 @@ class Running(Actor):
         self._held: dict[Token, TakenJob] = {}
         self._begun: dict[Token, TakenJob] = {}  # by the bells' thread; this actor moves them into `_held`
         self._life_io: IoThread | None = None
-        self._marks = Marks(parts.store, self._executor, self.tell_self)
+        self._marks = Marks(parts.store, self._executor, self.tell_self, parts.draw)
         self._look_at_s = math.inf
         self._mark_error = ""
         self._reported_s = -PROGRESS_S

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.surveys import Kept, complete, keep, merge
+from callboard.core.surveys import KEEP_FROM, Kept, complete, keep, merge
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
@@ -14,8 +14,9 @@ if TYPE_CHECKING:
 class Surveys:
     """Of one Dispatcher, by its own thread only."""
 
-    def __init__(self, store: JobStore) -> None:
-        """Know nothing."""
+    def __init__(self, store: JobStore, keep_from: int = KEEP_FROM) -> None:
+        """Know nothing. From `keep_from` sessions on, only those that changed are read."""
+        self._keep_from = keep_from
         self._store = store
         self._kept = Kept()
 
@@ -31,7 +32,7 @@ class Surveys:
         """As `LeaderStore.survey`, with all sessions; `counters`: theirs are wanted as they are now."""
         if counters:
             self._kept = self._kept._replace(number=0)
-        survey = self._store.survey(epoch, ready_limit, self._kept.known)
+        survey = self._store.survey(epoch, ready_limit, self._kept.known(self._keep_from))
         kept = merge(self._kept, survey)
         if kept is None:
             survey = self._store.survey(epoch, ready_limit, 0)

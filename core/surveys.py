@@ -29,10 +29,9 @@ class Kept(NamedTuple):
     number: int = 0
     views: Mapping[SessionId, SessionView] = MappingProxyType({})
 
-    @property
-    def known(self) -> int | None:
-        """What to tell the store with the next survey."""
-        return self.number if len(self.views) >= KEEP_FROM else None
+    def known(self, keep_from: int) -> int | None:
+        """What to tell the store with the next survey; with fewer sessions than `keep_from`, all are read."""
+        return self.number if len(self.views) >= keep_from else None
 
 
 def keep(number: int, sessions: Iterable[SessionView]) -> Kept:
