@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
+from callboard.actors import dispatcher
+from callboard.actors.leading import Leading
 from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow
 from callboard.backends.store.memory.table import Table
@@ -23,6 +25,10 @@ def no_epoch_check(patch):
 
 def trust_from_the_reply(patch):
     patch(election._Step, "_started_s", lambda self: self.now_s)
+
+
+def a_leader_never_looks_at_its_trust(patch):
+    patch(Leading, "_trusted", lambda self: self._term is not None)
 
 
 def begin_term_for_anybody(patch):
@@ -90,7 +96,7 @@ def session_ends_without_its_rows(patch):
 
 
 def no_rescue(patch):
-    patch(sim_node, "observe", lambda watch, *_, **__: (watch, ()))
+    patch(dispatcher, "observe", lambda watch, *_, **__: (watch, ()))
 
 
 def no_isolation(patch):
@@ -122,11 +128,11 @@ def careful_jobs_do_not_wait_for_their_mark(patch):
 
 
 def all_that_was_taken_is_charged(patch):
-    patch(JobRow, "holding", property(lambda self: HOLDING.fget(self)._replace(started=True)))
+    patch(JobRow, "holding", lambda self, **how: HOLDING(self, **how)._replace(started=True))
 
 
 def nothing_is_ever_charged(patch):
-    patch(JobRow, "holding", property(lambda self: HOLDING.fget(self)._replace(started=False)))
+    patch(JobRow, "holding", lambda self, **how: HOLDING(self, **how)._replace(started=False))
 
 
 def doubts_are_not_counted(patch):
@@ -134,7 +140,7 @@ def doubts_are_not_counted(patch):
 
 
 def once_is_as_often_as_others(patch):
-    patch(JobRow, "holding", property(lambda self: HOLDING.fget(self)._replace(once=False)))
+    patch(JobRow, "holding", lambda self, **how: HOLDING(self, **how)._replace(once=False))
 
 
 def paused_processes_count_as_dead(patch):
@@ -158,6 +164,7 @@ MUTANTS = (
     lease_from_the_reply, finish_by_id_alone, token_used_again,
     token_goes_round, charge_at_assign, losses_not_counted, assigned_rows_are_charged,
     session_ends_without_its_rows, no_rescue, no_isolation, lost_replies_do_not_heal, known_ids_are_pushed_again,
+    a_leader_never_looks_at_its_trust,
 )
 
 

@@ -48,7 +48,7 @@ MUTANTS = (
 )
 
 
-RARE = {an_order_outlives_its_epoch: (191, 273), a_job_overtakes_one_that_is_ready: (93, 126)}
+RARE = {an_order_outlives_its_epoch: (53,), a_late_ring_starts_a_job_again: (116,)}
 
 
 @each(MUTANTS)

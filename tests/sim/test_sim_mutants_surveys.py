@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
+from callboard.actors import surveys
 from callboard.backends.store.memory import operators
 from callboard.backends.store.memory.changes import Changes
 from callboard.backends.store.memory.table import Table
-from callboard.testing.simulation import node as sim_node
 
 
 def _unnoted(patch, owner, name):
@@ -37,13 +37,13 @@ def a_drained_node_is_not_noted(patch):
 
 
 def sessions_that_ended_are_kept(patch):
-    merge = sim_node.merge
+    merge = surveys.merge
 
     def trusting(kept, survey):
         return merge(kept, survey) or merge(kept, survey._replace(live=len({*kept.views, *(
             view.session for view in survey.sessions)})))
 
-    patch(sim_node, "merge", trusting)
+    patch(surveys, "merge", trusting)
 
 
 MUTANTS = (what_a_session_gets_is_not_noted, what_a_session_is_rid_of_is_not_noted, a_drained_node_is_not_noted,

@@ -35,9 +35,9 @@ def test_the_faults_bite():
     """A run in which nothing went wrong shows nothing."""
     happened = sum(map(happened_in, range(15)), Counter())
     needed = (
-        "CRASH", "is paused", "is frozen", "has stopped", "is forgotten", "end_session", "lost session", "steps down",
-        "resigns", "assign: StaleEpoch", "survey: StaleEpoch", "begin_term: TermRefused", "beat: SessionEnded",
-        "take: SessionEnded", "open_session: Conflict", "stale", "heals", "may not start",
+        "CRASH", "is paused", "is frozen", "has stopped", "is forgotten", "end_session", "lost session",
+        "elector.stepped_down", "assign: StaleEpoch", "survey: StaleEpoch", "begin_term: TermRefused",
+        "beat: SessionEnded", "take: SessionEnded", "open_session: Conflict", "stale", "heals", "may not start",
         "mark_started", "is in doubt", "fire_ticks", "retry", "buries",
         "advance_flows", "add_steps", "flow_news: StaleEpoch", "advance_gates",
     )

@@ -15,7 +15,6 @@ from callboard.core.election import margin_s
 from callboard.core.errors import QueueError
 from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
 from callboard.core.runs import EndKind
-from callboard.core.surveys import keep
 from callboard.core.waits import FLOW_NAME, is_member
 
 from .flowchecks import FlowChecks
@@ -23,23 +22,24 @@ from .gatechecks import GateChecks
 from .seen import Seen, seen, touched
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.records import Term
-    from callboard.core.surveys import Kept
+    from callboard.core.records import SessionView, Term
 
     from .lease import Lease
     from .world import Call, Process, World
 
 SESSION_TTL_S = 3.0
 LEASE_TTL_S = 3.0
+ALONE_S = 30.0
+"""An isolated job may have company when it has waited, or run, for so long."""
 S = JobState
 SETTLED = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED, S.WAITING})  # who waits for others: `FlowChecks.unsettled`
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 CHARGES_ATTEMPT = frozenset({OutcomeKind.COMPLETED, OutcomeKind.RETRY, OutcomeKind.FAILED})
-FENCED = frozenset({"begin_term", "promote", "survey", "assign", "end_session", "fire_ticks", "flow_news",
-                    "advance_flows", "gates", "advance_gates"})
+FENCED = frozenset({"begin_term", "promote_due", "survey", "look", "assign", "end_session", "fire_ticks", "prune",
+                    "flow_news", "advance_flows", "gates", "advance_gates"})
 
 
 class Violation(AssertionError):
@@ -64,6 +64,8 @@ class Checks:
         self.over: set[SessionId] = set()
         self.completed: set[Token] = set()
         self.unnoted = False  # a node of a version that notes no changes was there
+        self.late_requests = bool(world.network.doubled or world.network.late)
+        self._isolating_s = math.inf  # when a job first had to run alone
         self.acknowledged: set[str] = set()
         self.lives: dict[str, Process] = {}
         self._nodes: dict[SessionId, str] = {}
@@ -87,12 +89,18 @@ class Checks:
 
     def trusts(self, node: str, term: Term, until_s: float, lease: Lease) -> None:
         """A node will act as leader until then (world's time), whatever it hears or does not hear meanwhile."""
-        held = lease.ends_at if lease.in_force() == term else self.world.now
+        held = lease.ends_at if lease.leader() == term else self.world.now
         self.need(term.number in lease.excused or until_s <= max(held, self.world.now),
                   "{} trusts term {} until {:.3f}, but the lease ends at {:.3f}", node, term.number, until_s, held)
 
-    def buries(self, node: str, boot_id: str) -> None:
-        """A node is about to end what another one holds, because that is dead."""
+    def closes(self, by: str, session: SessionId) -> None:
+        """The node of that boot id is about to close a session: its own, or a dead node's."""
+        if self._nodes[session] != by:
+            self.buries(by, self._nodes[session])
+
+    def buries(self, by: str, boot_id: str) -> None:
+        """The node of that boot id is about to end what another one holds, because that is dead."""
+        node = self.lives[by].name
         self.world.tell(node, "buries", boot_id)
         self.need(not self.lives[boot_id].alive, "{} takes {} for dead, which lives", node, boot_id)
 
@@ -131,12 +139,11 @@ class Checks:
         if kind is EndKind.COMPLETED:
             self.completed.add(job.token)
 
-    def keeps(self, node: str, kept: Kept) -> None:
+    def keeps(self, node: str, kept: Sequence[SessionView], real: Sequence[SessionView]) -> None:
         """A leader has read what changed of the sessions: now it knows all of them as they are, but for their beats."""
-        now = keep(0, self.store.sessions()).views
-        same = kept.views.keys() == now.keys() and all(
-            view._replace(counter=0) == now[session]._replace(counter=0) for session, view in kept.views.items())
-        self.need(same or self.unnoted, "{} keeps views {}, and they are {}", node, kept.views, now)
+        if kept != real and not self.unnoted:
+            known, now = ({view.session: view._replace(counter=0) for view in views} for views in (kept, real))
+            self.need(known == now, "{} keeps views {}, and they are {}", node, known, now)
 
     # What is seen of the store
 
@@ -212,6 +219,8 @@ class Checks:
             self.need(new.doubts <= 1, "{} is in doubt twice", job_id)
             self._unfinished += (new.state not in SETTLED) - (old is not None and old.state not in SETTLED)
             rows[job_id] = new
+            if new.losses >= 2:
+                self._isolating_s = min(self._isolating_s, self.world.now)
             self.flows.changed(job_id, old, new)
             self.gates.changed(job_id, old, new)
         if len(table) != len(rows):
@@ -229,10 +238,11 @@ class Checks:
         for view in self.store.sessions():
             self.need(view.held == by_session[view.session], "session {}: {} held, {} rows", view.session, view.held,
                       by_session[view.session])
-        for row in held:
-            if row.losses >= 2:
-                self.need(by_session[row.session] == 1, "session {} runs something beside an isolated job",
-                          row.session)
+        for session, isolated in Counter(row.session for row in held if row.losses >= 2).items():
+            self.need(isolated == 1, "session {} has two isolated jobs", session)
+            # That it is alone is the leader's doing: a plan that comes late knows nothing of it.
+            excused = self.late_requests or self.world.now >= self._isolating_s + ALONE_S
+            self.need(excused or by_session[session] == 1, "session {} runs something beside an isolated job", session)
 
     def _capacities(self) -> None:
         for view in self.store.sessions():
@@ -413,7 +423,7 @@ def _retried(checks: Checks, old: Seen | None, new: Seen, _about: Any, _newest: 
 
 
 RULES: dict[str, Any] = {
-    "push": _pushed, "promote": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
+    "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
     "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
     "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written, "advance_flows": _advanced,
     "advance_gates": _let_in,

@@ -1,6 +1,7 @@
-"""A world in one thread: virtual time, calls that may be lost, late or doubled, processes that pause and die.
+"""A world of virtual time: calls that may be lost, late or doubled, processes that pause and die.
 
-An activity is a generator that yields what it waits for: `Sleep`, `Wait` (for a signal) or `Call`. One seed, one story.
+An activity is a generator that yields what it waits for: `Sleep`, `Wait` (for a signal) or `Call`. The actors'
+code is no generator: it is begun as work, and waits by `World.wait`. One seed, one story.
 """
 
 from __future__ import annotations
@@ -12,6 +13,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from callboard.core.errors import QueueError, StoreUnavailable
+
+from .threads import Died, Threads
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -42,7 +45,6 @@ class Call(NamedTuple):
         name: of the act, for the checks and the story.
         act: what the server does when the request arrives; once a copy.
         about: what the checks need to know of the request.
-        late: told what came after the caller had given up.
     """
 
     server: Server
@@ -50,7 +52,6 @@ class Call(NamedTuple):
     act: Callable[[], Any]
     about: Any = None
     timeout_s: float = 1.0
-    late: Callable[[Any], None] | None = None
 
 
 class Signal:
@@ -76,7 +77,7 @@ class Process:
         self.alive = True
         self.paused = False
         self.deferred: list[Callable[[], None]] = []
-        self.activities: list[Activity] = []
+        self.waiting: list[Callable[[], None]] = []  # each lets work go on that waits
 
     def do(self, action: Callable[[], None]) -> None:
         """Now; after the pause; or never."""
@@ -94,6 +95,8 @@ class Process:
     def kill(self) -> None:
         self.alive = False
         self.deferred.clear()
+        for go_on in tuple(self.waiting):
+            go_on()
 
 
 @dataclass
@@ -132,6 +135,7 @@ class World:
         self.execute: Callable[[str, Call], Any] = lambda _caller, call: call.act()
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
+        self.threads = Threads()
 
     # Clock, as `callboard.core.ports.Clock`
 
@@ -154,12 +158,16 @@ class World:
     def run_until(self, done: Callable[[], bool], limit_s: float) -> bool:
         """Go on until done or for so long; whether it was done."""
         end = self.now + limit_s
-        while not done():
-            if not self._agenda or self._agenda[0][0] > end:
+
+        def step() -> bool:
+            if done() or not self._agenda or self._agenda[0][0] > end:
                 return False
             self.now, _, action = heapq.heappop(self._agenda)
             action()
-        return True
+            return True
+
+        self.threads.run(step)
+        return done()
 
     def tell(self, who: str, what: str, detail: Any = "") -> None:
         """A line of the story."""
@@ -168,10 +176,52 @@ class World:
     def chance(self, probability: float) -> bool:
         return probability > 0 and self.random.random() < probability
 
+    def lag(self) -> float:
+        """How long a thread takes to wake: so messages between actors come in any order."""
+        if self.chance(self.network.slow / 10):
+            return self.random.uniform(0.001, 0.05)
+        return self.random.random() * 0.0002
+
+    # Work that waits
+
+    def begin(self, process: Process, work: Callable[[], None]) -> None:
+        """Run code of the process that may `wait`, in a moment."""
+        def start() -> None:
+            if process.paused:  # by other work of this very instant
+                self.begin(process, work)
+            elif process.alive:
+                work()
+
+        self.timer(process, self.lag(), lambda: self.threads.begin(start))
+
+    def wait(self, process: Process, awaited: Sleep | Wait | Call) -> Any:
+        """From such code: what an activity does by `yield`. Returns the reply, or raises it.
+
+        Raises:
+            Died: Raised when the process dies meanwhile.
+        """
+        seat, replies = self.threads.working, list[Any]()
+        if seat is None:
+            raise RuntimeError(f"{process.name} waits where it must not, as in a handler of a Worker: {awaited}")
+
+        def go_on(reply: Any = None) -> None:
+            replies.append(reply)
+            process.waiting.remove(go_on)
+            self.threads.go_on(seat)
+
+        if process.alive:
+            process.waiting.append(go_on)
+            self._await(process, awaited, go_on)
+            self.threads.wait(seat)
+        if not process.alive:
+            raise Died
+        if isinstance(replies[0], Exception):
+            raise replies[0]
+        return replies[0]
+
     # Activities
 
     def spawn(self, process: Process, activity: Activity) -> None:
-        process.activities.append(activity)
         self._go_on(process, activity, None)
 
     def _go_on(self, process: Process, activity: Activity, value: Any) -> None:
@@ -180,11 +230,12 @@ class World:
         try:
             awaited = activity.throw(value) if isinstance(value, Exception) else activity.send(value)
         except StopIteration:
-            process.activities.remove(activity)
             return
+        self._await(process, awaited, lambda result: self._go_on(process, activity, result))
 
+    def _await(self, process: Process, awaited: Sleep | Wait | Call, go_on: Callable[[Any], None]) -> None:
         def wake(result: Any = None) -> None:
-            process.do(lambda: self._go_on(process, activity, result))
+            process.do(lambda: go_on(result))
 
         match awaited:
             case Sleep(seconds):
@@ -228,8 +279,6 @@ class World:
             if open_:
                 open_.clear()
                 wake(result)
-            elif call.late is not None:
-                call.late(result)
 
         def give_up() -> None:
             if open_:

@@ -1,0 +1,34 @@
+"""What the parts of a node see of it: its world, its processes and its clock."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from callboard.backends.store.memory import MemoryStore
+    from callboard.core.messages import Message
+    from callboard.core.records import NodeInfo
+
+    from .bells import SimulatedBells
+    from .checks import Checks
+    from .lease import Lease
+    from .world import Process, Server, World
+
+
+class Home(Protocol):
+    """A node in its present life: `children` runs on while `main` is paused."""
+
+    name: str
+    info: NodeInfo
+    old: bool
+    skew_s: float
+    world: World
+    store: MemoryStore
+    store_server: Server
+    lease: Lease
+    bells: SimulatedBells
+    checks: Checks
+    main: Process
+    children: Process
+
+    def overhear(self, name: str, message: Message) -> bool: ...

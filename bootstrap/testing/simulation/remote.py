@@ -1,0 +1,116 @@
+"""Store and lease as the actors see them: each act is a call in the world, and the checks hear what it is about."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.records import Characteristics
+
+from .checks import FENCED
+from .world import Call
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.ports import Bell
+    from callboard.core.records import Epoch, SessionId, SessionView, Survey, TakenJob, Term
+
+    from .home import Home
+
+
+class RemoteStore:
+    """A `JobStore`, for one actor or for several.
+
+    Attributes:
+        before: told the name of each act, before it is asked for.
+        surveyed: the sessions as they were when the last survey was made.
+    """
+
+    def __init__(self, node: Home) -> None:
+        self._node, self._store, self._process, self._boot_id = node, node.store, node.main, node.info.boot_id
+        self._sure = node.world.chance(0.5)  # actors poll less where they trust the bells
+        self.characteristics = node.store.characteristics._replace(orders=not node.old)
+        self.before: Callable[[str], None] | None = None
+        self.surveyed: tuple[SessionView, ...] = ()
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        return partial(self._ask, name, getattr(self._store, name))
+
+    def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
+        def act(*args: Any) -> tuple[Survey, tuple[SessionView, ...]]:
+            return self._store.survey(*args), self._store.sessions()
+
+        survey: Survey
+        survey, self.surveyed = self._ask("survey", act, epoch, ready_limit, known)
+        return survey
+
+    def _ask(self, name: str, act: Callable[..., Any], *args: Any, **more: Any) -> Any:
+        if self.before is not None:
+            self.before(name)
+        sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a late copy is of what was sent
+        call = Call(self._node.store_server, name, partial(act, *sent, **more), self._about(name, sent))
+        return self._node.world.wait(self._process, call)
+
+    def _about(self, name: str, args: list[Any]) -> Any:
+        """What the checks need to know of an act."""
+        if name in FENCED:
+            return self._boot_id, tuple(args[:2]) if name == "end_session" else args[0]
+        if name == "close_session":
+            self._node.checks.closes(self._boot_id, args[0])
+        if name in {"beat", "take", "close_session"}:
+            return args[0]
+        if name == "mark_started":
+            return tuple(args[:2])
+        return args[1] if name == "finish" else None
+
+    # Bells: none of these waits for the store
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+        self._node.bells.listener = self._process
+        return self._store.listen(topic, callback)
+
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+        self._node.bells.listener = self._process
+        return self._store.hear(session, pool, callback)
+
+    def ring(self, topic: str) -> None:
+        self._store.ring(topic)
+
+    def rings_surely(self) -> bool:
+        return self._sure
+
+
+class RemoteLease:
+    """A `ClusterBackend`."""
+
+    cluster_id = "sim"
+    characteristics = Characteristics("lease", "no: it may forget", "yes", ())
+
+    def __init__(self, node: Home) -> None:
+        self._node, self._process, self._boot_id = node, node.main, node.info.boot_id
+        self._timeout_s = node.world.random.choice((1.0, 1.0, 4.0))  # the longer one outlasts the Elector's patience
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        return partial(self._ask, name)
+
+    def resign(self, term: Term) -> None:
+        if term.owner != self._boot_id:
+            self._node.checks.buries(self._boot_id, term.owner)
+        self._ask("resign", term)
+
+    def watch(self, callback: Callable[[], None]) -> Bell:
+        return self._listen("terms", callback)
+
+    def subscribe(self, callback: Callable[[bytes], None]) -> Bell:
+        """Nobody broadcasts here."""
+        return self._listen("broadcasts", partial(callback, b""))
+
+    def _listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+        self._node.bells.listener = self._process
+        return self._node.bells.listen(topic, callback)
+
+    def _ask(self, name: str, *args: Any) -> Any:
+        lease = self._node.lease
+        call = Call(lease, name, partial(getattr(lease, name), *args), timeout_s=self._timeout_s)
+        return self._node.world.wait(self._process, call)
