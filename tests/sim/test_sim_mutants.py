@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import math
+
 from simmutants import each, expect_caught
 
 from callboard.actors import dispatcher
+from callboard.actors.heartbeat import Heartbeat
 from callboard.actors.leading import Leading
+from callboard.actors.marks import Marks
+from callboard.actors.worker import Worker
 from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow
 from callboard.backends.store.memory.table import Table
 from callboard.core import election, lifecycle
-from callboard.core.lives import GONE, has_ended, life_of
+from callboard.core.lives import has_ended, life_of
+from callboard.core.messages import LeaseExtended
 from callboard.core.records import Epoch, JobState, Released, Token
-from callboard.testing.simulation import node as sim_node
-from callboard.testing.simulation import worker as sim_worker
-from callboard.testing.simulation.machine import Machine
+from callboard.testing.simulation import machine
 
 HOLDING = JobRow.holding
 
@@ -41,12 +45,13 @@ def begin_term_for_anybody(patch):
 
 
 def children_ignore_the_lease(patch):
-    patch(sim_node.Node, "may_start", lambda _self: True)
+    extended = Worker.lease_extended
+    patch(Worker, "lease_extended", lambda self, message: extended(self, LeaseExtended(math.inf, message.held)))
 
 
 def lease_from_the_reply(patch):
-    extend = sim_node.Node.extend
-    patch(sim_node.Node, "extend", lambda self, _started_s: extend(self, self.boot_s()))
+    extend = Heartbeat._extend
+    patch(Heartbeat, "_extend", lambda self, _started_s, *held: extend(self, self.now(), *held))
 
 
 def finish_by_id_alone(patch):
@@ -90,6 +95,7 @@ def assigned_rows_are_charged(patch):
 def session_ends_without_its_rows(patch):
     def end(self, session, _now_ms, _error):
         del self.sessions[session.session], self.session_of_node[session.info.node]
+        self.changes.forget(session.session)
         return Released(0, 0)
 
     patch(Table, "end", end)
@@ -104,8 +110,7 @@ def no_isolation(patch):
 
 
 def lost_replies_do_not_heal(patch):
-    take = MemoryStore.take
-    patch(MemoryStore, "take", lambda self, session, queues, _holding=None: take(self, session, queues, None))
+    patch(Worker, "_heal", Worker._take)
 
 
 def known_ids_are_pushed_again(patch):
@@ -113,18 +118,11 @@ def known_ids_are_pushed_again(patch):
 
 
 def marks_do_not_arrive(patch):
-    patch(MemoryStore, "mark_started", lambda _self, _session, _jobs: ())
+    patch(MemoryStore, "mark_started", lambda _self, _session, _jobs, _meanwhile: ())
 
 
 def careful_jobs_do_not_wait_for_their_mark(patch):
-    def start_at_once(self, _session):
-        if self.cautious and len(self.running) < sim_worker.SLOTS:
-            job = self.cautious.popleft()
-            self.given += 1
-            self.node.children.do(lambda: self._start_given(job))
-        yield from ()
-
-    patch(sim_worker.Worker, "_mark_first", start_at_once)
+    patch(Marks, "ask", lambda self, tokens, _held: self._executor.admit(tokens))
 
 
 def all_that_was_taken_is_charged(patch):
@@ -144,16 +142,17 @@ def once_is_as_often_as_others(patch):
 
 
 def paused_processes_count_as_dead(patch):
-    def started_of(self, pid):
-        process, started = self._running.get(pid, (None, GONE))
-        return started if process is not None and process.alive and not process.paused else GONE
+    observe = dispatcher.observe
 
-    patch(Machine, "started_of", started_of)
+    def impatient(watch, readings, *args, **more):
+        return observe(watch, {session: one._replace(ttl_s=one.ttl_s / 2) for session, one in readings.items()},
+                       *args, **more)
+
+    patch(dispatcher, "observe", impatient)
 
 
 def processes_of_other_machines_count_as_dead(patch):
-    patch(Machine, "has_ended",
-          lambda self, boot_id: has_ended(boot_id, life_of(boot_id).space, self.started_of))
+    patch(machine, "has_ended", lambda boot_id, _space, started: has_ended(boot_id, life_of(boot_id).space, started))
 
 
 MUTANTS = (

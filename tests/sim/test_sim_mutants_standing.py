@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
+from callboard.actors.takes import Takes
 from callboard.backends.store.memory import base, leader, standing
 from callboard.backends.store.memory.table import Table
-from callboard.testing.simulation.worker import Worker
 
 
 def an_order_outlives_its_epoch(patch):
@@ -38,8 +38,13 @@ def what_waits_for_others_is_given(patch):
 
 
 def a_late_ring_starts_a_job_again(patch):
-    patch(Worker, "given_by_push", lambda self, session, job: session == self.node.session and self.accept(
-        [job], healed=True))
+    call = Takes._call
+
+    def forgetful(self, *args):
+        call(self, *args)
+        self._healed.clear()
+
+    patch(Takes, "_call", forgetful)
 
 
 MUTANTS = (
@@ -48,9 +53,6 @@ MUTANTS = (
 )
 
 
-RARE = {an_order_outlives_its_epoch: (53,), a_late_ring_starts_a_job_again: (116,)}
-
-
 @each(MUTANTS)
 def test_the_mutant_is_caught(mutant, monkeypatch):
-    expect_caught(mutant, monkeypatch, first=RARE.get(mutant, ()))
+    expect_caught(mutant, monkeypatch)

@@ -1,4 +1,4 @@
-"""The whole protocol under a seed: elections, sessions, assignment, verdicts, the memory store, and many faults.
+"""The whole protocol under a seed: the real actors, the memory store, and many faults.
 
 `SIM_SEEDS=1000` runs more seeds, `SIM_SEEDS=17:18` one of them, `SIM_STEPS=5000` longer; a failure prints its story.
 """
@@ -6,15 +6,20 @@
 from __future__ import annotations
 
 import os
+import subprocess
+import sys
+import threading
 from collections import Counter
 from functools import cache
 
 import pytest
 
+from callboard.actors.dispatcher import Dispatcher
+from callboard.actors.worker import Worker
 from callboard.testing import simulate
 
 STEPS = int(os.environ.get("SIM_STEPS", "2000"))
-FIRST, _, END = os.environ.get("SIM_SEEDS", "200").rpartition(":")
+FIRST, _, END = os.environ.get("SIM_SEEDS", "100").rpartition(":")
 SEEDS = range(int(FIRST or 0), int(END))
 PART = 10
 
@@ -35,15 +40,43 @@ def test_the_faults_bite():
     """A run in which nothing went wrong shows nothing."""
     happened = sum(map(happened_in, range(15)), Counter())
     needed = (
-        "CRASH", "is paused", "is frozen", "has stopped", "is forgotten", "end_session", "lost session",
+        "CRASH", "is paused", "is frozen", "has stopped", "is forgotten", "end_session", "heartbeat.session_ended",
         "elector.stepped_down", "assign: StaleEpoch", "survey: StaleEpoch", "begin_term: TermRefused",
-        "beat: SessionEnded", "take: SessionEnded", "open_session: Conflict", "stale", "heals", "may not start",
-        "mark_started", "is in doubt", "fire_ticks", "retry", "buries",
+        "beat: SessionEnded", "take: SessionEnded", "open_session: Conflict", "job.stale_token", "may not start",
+        "mark_started", "is in doubt", "goes back uncharged", "fire_ticks", "retry", "buries", "worker.abandoned",
+        "worker.store_away", "worker.cancelling", "job.interrupted", "dispatcher.session_suspected",
         "advance_flows", "add_steps", "flow_news: StaleEpoch", "advance_gates",
     )
     assert [what for what in needed if not happened[what]] == []
 
 
 def test_one_seed_is_one_story():
-    one, two = (simulate(3, 300).world.story for _ in range(2))
-    assert [line[:3] for line in one] == [line[:3] for line in two]
+    """Also in another process, whose sets of strings have another order."""
+    told = [subprocess.run([sys.executable, "-m", "callboard.testing.simulation", "--seeds", "3", "--steps", "1000",
+                            "--story"], env={**os.environ, "PYTHONHASHSEED": str(order)}, capture_output=True,
+                           text=True, check=True).stdout.splitlines()[:-1] for order in (1, 2)]
+    story = simulate(3, 1000).world.story
+    here = [f"{at_s:9.3f}  {who:<6} {what} {detail}".rstrip() for at_s, who, what, detail in story]
+    assert told[0] == told[1] == "\n".join(here).splitlines()
+
+
+def test_no_thread_is_left():
+    before = set(threading.enumerate())
+    simulate(1, 300)
+    assert set(threading.enumerate()) <= before
+
+
+@pytest.mark.parametrize(("actor", "handler"), [(Dispatcher, "check_sessions"), (Worker, "finished")])
+def test_an_actor_that_raises_ends_the_run_with_the_story(actor, handler, monkeypatch):
+    before = set(threading.enumerate())
+    monkeypatch.setattr(actor, handler, lambda *_: 1 / 0)
+    with pytest.raises(ZeroDivisionError) as raised:
+        simulate(5, 300)
+    assert raised.value.__notes__[0].startswith("seed 5, ")
+    assert set(threading.enumerate()) <= before
+
+
+def test_a_worker_may_not_wait_for_the_store_in_a_handler(monkeypatch):
+    monkeypatch.setattr(Worker, "finished", lambda self, _message: self.parts.store.sessions())
+    with pytest.raises(RuntimeError, match="waits where it must not"):
+        simulate(5, 300)

@@ -54,9 +54,12 @@ class Checks:
         self.rows: dict[str, Seen] = {}
         self._touched = touched(store)
         self._unfinished = 0
+        self._done: bool | None = None  # what `all_done` found, until an act may have changed it
         self.owners: dict[int, str] = {}
         self.newest = Token(0, 0)
         self.issued: set[Token] = set()
+        self._submitted: set[Token] = set()
+        self.stopping: set[SessionId] = set()  # those whose last word to the store was that they have no slots
         self.starts: dict[Token, str] = {}
         self.runs: Counter[str] = Counter()
         self.handles: Counter[str] = Counter()  # the same since an operator's last retry
@@ -113,6 +116,11 @@ class Checks:
     def _latest_start_s(self, session: SessionId | None) -> float:
         last = -math.inf if session is None else self.beats[session]
         return last + SESSION_TTL_S - margin_s(SESSION_TTL_S) + 1e-6
+
+    def submitted(self, node: str, job: TakenJob) -> None:
+        """A Worker hands a job to its children."""
+        self.need(job.token not in self._submitted, "{} hands out {} twice with {}", node, job.id, job.token)
+        self._submitted.add(job.token)
 
     def started(self, node: str, job: TakenJob) -> None:
         """A child starts a job."""
@@ -171,18 +179,26 @@ class Checks:
             self.flows.added(job.id, steps)
         if name in {"beat", "open_session"}:
             self.beats[about or result] = self.world.now
+        if name in {"beat", "report", "open_session"}:
+            self._reported(about or result)
         if name == "open_session":
             self._nodes[result] = self.store._table.sessions[result].info.boot_id
         if name == "end_session":
             self._ended(about[1])
         elif name == "close_session":
             self.over.add(about)
+        given = {row.session for row in self._touched.values() if row.state in HELD}
         changed = self._compare(name, about)
         if changed or name in {"begin_term", "end_session", "open_session", "close_session"}:
             self.world.tell(caller, name, "; ".join(changed) or result)
             self._held()
         if name in {"assign", "push"}:
-            self._capacities()
+            self._capacities(given)
+
+    def _reported(self, session: SessionId) -> None:
+        self.stopping.discard(session)
+        if not any(pool.slots for pool in self.store._table.sessions[session].pools.values()):
+            self.stopping.add(session)
 
     def _fenced(self, caller: str, name: str, about: Any, result: Any) -> None:
         boot_id, detail = about
@@ -225,6 +241,8 @@ class Checks:
             self.gates.changed(job_id, old, new)
         if len(table) != len(rows):
             self.fail(f"{name} lost {rows.keys() - {row.job.id for row in table.values()}}")
+        if changed or name == "advance_gates":
+            self._done = None
         self._touched.clear()
         self.flows.after_act()
         self.gates.after_act()
@@ -244,18 +262,25 @@ class Checks:
             excused = self.late_requests or self.world.now >= self._isolating_s + ALONE_S
             self.need(excused or by_session[session] == 1, "session {} runs something beside an isolated job", session)
 
-    def _capacities(self) -> None:
-        for view in self.store.sessions():
-            for pool in view.pools:
-                self.need(pool.held <= max(pool.report.capacity, 0) or not pool.report.capacity,
+    def _capacities(self, given: set[SessionId | None]) -> None:
+        """Of the sessions that an act gave something to: others may have lowered theirs below what they hold."""
+        for view in self.store.sessions() if given else ():
+            for pool in view.pools if view.session in given else ():
+                self.need(pool.held <= pool.report.capacity,
                           "session {} holds {} of {}", view.session, pool.held, pool.report.capacity)
 
     # At the end
 
     def all_done(self) -> bool:
         """Every pushed job has ended, but for those that wait for what failed, and those of a siege that goes on."""
-        unfinished = self._unfinished - sum(self.rows[job_id].state not in SETTLED for job_id in self.gates.besieged())
-        return unfinished == 0 and not any(self.unsettled())
+        if self._done is None:
+            besieged = sum(self.rows[job_id].state not in SETTLED for job_id in self.gates.besieged())
+            self._done = self._unfinished == besieged and not any(self.unsettled())
+        return self._done
+
+    def relieve(self) -> None:
+        """The siege is over."""
+        self.gates.relieved, self._done = True, None
 
     def unsettled(self) -> Iterator[str]:
         """What waits for others, and will not for ever."""
@@ -360,12 +385,19 @@ def _marked(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: To
     return named and (old.token in checks.starts or old.marked_first)
 
 
+def _cut_off(checks: Checks, old: Seen, job_id: str) -> None:
+    """A run that a stop has ended is free, however often; but not for what starts at most once."""
+    if old.token in checks.starts and not old.once:
+        checks.handles[job_id] -= 1
+
+
 def _finished(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: Token, job_id: str) -> bool:
     kinds = [outcome.kind for outcome in about if old is not None and outcome.held[1:] == (job_id, old.token)]
     if old is None or not kinds:
         return False
     kind, cancelled = kinds[0], new.state is S.CANCELLED
     if kind is OutcomeKind.HANDED_BACK:
+        _cut_off(checks, old, job_id)
         return old.state in HELD and new.state in {S.READY, S.CANCELLED} and _kept(old, new)
     final = old.once and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.LOST}
     attempt = (kind in CHARGES_ATTEMPT or (final and kind is OutcomeKind.SNOOZED)) and old.step is Step.HANDLE
@@ -392,6 +424,10 @@ def _released(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
         return new.state is S.READY and _kept(old, new)
     if new.state is S.CANCELLED:  # its cancellation had been asked for
         return old.state is S.RUNNING and _kept(old, new)
+    if session in checks.stopping and not (old.once and old.started):
+        checks.world.tell("CHECK", "goes back uncharged", job_id)
+        _cut_off(checks, old, job_id)
+        return old.state is S.RUNNING and new.state is S.READY and _kept(old, new)
     if not old.started:
         if not old.careful:
             checks.world.tell("CHECK", "is in doubt", job_id)

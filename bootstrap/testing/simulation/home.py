@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
+    from callboard.actors.heartbeat import Heartbeat
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.messages import Message
     from callboard.core.records import NodeInfo
 
     from .bells import SimulatedBells
@@ -30,5 +30,8 @@ class Home(Protocol):
     checks: Checks
     main: Process
     children: Process
+    heartbeat: Heartbeat
 
-    def overhear(self, name: str, message: Message) -> bool: ...
+    def boot_s(self) -> float: ...
+
+    def crash(self, why: str) -> None: ...

@@ -58,7 +58,7 @@ class RemoteStore:
             return self._boot_id, tuple(args[:2]) if name == "end_session" else args[0]
         if name == "close_session":
             self._node.checks.closes(self._boot_id, args[0])
-        if name in {"beat", "take", "close_session"}:
+        if name in {"beat", "report", "take", "close_session"}:
             return args[0]
         if name == "mark_started":
             return tuple(args[:2])

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, cast
 from callboard.actors.base import DISPATCHER
 from callboard.actors.directory import Directory
 from callboard.actors.surveys import Surveys
-from callboard.core.messages import Lead, Trust
+from callboard.core.messages import Lead, LeaseExtended, Trust
 from callboard.core.surveys import KEEP_FROM
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class WatchedDirectory(Directory):
-    """Shows the checks until when the node is told to lead."""
+    """Shows the checks until when the node is told to lead, and to start jobs."""
 
     def __init__(self, node: Home) -> None:
         super().__init__()
@@ -34,7 +34,9 @@ class WatchedDirectory(Directory):
         node = self._node
         if isinstance(message, Lead | Trust) and name == DISPATCHER:
             node.checks.trusts(node.name, message.term, message.trusted_until_s - node.skew_s, node.lease)
-        return node.overhear(name, message) or super().tell(name, message)
+        elif isinstance(message, LeaseExtended) and (session := node.heartbeat._session) is not None:
+            node.checks.may_start_until(node.name, session, message.deadline_boot_s - node.skew_s)
+        return super().tell(name, message)
 
 
 class WatchedSurveys(Surveys):

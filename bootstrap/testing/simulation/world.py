@@ -156,12 +156,14 @@ class World:
         self.after(seconds, lambda: process.do(action))
 
     def run_until(self, done: Callable[[], bool], limit_s: float) -> bool:
-        """Go on until done or for so long; whether it was done."""
-        end = self.now + limit_s
+        """Go on until done or for so long; whether it was done. That is asked after each act of a server."""
+        end, asked = self.now + limit_s, -1
 
         def step() -> bool:
-            if done() or not self._agenda or self._agenda[0][0] > end:
+            nonlocal asked
+            if (asked != self.steps and done()) or not self._agenda or self._agenda[0][0] > end:
                 return False
+            asked = self.steps
             self.now, _, action = heapq.heappop(self._agenda)
             action()
             return True
@@ -209,9 +211,15 @@ class World:
             process.waiting.remove(go_on)
             self.threads.go_on(seat)
 
+        def answered(reply: Any) -> None:
+            if self.chance(self.network.late):  # this one thread stands still, and the others of its process go on
+                self.timer(process, self.random.uniform(0.5, 4.0), lambda: go_on(reply))
+            else:
+                go_on(reply)
+
         if process.alive:
             process.waiting.append(go_on)
-            self._await(process, awaited, go_on)
+            self._await(process, awaited, answered)
             self.threads.wait(seat)
         if not process.alive:
             raise Died

@@ -1,0 +1,174 @@
+"""A pool's children, by the contract of `Executor`. They run on while the node's own process is paused."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING
+
+from callboard.core.runs import EndKind, RunEnd, RunningJob
+
+from . import jobs as code
+from .world import Sleep
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from callboard.core.jobspec import JobSpec
+    from callboard.core.ports import ExecutorEvents
+    from callboard.core.records import TakenJob, Token
+
+    from .home import Home
+    from .world import Activity
+
+AHEAD = 3
+"""Jobs that may wait for the slots, unless the Worker wants none to."""
+
+
+class Host:
+    """An `ExecutorHost`: there is no app to import."""
+
+    def __init__(self, node: Home) -> None:
+        self._node = node
+
+    def start(self) -> tuple[JobSpec, ...]:
+        return ()
+
+    def executor(self, pool: str, slots: int) -> Children:
+        del pool
+        return Children(self._node, slots)
+
+    def stop(self) -> None:
+        self._node.children.kill()
+
+
+class Children:
+    """Starts jobs in the order in which they came, while the lease lasts."""
+
+    def __init__(self, node: Home, slots: int) -> None:
+        self._node, self._world, self._main, self._process = node, node.world, node.main, node.children
+        self._slots = slots
+        self._lease_s = -math.inf
+        self._holding = False
+        self._backlog: dict[Token, TakenJob] = {}
+        self._kept: dict[Token, TakenJob] = {}  # careful ones that have a slot
+        self._admitted: set[Token] = set()
+        self._running: dict[Token, RunningJob] = {}
+        self._ends: list[RunEnd] = []
+        self._poised: list[Token] = []
+
+    # What the Worker asks
+
+    def start(self, events: ExecutorEvents) -> None:
+        self._events = events
+
+    def submit(self, jobs: Sequence[TakenJob]) -> None:
+        for job in jobs:
+            self._node.checks.submitted(self._node.name, job)
+            self._backlog[job.token] = job
+        if self._holding:
+            self.recall()
+        self._process.do(self._fill)
+
+    def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
+        self._admitted.update(token for token in tokens if token in self._kept)
+        self._drop([token for token in refused if token in self._kept], EndKind.NOT_STARTED)
+
+    def capacity(self, ahead_s: float) -> int:
+        return 0 if self._holding else self._slots + (AHEAD if ahead_s else 0)
+
+    def recall(self) -> None:
+        self._drop(self._backlog, EndKind.NOT_STARTED)
+
+    def resize(self, slots: int) -> None:
+        self._slots = slots
+        self._process.do(self._fill)
+
+    def set_timeout(self, timeout_s: float) -> None:
+        """Whether a job overruns is drawn with its end."""
+
+    def set_lease(self, deadline_boot_s: float) -> None:
+        self._lease_s = deadline_boot_s
+
+    def cancel(self, token: Token) -> None:
+        self._drop([token], EndKind.CANCELLED)
+
+    def running(self) -> tuple[RunningJob, ...]:
+        return tuple(self._running.values())
+
+    def abandon(self) -> int:
+        dropped = len(self._backlog) + len(self._kept) + len(self._running)
+        for held in (self._backlog, self._kept, self._admitted, self._running):
+            held.clear()
+        return dropped
+
+    def hold(self) -> None:
+        self._holding = True
+        self._drop([*self._backlog, *self._kept], EndKind.NOT_STARTED)
+
+    def stop(self, deadline_boot_s: float) -> None:
+        self.hold()
+        while self._running and self._node.boot_s() < deadline_boot_s:
+            self._world.wait(self._main, Sleep(0.1))
+        self._drop(self._running, EndKind.INTERRUPTED)
+        self._tell()
+
+    # In the children
+
+    def _fill(self) -> None:
+        """Start what is admitted, and what a slot is free for; for a careful job the slot is kept."""
+        for token in [token for token in self._kept if token in self._admitted]:
+            self._admitted.remove(token)
+            self._start(self._kept.pop(token))
+        while self._backlog and len(self._running) + len(self._kept) < self._slots:
+            job = self._backlog.pop(next(iter(self._backlog)))
+            if job.careful:
+                self._kept[job.token] = job
+                self._poised.append(job.token)
+                self._tell_soon()
+            else:
+                self._start(job)
+
+    def _start(self, job: TakenJob) -> None:
+        node = self._node
+        if node.boot_s() >= self._lease_s:
+            self._world.tell(node.name, "may not start", job.id)
+            self._end(RunEnd(job.token, EndKind.NOT_STARTED))
+            return
+        node.checks.started(node.name, job)
+        self._running[job.token] = RunningJob(job.token, job.id, job.name, 0, node.boot_s())
+        self._world.spawn(self._process, self._run(job))
+
+    def _run(self, job: TakenJob) -> Activity:
+        end = yield from code.run(self._node, job, lambda: job.token in self._running)
+        if end is not None:
+            del self._running[job.token]
+            self._node.checks.ended(self._node.name, job, end.kind)
+            self._end(end)
+            self._fill()
+            yield from code.left_behind(self._node, job)
+
+    # What the Worker is told
+
+    def _drop(self, tokens: Iterable[Token], kind: EndKind) -> None:
+        """These end now, wherever they are."""
+        for token in tuple(tokens):
+            self._admitted.discard(token)
+            if self._backlog.pop(token, None) or self._kept.pop(token, None) or self._running.pop(token, None):
+                self._end(RunEnd(token, kind))
+        self._process.do(self._fill)
+
+    def _end(self, end: RunEnd) -> None:
+        self._ends.append(end)
+        self._tell_soon()
+
+    def _tell_soon(self) -> None:
+        self._world.timer(self._main, self._world.lag(), self._tell)
+
+    def _tell(self) -> None:
+        """From the executor's thread, which stands still with the node's process."""
+        ends, self._ends, poised, self._poised = self._ends, [], self._poised, []
+        if ends:
+            plain = [end.token for end in ends if end == RunEnd(end.token, EndKind.COMPLETED)]
+            self._events.on_ends(plain, [end for end in ends if end.token not in plain])
+        if poised:
+            self._events.on_poised(poised)

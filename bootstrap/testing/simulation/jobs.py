@@ -1,0 +1,95 @@
+"""What the jobs of a simulation do in their children, by their names: how long they take, and how they end."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.errors import QueueError
+from callboard.core.records import ErrorRecord
+from callboard.core.runs import EndKind, RunEnd
+from callboard.core.waits import is_member
+
+from . import flows, gated
+from .world import Call, Sleep
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Callable, Generator
+
+    from callboard.core.records import TakenJob
+
+    from .home import Home
+    from .world import Activity, Wait
+
+    Code = Generator[Sleep | Wait | Call, Any, RunEnd | None]
+
+POISON = "poison"
+"""The name of jobs that kill their node."""
+
+
+def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
+    """The job's own code; `alive` says whether its child still is. Returns its end, unless it was killed."""
+    rng = node.world.random
+    short = (0.0, 0.0, 0.3) if job.name == POISON else (0.002, 0.05, 0.3, 1.0)
+    yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
+    while job.name == gated.SIEGE and not job.losses and not node.checks.gates.relieved and alive():
+        yield Sleep(1.0)
+    if job.name == gated.THROTTLED and rng.random() < 0.5:
+        yield from _throttle(node, job)
+    if not alive():
+        return None
+    if job.name == POISON:
+        node.crash(f"{job.id} killed it")
+        return None
+    fine = True
+    if job.name == flows.ADDS:
+        fine = node.old or (yield from _add_steps(node, job))
+        yield Sleep(rng.choice((0.0, 0.3, 3.0)))
+    if not alive():
+        return None
+    return _how_it_ended(job, rng) if fine else RunEnd(job.token, EndKind.RAISED, ErrorRecord("StaleToken", "late"))
+
+
+def left_behind(node: Home, job: TakenJob) -> Activity:
+    """A thread that a job has left running adds steps when the run is over."""
+    rng = node.world.random
+    if job.name == flows.ADDS and not node.old and rng.random() < 0.5:
+        yield Sleep(rng.choice((0.1, 1.0)))
+        yield from _add_steps(node, job)
+
+
+def _add_steps(node: Home, job: TakenJob) -> Generator[Call, Any, bool]:
+    """Returns True if the job heard that its steps are added to its workflow."""
+    steps, jobs, data = flows.addition(job.id, node.world.random)
+    add = partial(node.store.add_steps, job.id, job.token, jobs, data)
+    try:
+        added: bool = yield Call(node.store_server, "add_steps", add, (job, steps))
+    except QueueError:
+        return False
+    return added
+
+
+def _throttle(node: Home, job: TakenJob) -> Activity:
+    """It was told to come later, and so will be all with its keys."""
+    try:
+        yield Call(node.store_server, "throttle", partial(node.store.throttle, job.id, 3.0))
+    except QueueError as error:
+        node.world.tell(node.name, "throttle failed", error)
+
+
+def _how_it_ended(job: TakenJob, rng: random.Random) -> RunEnd:
+    token, error = job.token, ErrorRecord("ValueError", "planned")
+    if job.name == "bad":
+        return RunEnd(token, EndKind.RAISED, error, permanent=True)
+    if job.name == "dies":
+        return RunEnd(token, EndKind.CHILD_DIED)
+    if job.name in {"flaky", "once", flows.ADDS} and rng.random() < 0.5:
+        return rng.choice((
+            RunEnd(token, EndKind.RAISED, error),
+            RunEnd(token, EndKind.RAISED, error, retry_after_s=0.1),
+            RunEnd(token, EndKind.RAISED, error, snooze_s=0.1),
+            RunEnd(token, EndKind.TIMED_OUT),
+            RunEnd(token, EndKind.NEIGHBOUR_DIED),
+        ))
+    return RunEnd(token, EndKind.COMPLETED, result=job.id.encode() if is_member(job.id) else None)

@@ -1,0 +1,37 @@
+"""The simulator notices when a Worker or a Heartbeat leaves out a rule of its own."""
+
+from __future__ import annotations
+
+from simmutants import each, expect_caught
+
+from callboard.actors.heartbeat import Heartbeat
+from callboard.actors.outbox import Outbox
+from callboard.actors.worker import Worker
+from callboard.backends.store.memory import table
+
+
+def the_leaders_late_word_starts_a_healed_job_again(patch):
+    patch(Worker, "taken", lambda self, message: self._run_jobs(message.session, message.jobs))
+
+
+def what_the_store_did_not_take_is_not_sent_again(patch):
+    patch(Outbox, "resend", lambda *_: None)
+
+
+def a_session_that_ended_is_not_replaced(patch):
+    patch(Heartbeat, "abandoned", lambda *_: None)
+
+
+def a_death_while_stopping_is_charged(patch):
+    patch(table, "stops", lambda _slots: False)
+
+
+MUTANTS = (
+    the_leaders_late_word_starts_a_healed_job_again, what_the_store_did_not_take_is_not_sent_again,
+    a_session_that_ended_is_not_replaced, a_death_while_stopping_is_charged,
+)
+
+
+@each(MUTANTS)
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch)
