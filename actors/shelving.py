@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
 from callboard.core import shelves
-from callboard.core.fitting import awaited
+from callboard.core.awaited import awaited
 from callboard.core.needs import A_FUNCTION, in_words
 from callboard.core.records import JobState, PageMark
 

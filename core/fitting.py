@@ -6,15 +6,10 @@ import inspect
 import re
 from dataclasses import fields, is_dataclass
 from functools import lru_cache
-from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.annotations import AS_ANNOTATED, KNOWN, label, members
-from callboard.core.body import read_body
-from callboard.core.errors import QueueError
-from callboard.core.needs import AS, FIELD, JUST, PLACES, mark
-from callboard.core.shelves import shelf_ms
-from callboard.core.waits import plain_name
+from callboard.core.needs import AS, FIELD, JUST, PLACES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -22,11 +17,8 @@ if TYPE_CHECKING:
     from callboard.core.annotations import Annotations
     from callboard.core.body import Body
     from callboard.core.calls import Callee
-    from callboard.core.records import JobRecord
 
 _QUOTED: Final = re.compile(r"'(\w+)'")
-_NAMED_MAX: Final = 10
-"""With more arguments it is not looked for which of them a function would have to be content with."""
 _BY_PLACE: Final = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 _STARS: Final = (inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD)
 
@@ -90,33 +82,6 @@ def more_needs(signature: inspect.Signature, annotations: Annotations, calls: In
     return (_just(signature), *stars, *dict.fromkeys([*typed, *parts]), *inner)
 
 
-def awaited(job: JobRecord) -> str:
-    """The need for which a job waits on its shelf; empty where it waits for something else, or can't be opened here."""
-    try:
-        body = read_body(job.body)
-    except QueueError:
-        return ""
-    stored = job.stored_name or job.name
-    return next((need for need in _possible(body)
-                 if job.due_ms == shelf_ms(job.queue, stored, mark(plain_name(stored), need))), "")
-
-
-def _possible(body: Body) -> Iterator[str]:
-    """All needs that these arguments can have of any function."""
-    arguments = body.arguments
-    yield from (*arguments, *body.inputs)
-    yield from (f"{name}{AS}{kind}" for name, kind in body.types.items())
-    yield from (f"{name}{FIELD}{one}" for name in body.types if isinstance(value := arguments.get(name), dict)
-                for one in value)
-    names = sorted({*arguments, *body.inputs})
-    if len(names) <= _NAMED_MAX:
-        yield from (_just_these(some) for count in range(len(names) + 1) for some in combinations(names, count))
-    args, kwargs = arguments.get("args"), arguments.get("kwargs")
-    if isinstance(args, list) and isinstance(kwargs, dict):  # a call within a call
-        yield from map(str, kwargs)  # pyright: ignore[reportUnknownArgumentType]
-        yield from (f"{PLACES}{len(args) + supplied}" for supplied in (0, 1))  # pyright: ignore[reportUnknownArgumentType]
-
-
 def _fields(kind: Any) -> frozenset[str]:
     """Of a dataclass. Models of other packages may be sent otherwise than they are defined."""
     return frozenset(one.name for one in fields(kind)) if isinstance(kind, type) and is_dataclass(kind) else frozenset()
@@ -142,10 +107,11 @@ def _required(signature: inspect.Signature) -> Iterator[str]:
 
 
 def _just(signature: inspect.Signature, without: Iterable[str] = ()) -> str:
-    return _just_these(set(_required(signature)).difference(without))
+    return just_these(set(_required(signature)).difference(without))
 
 
-def _just_these(names: Iterable[str]) -> str:
+def just_these(names: Iterable[str]) -> str:
+    """The need of a call that gives these arguments, and no more."""
     return JUST + ",".join(sorted(names))
 
 

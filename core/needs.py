@@ -20,7 +20,6 @@ arguments.
 from __future__ import annotations
 
 from functools import lru_cache
-from hashlib import sha256
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.annotations import AS_ANNOTATED
@@ -101,5 +100,7 @@ def _of_job(name: str) -> str:
 
 
 def _letters(text: str, count: int) -> str:
+    from hashlib import sha256  # noqa: PLC0415 - OpenSSL takes 3 MiB, and children rarely need a mark
+
     number = int.from_bytes(sha256(text.encode()).digest()[:_NEED_LETTERS], "big")
     return "".join(_LETTERS[number >> 5 * place & 31] for place in range(count))

@@ -6,9 +6,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.awaited import awaited
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError
-from callboard.core.fitting import awaited
 from callboard.core.flowwhy import told_waiting
 from callboard.core.gatewhy import told_in_line
 from callboard.core.isolation import ALONE_S

@@ -12,9 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
-from callboard.core.additions import all_results
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
-from callboard.core.flows import plan_of
 from callboard.core.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
 from callboard.core.waits import LONE, MEMBER
 
@@ -240,6 +238,9 @@ def results_of(step_id: str) -> Mapping[int, bytes]:
     row = None if LONE in found else store.flow(flow)  # to an only job nothing is added
     if row is None:
         return found
+    from callboard.core.additions import all_results  # noqa: PLC0415 - for jobs of workflows alone
+    from callboard.core.flows import plan_of  # noqa: PLC0415 - as above
+
     return all_results(plan_of(row), name, lambda one: found if one == name else store.step_results(
         f"{flow}{MEMBER}{one}"))
 

@@ -14,7 +14,6 @@ import sys
 import time
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 assert sys.platform == "linux"  # noqa: S101 - for type checkers
@@ -49,10 +48,15 @@ _setrlimit: Final = resource.setrlimit
 boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
 
 
+def _read(name: str) -> bytes:
+    with open(f"/proc/{name}", "rb") as file:  # noqa: PTH123 - pathlib would be loaded by every child for this alone
+        return file.read()
+
+
 def boot_id() -> str:
     """The kernel's id of this boot of the machine; "" where it tells none."""
     with suppress(OSError):
-        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()[:64]
+        return _read("sys/kernel/random/boot_id").decode("ascii").strip()[:64]
     return ""
 
 
@@ -62,7 +66,7 @@ def boot_id() -> str:
 def process_space() -> list[str] | None:
     """What else than the machine and its boot gives pids a meaning; None where /proc does not show our own ones."""
     try:
-        status = Path("/proc/self/status").read_text(encoding="utf-8", errors="replace")
+        status = _read("self/status").decode(errors="replace")
         pids = next(line.split()[1:] for line in status.splitlines() if line.startswith("NSpid:"))
         spaces = [_namespace(name) for name in _NAMESPACES]
     except (OSError, StopIteration):
@@ -82,7 +86,7 @@ def process_start(pid: int) -> int | None:
     if not has_process(pid):
         return GONE
     try:
-        fields = Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()
+        fields = _read(f"{pid}/stat").rpartition(b")")[2].split()
         dead = fields[_STATE] in {b"Z", b"X"} and int(fields[_THREADS]) <= 1  # else only its first thread has ended
         return GONE if dead else int(fields[_STARTED])
     except (OSError, ValueError, IndexError):  # it has just ended, or is hidden
@@ -92,7 +96,7 @@ def process_start(pid: int) -> int | None:
 def resident_bytes(pid: int) -> int:
     """Memory of a process, with what it shares; 0 when it has just died."""
     try:
-        pages = int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1])
+        pages = int(_read(f"{pid}/statm").split()[1])
     except (OSError, ValueError, IndexError):
         return 0
     return pages * os.sysconf("SC_PAGE_SIZE")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import select
 import socket
@@ -13,7 +14,6 @@ from typing import TYPE_CHECKING, Any, Final
 assert sys.platform != "win32"  # noqa: S101 - for type checkers
 
 if TYPE_CHECKING:
-    import mmap
     from collections.abc import Callable, Collection, Generator, Iterator, Sequence
     from pathlib import Path
 
@@ -116,8 +116,6 @@ def unnamed_file(name: str) -> int:
 
 def map_memory(place: int | str, size: int) -> mmap.mmap:
     """Map what `new_memory` made; its descriptor may be closed afterwards."""
-    import mmap  # noqa: PLC0415 - for nodes alone
-
     return mmap.mmap(int(place), size)
 
 

@@ -81,3 +81,10 @@ def test_a_log_in_json_needs_no_structlog() -> None:
     assert "structlog" not in loaded(
         "from callboard.backends.clock import SystemClock; from callboard.runtime.logs import EventLog\n"
         "EventLog('n', SystemClock(), style='json').emit('node', 'node.ready', jobs=1)")
+
+
+def test_a_template_loads_nothing_that_few_jobs_need() -> None:
+    """Each page of it that a child touches is that child's own from then on."""
+    modules = loaded("import callboard.backends.executors.template")
+    assert "mmap" in modules, "else each child loads it for itself"
+    assert not modules & {"hashlib", "pathlib", "callboard.core.flows", "callboard.core.shelves"}

@@ -11,8 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import callboard
+from callboard.core.awaited import awaited
 from callboard.core.body import read_body
-from callboard.core.fitting import InnerCall, awaited, refused
+from callboard.core.fitting import InnerCall, refused
 from callboard.core.needs import in_words, is_need, mark, marks
 from callboard.core.records import JobRecord, JobState
 from callboard.core.registry import Registry
