@@ -27,7 +27,7 @@ def pages(count: int) -> int:
 
 
 @callboard.job(max_attempts=2, retry_after=0)
-def finds() -> None:
+def finds_pages() -> None:
     """The second attempt finds more."""
     job = callboard.current_job()
     job.workflow.add("pages", [fetch.bind(page) for page in (1, 2, 3)[: 1 + job.attempt]])

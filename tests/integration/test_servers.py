@@ -288,7 +288,7 @@ def test_two_runs_that_fetch_at_once_get_the_same_whole_programs() -> None:
         Path(folder).chmod(0o755)
         home = packages.cache()
         if (home / "apt").exists():  # its lists, which take longer to fetch and to read than the package
-            with packages._locked(home / "lock"):
+            with packages.locked(home / "lock"):
                 shutil.copytree(home / "apt", Path(folder, "callboard-tests", "servers", "apt"))
         environment = {**os.environ, "XDG_CACHE_HOME": folder, packages.FORCE: "fetch"}
         environment["PYTHONPATH"] = os.pathsep.join([str(ROOT / "tests"), *sys.path])

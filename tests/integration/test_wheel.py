@@ -30,7 +30,8 @@ settings.configure(SECRET_KEY="x", INSTALLED_APPS=["django.contrib.admin", "djan
 django.setup()
 assert not callboard.__file__.startswith({tree!r}), callboard.__file__
 names = [m.name for m in pkgutil.walk_packages(callboard.__path__, "callboard.") if ".migrations" not in m.name]
-for name in names:
+elsewhere = ("callboard.backends.system.macos", "callboard.backends.system.windows")  # tests/systems loads these
+for name in [name for name in names if not name.startswith(elsewhere)]:
     importlib.import_module(name)
 print(len(names))
 """

@@ -44,7 +44,7 @@ def test_a_chord_and_a_chain_on_each_store(place, jobs, store):
         assert queue.result(first, 60) == 0
         assert queue.result(second, 60) == 3
         assert queue.steps(second)["found"].result() == [0, 1, 2]
-        found = Workflow().add("pages", [jobs.fetch.bind(0)]).add("find", [jobs.finds.bind(), jobs.finds.bind()])
+        found = Workflow().add("pages", [jobs.fetch.bind(0)]).add("find", [jobs.finds_pages.bind()] * 2)
         third = queue.push(found.add("all", jobs.total.bind(numbers=result("pages")), after="find"))
         assert queue.result(third, 60) == 12, "both found 1, 2 and 3"
         assert queue.steps(third)["pages"].jobs == 7
@@ -61,7 +61,7 @@ def test_results_reach_jobs_of_each_executor(place, jobs, executor):
         flow.add("b", [jobs.total.bind(numbers=result()), jobs.total.bind(numbers=result("a"))])
         queue = place.client.queue
         assert queue.result(queue.push(flow), 60) == [3, 3]
-        found = Workflow().add("pages", []).add("find", jobs.finds.bind())
+        found = Workflow().add("pages", []).add("find", jobs.finds_pages.bind())
         found.add("all", jobs.total.bind(numbers=result("pages")), after="find")
         assert queue.result(queue.push(found), 60) == 6
 

@@ -32,7 +32,7 @@ def mark() -> str:
 
 @pytest.fixture(autouse=True)
 def _linux() -> None:
-    require(sys.platform == "linux", "processes are found through /proc")
+    require(os.path.exists("/proc/self"), "processes are found through /proc")  # noqa: PTH110 - a string will do
 
 
 def test_a_child_is_found_and_its_death_too(mark: str) -> None:
