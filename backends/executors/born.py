@@ -124,6 +124,20 @@ class SpawnedLink(ChildLink):
         super().__init__(ident, slots, host.pump, barrier, born.files)
         self.born = born
         self._pipes = {}
+        self._early: list[bytes] | None = []
+
+    def write(self, data: bytes) -> None:
+        """See ChildLink. What is written while it imports the app waits behind its settings."""
+        if self._early is None:
+            super().write(data)
+        else:
+            self._early.append(data)
+
+    def begin(self, settings: ChildSettings) -> None:
+        """It has imported the app: tell it what it is. In the pump's thread, as all writes before it is ready."""
+        early, self._early = self._early or [], None
+        for data in (frame(0, self.ident, list(settings)), *early):
+            self.write(data)
 
     def read_output(self, clock: Clock, lines_per_s: int, line_max: int, tell: Tell) -> None:
         """See ChildLink."""

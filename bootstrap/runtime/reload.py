@@ -131,9 +131,9 @@ def _next(news: SimpleQueue[_News]) -> _Changed | _Ended | _Asked:
     return found
 
 
-def _start(command: Sequence[str], news: SimpleQueue[_News]) -> subprocess.Popen[bytes]:
+def _start(command: Sequence[str], news: SimpleQueue[_News]) -> subprocess.Popen[Any]:
     """A node in a process group of its own: what a terminal sends goes through us, and arrives once."""
-    node = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, text=False, **OWN_GROUP)  # noqa: S603 - our own program
+    node = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, **OWN_GROUP)  # noqa: S603 - our own program
     threading.Thread(target=lambda: news.put(_Ended(node.wait())), name="callboard-reload", daemon=True).start()
     return node
 

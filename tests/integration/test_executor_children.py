@@ -86,6 +86,15 @@ def test_a_child_that_was_large_from_the_start_is_kept(kind, tmp_path):
         assert len(rig.told.of("child.started")) == 1
 
 
+@pytest.mark.parametrize("kind", ["thread", "asyncio"])
+def test_slots_may_change_while_a_child_is_on_its_way(kind):
+    with running(kind, slots=2) as rig:
+        assert rig.run("exits_hard", status=1).kind == EndKind.CHILD_DIED
+        rig.pool.resize(3)  # without a template, its successor still imports the app
+        assert rig.run("nothing").kind == EndKind.COMPLETED
+        assert len(rig.told.of("child.died")) == 1
+
+
 def test_a_child_is_replaced_after_a_job_never_before(kind):
     with running(kind, slots=1, recycle_jobs=0, recycle_rss_mb=0) as rig:
         rig.told.wait(lambda told: told.of("child.started"), "the child is ready")

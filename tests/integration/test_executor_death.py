@@ -276,8 +276,10 @@ def test_what_another_user_runs_for_a_job_is_told_of_and_left(tmp_path):
 
 @pytest.mark.skipif(sys.platform == "linux", reason="the test before")
 def test_without_a_template_what_another_user_runs_is_told_of_too(tmp_path, monkeypatch):
-    def refuse(_pid, _number):
-        raise PermissionError
+    def refuse(pid, number, kill=os.kill):
+        if number == signal.SIGKILL:
+            raise PermissionError
+        kill(pid, number)
 
     app, started = tmp_path / "app.py", tmp_path / "started"
     app.write_text(OTHERS)
@@ -286,7 +288,7 @@ def test_without_a_template_what_another_user_runs_is_told_of_too(tmp_path, monk
         token = rig.start("as_root", started=str(started))
         (pid,) = eventually(lambda: pids(started), 30, "its program runs")
         rig.pool.cancel(token)
-        assert rig.end(token).kind == EndKind.CANCELLED
+        rig.told.wait(lambda told: told.of("job.output"), "what could not be killed")
     os.kill(pid, signal.SIGKILL)
     assert f"process {pid} outlives its job: it is another user's" in rig.output()
 

@@ -15,17 +15,18 @@ CAUGHT_BY = {
     "a_rate_counts_nothing": 18,
     "a_session_that_ended_is_not_replaced": 44,
     "a_silent_node_is_given_jobs": 153,
-    "an_order_outlives_its_epoch": 13,
+    "an_order_outlives_its_epoch": 173,
     "assigned_rows_are_charged": 3,
     "losses_not_counted": 8,
     "no_rescue": 8,
     "once_is_as_often_as_others": 8,
+    "paused_processes_count_as_dead": 28,
     "pauses_and_drains_do_not_count": 62,
     "rule_2_a_late_copy_of_a_move_counts": 3,
     "rule_3_a_failure_counts_though_there_are_news": 7,
     "rule_4_any_run_adds_steps": 3,
     "sessions_that_ended_are_kept": 3,
-    "the_leaders_late_word_starts_a_healed_job_again": 22,
+    "the_leaders_late_word_starts_a_healed_job_again": 48,
 }
 """Seeds to try first. They only save time: after a change of the actors, others may catch these."""
 
