@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import socket
 import sys
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -15,6 +14,7 @@ from callboard.backends.executors.shared import MEMORY_BYTES, Barrier, ChildFile
 from callboard.backends.executors.wire import FrameReader, frame
 from callboard.backends.jobsecrets import hide
 from callboard.backends.system import new_memory
+from callboard.backends.system.common import socket_pair
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,10 +52,9 @@ class Born:
         environment = {**os.environ, **host.options.variables}
         hide(environment, host.options.secrets)
         with ExitStack() as ours, ExitStack() as its:
-            sock, its_sock = socket.socketpair()
+            sock, its_sock = socket_pair()
             ours.enter_context(sock)
             its.enter_context(its_sock)
-            _at_once(sock, its_sock)
             place: int | str = new_memory(MEMORY_BYTES)
             its.callback(let_go, place)
             self.files = ChildFiles(sock, ours.enter_context(closing(SharedState(place))), -1, -1)
@@ -107,13 +106,6 @@ class Born:
                 output.close()
             self.files.sock.close()
             self.files.memory.close()
-
-
-def _at_once(*ends: socket.socket) -> None:
-    """On Windows a pair of sockets is a TCP connection, which would keep small frames back for up to 200 ms."""
-    for end in ends:
-        if end.family in {socket.AF_INET, socket.AF_INET6}:
-            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
 
 class SpawnedLink(ChildLink):

@@ -21,14 +21,21 @@ class Source(Protocol):
         ...
 
 
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    """Two connected sockets that send at once: on Windows they are TCP's, which would keep small writes back."""
+    ends = socket.socketpair()
+    for end in ends:
+        if end.family in {socket.AF_INET, socket.AF_INET6}:
+            end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return ends
+
+
 class PairRinger:
     """Two sockets: one can be read once the other one has rung. Its methods raise OSError, and never block."""
 
     def __init__(self) -> None:
         """Nobody rang."""
-        self._ear, self._bell = socket.socketpair()
-        if self._bell.family in {socket.AF_INET, socket.AF_INET6}:  # on Windows: it would keep a second ring back
-            self._bell.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self._ear, self._bell = socket_pair()
         self._ear.settimeout(0)
         self._bell.settimeout(0)
         self.fd = self._ear.fileno()
