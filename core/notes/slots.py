@@ -1,0 +1,131 @@
+"""Operators' orders to nodes: how many slots a queue has, and who is draining.
+
+The orders for slots are a note for each node's name and one for "*", so a beat reads two notes by their ids. Each order
+has a number, and the higher one is the newer.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
+
+from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.notes.guarded import ask_guard, decide_and_write, hold_guard, move_guard
+from callboard.core.notes.store import NoteStore
+from callboard.core.notes.values import Change, Drop, InLine, Put
+from callboard.core.records import Desired
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Sequence
+
+    from callboard.core.notes.values import Found, Note
+
+DESIRED: Final = "desired"
+DRAINING: Final = "draining"
+"""A node is draining while a note of this kind has its name. Stores write it in `set_draining`, and look for it."""
+EVERY_NODE: Final = "*"
+
+Rows = list[list[Any]]
+"""Of one note: number, queue and slots of each order, and what a newer version has appended."""
+
+
+class Orders(NamedTuple):
+    """What notes of the kind DESIRED say.
+
+    Attributes:
+        desired: the newest last.
+        unreadable: which notes are left out, and why; empty: none.
+    """
+
+    desired: tuple[Desired, ...]
+    unreadable: str
+
+
+def desired_puts(orders: Sequence[Desired]) -> list[Put]:
+    """The notes of all orders that hold, which are given the newest last."""
+    by_node: dict[str, Rows] = {}
+    for number, order in enumerate(orders, 1):
+        by_node.setdefault(order.node, []).append([number, order.queue, order.slots])
+    return [_put(node, rows) for node, rows in by_node.items()]
+
+
+def draining_put(node: str) -> Put:
+    """The note of a node that is draining."""
+    return Put(DRAINING, node, b"")
+
+
+def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None = None) -> Orders:
+    """Read notes, each given as its id and data; with `queues`, only the orders for these."""
+    found: list[tuple[int, Desired]] = []
+    unreadable: list[str] = []
+    for node, data in notes:
+        try:
+            found += [(number, Desired(queue, node, slots)) for number, queue, slots, *_ in _rows(data)
+                      if queues is None or queue in queues]
+        except CodecError as error:
+            unreadable.append(f"the orders for slots on node {node!r} can't be read: {error.message}")
+    return Orders(tuple(order for _, order in sorted(found)), "; ".join(sorted(unreadable)))
+
+
+class Slots(NoteStore, Protocol):
+    """Orders for slots. Nodes are rung, and read them with their next beat."""
+
+    def set_desired(self, desired: Desired) -> None:
+        """Order a number of slots for a queue, per node or for all ("*"): that replaces the orders for single nodes."""
+        _order(self, *desired)
+
+    def lift_desired(self, queue: str, node: str) -> None:
+        """Forget the order for a queue on this node, or all orders for the queue ("*"): nodes' own settings hold."""
+        _order(self, queue, node, None)
+
+    def desired(self) -> tuple[Desired, ...]:
+        """The orders for slots that hold, the newest last. One that can't be read does not hold: its nodes say so."""
+        (found,) = self.notes([InLine(DESIRED)]).notes
+        return orders_of((note.id, note.data) for note in found).desired
+
+
+def _order(store: NoteStore, queue: str, node: str, slots: int | None) -> None:
+    def decide(found: Found) -> tuple[Change, None]:
+        guard, notes = found.notes
+        writes = _ordered(notes, queue, node, slots)
+        return Change((*writes, move_guard(DESIRED)), (hold_guard(DESIRED, guard),), rings=("nodes",)), None
+
+    decide_and_write(store, [ask_guard(DESIRED), InLine(DESIRED)], decide, "the orders for slots")
+
+
+def _ordered(notes: Sequence[Note], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
+    """What an order writes; slots None lifts one. It replaces its own node's note where that can't be read."""
+    before: dict[str, Rows] = {}
+    for note in notes:
+        try:
+            before[note.id] = _rows(note.data)
+        except CodecError:
+            before[note.id] = []
+    after = {name: [row for row in before.get(name, ()) if row[1] != queue]
+             for name in {node, *(before if node == EVERY_NODE else ())}}
+    if slots is not None:
+        newest = max((row[0] for rows in before.values() for row in rows), default=0)
+        after[node].append([newest + 1, queue, slots])
+    return [_put(name, rows) if rows else Drop(DESIRED, name) for name, rows in sorted(after.items())
+            if name == node or rows != before[name]]
+
+
+def _put(node: str, rows: Rows) -> Put:
+    return Put(DESIRED, node, encode([rows], what=f"the list of orders for slots on node {node!r}"))
+
+
+def _rows(data: bytes) -> Rows:
+    """Raises CodecError when the data are no orders."""
+    match decode(data, array_max=FRAME_MAX_BYTES):
+        case [list() as rows, *_] if all(map(_is_order, cast("list[object]", rows))):
+            return cast("Rows", rows)
+        case _:
+            raise CodecError("not a list of orders")
+
+
+def _is_order(row: object) -> bool:
+    match row:
+        case [int(), str(), int(), *_]:
+            return True
+        case _:
+            return False
