@@ -1,0 +1,73 @@
+"""The leader's states between two rounds, and what follows a round."""
+
+from __future__ import annotations
+
+import pytest
+from test_core_assignment import session
+
+from callboard.core.dispatch import Dispatch, Phase, Then
+from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, Plan, SessionId, Survey
+
+OWN = SessionId(1)
+SEEN = Survey((session(1, ({"a": 1}, 4, 20, 0)),), {})
+ALONE = SEEN._replace(isolated=(IsolatedJob(1, "j", "a"),))
+AHEAD = Plan((Assignment(OWN, "a", "a", 4),))
+
+
+@pytest.mark.parametrize("phase", Phase)
+@pytest.mark.parametrize(("receipt", "after"), [
+    (AssignReceipt({OWN: 1}), Phase.BUSY), (AssignReceipt({}), Phase.BLOCKED), (AssignReceipt({OWN: 0}), Phase.BLOCKED),
+    (AssignReceipt({}, idle=True), Phase.IDLE)])
+def test_the_stores_receipt_alone_says_what_follows_an_assign(phase, receipt, after):
+    assert Dispatch(phase, SEEN, lone=True, ahead=AHEAD).assigned(receipt) == (after, SEEN, True, AHEAD)
+
+
+@pytest.mark.parametrize(("phase", "after"), [
+    (Phase.BUSY, Phase.BUSY), (Phase.BLOCKED, Phase.BUSY), (Phase.IDLE, Phase.WOKEN), (Phase.WOKEN, Phase.WOKEN)])
+def test_who_is_woken_waits_no_more_and_a_new_term_voids_the_head_start(phase, after):
+    state = Dispatch(phase, SEEN, lone=True, ahead=AHEAD)
+    assert state.woken() == (after, SEEN, True, AHEAD)
+    assert state.begun() == (after, SEEN, True, Plan())
+    assert not state.woken().waits
+
+
+def test_only_an_idle_leader_rests_and_not_while_a_job_must_run_alone():
+    assert [phase for phase in Phase if Dispatch(phase, SEEN).rests] == [Phase.IDLE]
+    assert not Dispatch(Phase.IDLE).surveyed(ALONE, lone=False).rests
+
+
+def test_only_an_idle_leader_prepares_a_head_start():
+    assert {phase: Dispatch(phase, SEEN).prepared(OWN).ahead for phase in Phase} == {
+        Phase.IDLE: AHEAD, Phase.BUSY: Plan(), Phase.BLOCKED: Plan(), Phase.WOKEN: Plan()}
+
+
+@pytest.mark.parametrize(("phase", "given"), [
+    (Phase.WOKEN, AHEAD), (Phase.IDLE, AHEAD), (Phase.BUSY, Plan()), (Phase.BLOCKED, Plan())])
+def test_the_head_start_counts_once_and_only_where_no_job_was_ready_before(phase, given):
+    assert Dispatch(phase, SEEN, lone=True, ahead=AHEAD).take_ahead() == ((phase, SEEN, True, Plan()), given)
+
+
+@pytest.mark.parametrize(("state", "ready", "then"), [
+    (Dispatch(), 0, Then.WAIT), (Dispatch(), 5, Then.WAIT), (Dispatch(Phase.WOKEN, lone=True), 0, Then.WAIT),
+    (Dispatch(lone=True), 5, Then.NOTHING),  # its own Workers tell of room
+    (Dispatch(Phase.IDLE), 0, Then.NOTHING), (Dispatch(Phase.BLOCKED), 5, Then.NOTHING)])
+def test_with_nothing_to_give_the_store_is_told_to_ring_once(state, ready, then):
+    assert state.after_no_plan(ready) is then
+
+
+@pytest.mark.parametrize(("state", "planned", "given", "ready", "then"), [
+    (Dispatch(), 3, 3, 3, Then.WAIT),
+    (Dispatch(lone=True), 10, 10, 10, Then.ROUND),  # the survey counted no further
+    (Dispatch(), 3, 3, 5, Then.ROUND),
+    (Dispatch(lone=True), 3, 3, 5, Then.NOTHING),
+    (Dispatch(lone=True), 3, 2, 5, Then.ROUND),
+    (Dispatch(seen=ALONE, lone=True), 3, 3, 5, Then.ROUND),
+    (Dispatch(), 3, 0, 5, Then.NOTHING)])  # the store rings, after a plan that gave nothing
+def test_what_follows_a_plan(state, planned, given, ready, then):
+    assert state.after_plan(planned=planned, given=given, ready=ready, most=10) is then
+
+
+@pytest.mark.parametrize(("lone", "given", "then"), [
+    (True, 1, Then.WAIT), (True, 0, Then.ROUND), (True, 4, Then.ROUND), (False, 1, Then.ROUND)])
+def test_a_lone_leader_needs_no_look_after_a_head_start_that_had_room_left(lone, given, then):
+    assert Dispatch(lone=lone).after_ahead(planned=4, given=given) is then
