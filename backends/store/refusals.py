@@ -79,6 +79,11 @@ def known_steps(job_id: str) -> Conflict:
     return Conflict(f"a job of those that {job_id} adds is there already", job=job_id)
 
 
+def not_fresh() -> Conflict:
+    """Return the error for jobs that were all to be new."""
+    return Conflict("one of the jobs is there already, and none was pushed")
+
+
 def check_page(limit: int) -> None:
     """Raise InvalidArgument unless a page may have so many jobs."""
     if not 1 <= limit <= PAGE_MAX:

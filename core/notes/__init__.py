@@ -1,1 +1,1 @@
-"""What few jobs need, composed of notes: a file for each feature, the same on all stores. See docs/internals/notes.md."""
+"""What few jobs need, composed of notes, a file for each feature: see docs/internals/notes.md."""

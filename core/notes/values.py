@@ -125,7 +125,7 @@ class Drop(NamedTuple):
 
 
 class Sweep(NamedTuple):
-    """Remove the notes of a line up to a place, but for those that the same act puts.
+    """Remove the notes of a line up to a place, before the act's other writes.
 
     Attributes:
         prefix: of all lines that begin so.
@@ -164,7 +164,7 @@ class Change(NamedTuple):
         moves: of jobs.
         tells: news for the leader: an id, a state, data.
         jobs: are pushed, as by `push`.
-        fresh: the act raises Conflict where the store knows one of the jobs already.
+        fresh: the act raises Conflict where the store knows one of the jobs that it pushes.
         run: a condition: the job of this id runs, under this token.
         unless_news_of: a condition: of this workflow there are no news but those that it hears.
         rings: topics, see `JobStore.listen`.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.enderrors import CLOSED
+from callboard.core.notes.composed import Composed
 from callboard.core.ports.board import BoardStore
 from callboard.core.ports.flows import FlowStore
 from callboard.core.ports.gates import GateStore
@@ -211,7 +212,9 @@ class NodeStore(Protocol):
         ...
 
 
-class JobStore(Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, FlowStore, GateStore, Protocol):
+class JobStore(
+    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, FlowStore, GateStore, Composed, Protocol,
+):
     """Where jobs live and survive. It is the truth, also about who runs what."""
 
     @property

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-SCHEMA_VERSION: Final = 10
+SCHEMA_VERSION: Final = 11
 """The newest revision in migrations/versions."""
 NEEDS_VERSION: Final = 2
 """The oldest schema version whose code may work beside it: revisions after that one only add."""

@@ -181,3 +181,11 @@ STANDING: Final = (
     "ALTER TABLE callboard_sessions ADD COLUMN IF NOT EXISTS heard_ms BIGINT",
     "ALTER TABLE callboard_jobs ADD COLUMN IF NOT EXISTS given BIGINT",
 )
+NOTES: Final = (
+    f"""CREATE TABLE IF NOT EXISTS callboard_notes (
+        kind VARCHAR(32) {_TEXT} NOT NULL, id VARCHAR(400) {_TEXT} NOT NULL, version BIGINT NOT NULL,
+        line {_WORD} NOT NULL, place BIGINT NOT NULL, data LONGBLOB NOT NULL,
+        PRIMARY KEY (id, kind),
+        INDEX callboard_notes_line (kind, line, place, id)
+    ) {_END}""",
+)

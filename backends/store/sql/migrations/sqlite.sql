@@ -90,6 +90,12 @@ CREATE TABLE callboard_news (
         n INTEGER PRIMARY KEY AUTOINCREMENT, id TEXT NOT NULL, state INTEGER NOT NULL, data BLOB
     ) STRICT;
 
+CREATE TABLE callboard_notes (
+        kind TEXT NOT NULL, id TEXT NOT NULL, version INTEGER NOT NULL, line TEXT NOT NULL, place INTEGER NOT NULL,
+        data BLOB NOT NULL,
+        PRIMARY KEY (id, kind)
+    ) STRICT;
+
 CREATE TABLE callboard_plans (
         id TEXT PRIMARY KEY, version INTEGER NOT NULL, plan BLOB NOT NULL, look_ms INTEGER NOT NULL
     ) STRICT;
@@ -130,7 +136,7 @@ CREATE TABLE callboard_schema (
     CONSTRAINT callboard_schema_pkc PRIMARY KEY (version_num)
 );
 
-INSERT INTO "callboard_schema" VALUES('0010');
+INSERT INTO "callboard_schema" VALUES('0011');
 
 CREATE TABLE callboard_sessions (
         session INTEGER PRIMARY KEY AUTOINCREMENT,
@@ -178,3 +184,5 @@ CREATE INDEX callboard_keys_until ON callboard_keys (until_ms) WHERE until_ms IS
 CREATE INDEX callboard_plans_look ON callboard_plans (look_ms);
 
 CREATE INDEX callboard_gated_line ON callboard_gated (line, place, id);
+
+CREATE INDEX callboard_notes_line ON callboard_notes (kind, line, place, id);

@@ -36,8 +36,8 @@ _BAD_VALUES: Final = frozenset({"22021", "22P05", "22001", "22003"})
 
 
 def is_clash(error: psycopg.Error) -> bool:
-    """Another transaction was in the way; trying again may help."""
-    return error.sqlstate in _CLASHES
+    """Another transaction was in the way, or was first to make a note; trying again may help."""
+    return error.sqlstate in _CLASHES or (is_taken(error) and (error.diag.table_name or "").endswith("_notes"))
 
 
 def is_taken(error: psycopg.Error) -> bool:
@@ -74,7 +74,7 @@ def translate(error: psycopg.Error, name: str) -> QueueError:
     told = said(error)
     code = error.sqlstate or (_FULL if any(words in str(error) for words in _REFUSED) else "")
     what = f"job store {name}"
-    if code in _CLASHES:
+    if is_clash(error):
         return Clash(f"{what}: another transaction was in the way ({told})", cause=error)
     if code in _GONE:
         return StoreReset(f"{what}: its tables are gone or are others ({told})", cause=error)

@@ -1,0 +1,25 @@
+-- needs: rows, queues, keys, insert, note_row, noting
+-- An act on notes that moves no job, and may push some. A: see noting.lua; A[3]: most jobs of a queue. For each change
+-- whether it was carried out, the version, the time.
+if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
+local done, held = held_changes()
+if #held == 0 then return answer(done, VERSION, NOW, 0) end
+local groups, fresh, jobs = {}, false, 0
+for _, change in ipairs(held) do
+  for _, group in ipairs(change[6]) do groups[#groups + 1], jobs = group, jobs + #group[7] end
+  for _, told in ipairs(change[5]) do put_news(told[1], told[2], told[3]) end
+  fresh = fresh or change[7]
+end
+if #groups > 0 then
+  local _, n = choose(groups)
+  if fresh and n < jobs then return refuse('not fresh') end
+  local queue, holds, most, more = full(groups, A[3], n)
+  if queue then return refuse('full', queue, holds, most, more) end
+  NEW_WORK = n > 0
+  if n > 0 then insert(groups) end
+end
+plan_notes(held)
+if #WRITE > 0 then write() else wrote() end
+write_notes()
+wake(false)
+return answer(done, VERSION, NOW, 0)

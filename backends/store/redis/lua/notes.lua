@@ -1,0 +1,25 @@
+-- needs: note_row
+-- A: {{epoch, owner} or false, what is asked for, how many news, the kind whose lines are counted or ''}; that is
+-- {kind, ids}, or {kind, line, how many, first place, last place or false for now}. The time, the notes, news, lengths.
+if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
+local all, news, lengths = {}, {}, {}
+for i, ask in ipairs(A[2]) do
+  local key, ids, out = P .. 'notes:' .. ask[1], ask[2], {}
+  if ask[3] then
+    ids = CALL('ZRANGEBYSCORE', key .. ':in:' .. ask[2], exactly(ask[4]), exactly(ask[5] or NOW), 'LIMIT', 0, ask[3])
+  end
+  for j, packed in ipairs(fields(key, ids)) do
+    local row = note_row(packed)
+    if row then out[#out + 1] = {ids[j], row[1], row[2], row[3], row[4]} end
+  end
+  all[i] = out
+end
+for i, one in ipairs(A[3] > 0 and CALL('ZRANGE', P .. 'news', 0, A[3] - 1) or {}) do
+  local told = cmsgpack.unpack(one)
+  if told[3] ~= RUNNING and byte(told[2], 1) ~= 126 then told[4] = '' end  -- as `shows_data` in core/notes/rules.py
+  news[i] = told
+end
+for i, line in ipairs(A[4] ~= '' and CALL('ZRANGE', P .. 'notes:' .. A[4] .. ':lines', 0, -1) or {}) do
+  lengths[i] = {line, CALL('ZCARD', P .. 'notes:' .. A[4] .. ':in:' .. line)}
+end
+return answer(NOW, all, news, lengths)

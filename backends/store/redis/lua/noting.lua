@@ -1,0 +1,128 @@
+-- What both acts on notes share; the rules are those of core/notes/rules.py. A[1] is {epoch, owner} or false, A[2] are
+-- the changes, each {writes, conditions, news that it hears, moves, news that it tells, groups of jobs, whether all
+-- must be new, the run or false, the workflow that has no other news or '', topics}. A condition is {kind, id, version,
+-- unexpired}; a write {kind, id, line, place, from now, data or the number of news or false}, or {kind, id} for a drop,
+-- or {kind, false, line, last place, as prefix} for a sweep.
+local VERSION, held_changes, plan_notes, write_notes = WRITES + 1, nil, nil, nil
+do
+  local ROWS, HEARD, OTHERS = {}, {}, nil  -- key to id to a note or false; number to news or false; workflow to numbers
+  local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}  -- command to key to arguments; lines that change
+
+  local function append(map, key, one, two)
+    local list = map[key] or {}
+    map[key], list[#list + 1] = list, one
+    list[#list + 1] = two
+  end
+
+  local function row_of(key, id)
+    local rows = ROWS[key] or {}
+    ROWS[key] = rows
+    if rows[id] == nil then rows[id] = note_row(CALL('HGET', key, id)) or false end
+    return rows[id]
+  end
+
+  local function others_of(flow)
+    if not OTHERS then
+      OTHERS = {}
+      for _, one in ipairs(CALL('ZRANGE', P .. 'news', 0, OTHERS_MAX - 1)) do
+        local told = cmsgpack.unpack(one)
+        append(OTHERS, string.match(told[2], '^[^~]*'), told[1])
+      end
+    end
+    return OTHERS[flow] or {}
+  end
+
+  local function holds(change, happens)
+    for _, one in ipairs(change[2]) do
+      local row = row_of(P .. 'notes:' .. one[1], one[2])
+      if (row and row[1] or 0) ~= one[3] or (one[4] and (row and row[3] or 0) <= NOW) then return false end
+    end
+    local hears = {}
+    for _, n in ipairs(change[3]) do
+      HEARD[n], hears[n] = CALL('ZRANGEBYSCORE', P .. 'news', n, n)[1], true
+      if not HEARD[n] then return false end
+    end
+    for _, n in ipairs(change[9] ~= '' and others_of(change[9]) or {}) do
+      if not hears[n] then return false end
+    end
+    for _, one in ipairs(change[4]) do
+      if one[5] and not happens(one) then return false end
+    end
+    local run = change[8]
+    local r = run and row_of_id(run[1])
+    return not run or (r and r.state == RUNNING and r.epoch == run[2] and r.seq == run[3]) or false
+  end
+
+  -- For each change whether it holds, and those that do; happens: whether a move would.
+  held_changes = function(happens)
+    local done, held = {}, {}
+    for i, change in ipairs(A[2]) do
+      done[i] = holds(change, happens)
+      if done[i] then held[#held + 1] = change end
+    end
+    return done, held
+  end
+
+  local function leaves(key, id, line)
+    append(LISTS.ZREM, key .. ':in:' .. line, id)
+    LINES[key .. ':in:' .. line] = {key, line}
+  end
+
+  local function sweep(key, one)
+    local lines = one[5] and CALL('ZRANGEBYLEX', key .. ':lines', '[' .. one[3], '(' .. one[3] .. '\255') or {one[3]}
+    ROWS[key] = ROWS[key] or {}
+    for _, line in ipairs(lines) do
+      for _, id in ipairs(CALL('ZRANGEBYSCORE', key .. ':in:' .. line, '-inf', exactly(one[4]))) do
+        ROWS[key][id] = false
+        append(LISTS.HDEL, key, id)
+        leaves(key, id, line)
+      end
+    end
+  end
+
+  local function put_or_drop(key, id, one)
+    local old, line, data = row_of(key, id), one[3], one[6]
+    if old and old[2] ~= line then leaves(key, id, old[2]) end
+    if not line then return append(LISTS.HDEL, key, id) end
+    if type(data) == 'number' then data = cmsgpack.unpack(HEARD[data])[4] end
+    data = data or (old and old[4])
+    if not data then return end
+    local place = one[4] + (one[5] and NOW or 0)
+    append(LISTS.HSET, key, id, cmsgpack.pack({VERSION, line, place, data}))
+    append(LISTS.ZADD, key .. ':in:' .. line, exactly(place), id)
+    LINES[key .. ':in:' .. line] = {key, line}
+  end
+
+  -- Reads, and looks at each key that will be written: after this nothing may fail.
+  plan_notes = function(held)
+    local last = {}
+    for _, change in ipairs(held) do
+      for _, one in ipairs(change[1]) do
+        local key = P .. 'notes:' .. one[1]
+        last[key] = last[key] or {}
+        if one[2] then last[key][one[2]] = one else sweep(key, one) end
+      end
+      for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'news', HEARD[n]) end
+      for _, topic in ipairs(change[10]) do RINGS[topic] = true end
+    end
+    for key, writes in pairs(last) do
+      check(key, 'hash')
+      check(key .. ':lines', 'zset')
+      for id, one in pairs(writes) do put_or_drop(key, id, one) end
+    end
+    for line in pairs(LINES) do check(line, 'zset') end
+  end
+
+  write_notes = function()
+    for _, command in ipairs({'HDEL', 'HSET', 'ZREM', 'ZADD'}) do
+      for key, list in pairs(LISTS[command]) do bulk(command, key, list) end
+    end
+    for key, line in pairs(LINES) do
+      if LISTS.ZADD[key] then
+        CALL('ZADD', line[1] .. ':lines', 0, line[2])
+      elseif CALL('EXISTS', key) == 0 then
+        CALL('ZREM', line[1] .. ':lines', line[2])
+      end
+    end
+  end
+end

@@ -1,0 +1,40 @@
+-- Rows beside the jobs: core/notes/values.py.
+-- name: these
+SELECT id, version, line, place, data FROM callboard_notes WHERE kind = ? AND id {texts ?}
+
+-- name: in_line
+SELECT id, version, line, place, data FROM callboard_notes {by callboard_notes_line}
+WHERE kind = ? AND line = ? AND place >= ? AND place <= ? ORDER BY place, id LIMIT ?
+
+-- name: lengths
+SELECT line, count(*) FROM callboard_notes {by callboard_notes_line} WHERE kind = ? GROUP BY line
+
+-- name: versions
+SELECT id, version, place FROM callboard_notes WHERE kind = ? AND id {texts ?} ORDER BY id {lock}
+
+-- Of notes that must not be there: whoever was quicker makes it fail, and the act is tried again.
+-- name: claim
+INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
+
+-- name: put
+INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
+ON CONFLICT (id, kind) DO UPDATE SET
+    version = excluded.version, line = excluded.line, place = excluded.place, data = excluded.data
+
+-- name: put_heard
+INSERT INTO callboard_notes (kind, id, version, line, place, data)
+SELECT ?1, ?2, ?3, ?4, ?5, coalesce(data, ?6) FROM callboard_news WHERE n = ?7
+ON CONFLICT (id, kind) DO UPDATE SET
+    version = excluded.version, line = excluded.line, place = excluded.place, data = excluded.data
+
+-- name: move
+UPDATE callboard_notes SET version = ?3, line = ?4, place = ?5 WHERE kind = ?1 AND id = ?2
+
+-- name: drop
+DELETE FROM callboard_notes WHERE kind = ? AND id {texts ?}
+
+-- name: sweep
+DELETE FROM callboard_notes WHERE kind = ? AND line = ? AND place <= ?
+
+-- name: sweep_lines
+DELETE FROM callboard_notes WHERE kind = ? AND line >= ? AND line < ? AND place <= ?

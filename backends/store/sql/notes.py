@@ -1,0 +1,168 @@
+"""A SQL store's acts on notes. All that an act has to know is read and locked by the statements that open it."""
+
+from __future__ import annotations
+
+import os
+from itertools import compress
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.store import refusals
+from callboard.core.lifecycle import RETRIES
+from callboard.core.notes.rules import OTHERS_MAX, Facts, Standing, check, holds, moves_of, named_jobs, writes_of
+from callboard.core.notes.values import ABSENT, NUMBER_MAX, Found, Heard, Note, Noted, These
+from callboard.core.records import JobState, News, Step
+from callboard.core.waits import flow_of, seen_state
+
+from .again import again
+from .changes import Changes, JobRow
+from .operator import ask_cancel, key_holder
+from .producer import push_in
+from .tx import Part
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from callboard.core.notes.values import Ask, Change
+    from callboard.core.records import Epoch
+
+    from .tx import Call, Tx
+
+_LAST_CHARACTER: Final = "\U0010ffff"
+"""Behind a prefix, it sorts after all that begin so."""
+
+
+def new_version() -> int:
+    """Drawn at random: a counter would be a row that all acts wait for, and a restored copy would count again."""
+    return int.from_bytes(os.urandom(8)) % NUMBER_MAX + 1
+
+
+class NotePart(Part):
+    """`callboard.core.ports.NoteStore`."""
+
+    def notes(
+        self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
+    ) -> Found:
+        """Read notes, news and the lengths of lines."""
+        calls = [self._call_for(ask) for ask in asks]
+        news, lengths = ("flows.news", news_max), ("notes.lengths", lengths_of)
+        reads = dict.fromkeys([*calls, *([news] if news_max else []), *([lengths] if lengths_of else [])])
+        with self._look(*reads) as tx:
+            if epoch is not None:
+                tx.fenced(epoch)
+            rows = {call: tx.run(*call).fetchall() for call in reads}
+        return Found(
+            tx.now_ms, tuple(_notes(ask, rows[call], tx.now_ms) for ask, call in zip(asks, calls, strict=True)),
+            tuple(News(n, job_id, JobState(state), data) for n, job_id, state, data in rows.get(news, ())),
+            dict(rows.get(lengths, ())))
+
+    def _call_for(self, ask: Ask) -> Call:
+        if isinstance(ask, These):
+            return "notes.these", ask.kind, self._dialect.array(list(dict.fromkeys(ask.ids)))
+        return "notes.in_line", ask.kind, ask.line, ask.first, NUMBER_MAX if ask.last is None else ask.last, ask.limit
+
+    @again
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        """Carry out the changes whose conditions hold."""
+        check(changes)
+        reads = _reads(changes, self._dialect.array)
+        act = self._act(*reads, durable=durable) if epoch is None else self._fenced(epoch, *reads, durable=durable)
+        with act as tx:
+            facts, rows = _facts(tx, reads)
+            done = tuple(holds(change, facts) for change in changes)
+            held, version = list(compress(changes, done)), new_version()
+            _write(tx, held, version)
+            if heard := [n for change in held for n in change.hears]:
+                tx.do("flows.drop_news", tx.array(heard))
+            tx.news += [(job_id, int(state), data) for change in held for job_id, state, data in change.tells]
+            tx.rings.update(topic for change in held for topic in change.rings)
+            self._push_for(tx, held)
+            return Noted(done, version, tx.now_ms, _move(tx, held, facts, rows) if rows else 0)
+
+    def _push_for(self, tx: Tx, changes: Sequence[Change]) -> None:
+        if jobs := [job for change in changes for job in change.jobs]:
+            _, new = push_in(tx, self._insert, jobs, self._bound)
+            if new < len(jobs) and any(change.fresh for change in changes):
+                raise refusals.not_fresh()
+
+
+def _notes(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[Note, ...]:
+    """The store's time comes with the same answer: so what is not due is left out here."""
+    last = now_ms if not isinstance(ask, These) and ask.last is None else NUMBER_MAX
+    return tuple(Note(note_id, version, line, place, bytes(data)) for note_id, version, line, place, data in rows
+                 if place <= last)
+
+
+def _by_kind(named: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
+    ids: dict[str, list[str]] = {}
+    for kind, note_id in sorted(set(named)):
+        ids.setdefault(kind, []).append(note_id)
+    return ids
+
+
+def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> list[Call]:
+    """News, notes, jobs: each act locks them in this order."""
+    reads: list[Call] = []
+    if heard := [n for change in changes for n in change.hears]:
+        reads.append(("flows.heard", array(heard)))
+    expected = _by_kind((one.kind, one.id) for change in changes for one in change.expects)
+    reads += [("notes.versions", kind, array(ids)) for kind, ids in expected.items()]
+    if jobs := named_jobs(changes):
+        reads.append(("flows.rows", array(jobs)))
+    if any(change.unless_news_of for change in changes):
+        reads.append(("flows.others", OTHERS_MAX))
+    return reads
+
+
+def _facts(tx: Tx, reads: Sequence[Call]) -> tuple[Facts, dict[str, JobRow]]:
+    notes: dict[tuple[str, str], tuple[int, int]] = {}
+    others: dict[str, list[Any]] = {}
+    for call in reads:
+        found = tx.run(*call).fetchall()
+        if call[0] == "notes.versions":
+            notes.update(((call[1], note_id), (version, place)) for note_id, version, place in found)
+        else:
+            others[call[0]] = found
+    rows = {row.id: row for row in map(JobRow._make, others.get("flows.rows", ()))}
+    jobs = {row.id: Standing(seen_state(row.state, row.due_ms), Step(row.step), row.token) for row in rows.values()}
+    news_of: dict[str, list[int]] = {}
+    for n, job_id in others.get("flows.others", ()):
+        news_of.setdefault(flow_of(job_id), []).append(n)
+    return Facts(tx.now_ms, notes, jobs, {n for (n,) in others.get("flows.heard", ())}, news_of), rows
+
+
+def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
+    sweeps, drops, puts = writes_of(changes, tx.now_ms)
+    for sweep in sweeps:
+        if sweep.prefix:
+            tx.do("notes.sweep_lines", sweep.kind, sweep.line, sweep.line + _LAST_CHARACTER, sweep.last)
+        else:
+            tx.do("notes.sweep", sweep.kind, sweep.line, sweep.last)
+    for kind, ids in _by_kind(drops).items():
+        tx.do("notes.drop", kind, tx.array(ids))
+    # A row that is not there can't be locked: to insert it decides who was first.
+    absent = {(one.kind, one.id) for change in changes for one in change.expects if one.version == ABSENT}
+    rows: dict[str, list[tuple[object, ...]]] = {"claim": [], "put": [], "put_heard": [], "move": []}
+    for kind, note_id, data, line, place, _ in puts:
+        row = kind, note_id, version, line, place
+        if data is None:
+            rows["move"].append(row)
+        elif isinstance(data, Heard):
+            rows["put_heard"].append((*row, b"", data.n))
+        else:
+            rows["claim" if (kind, note_id) in absent else "put"].append((*row, data))
+    for name, some in rows.items():
+        tx.many(f"notes.{name}", some)
+
+
+def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, JobRow]) -> int:
+    """How many jobs became ready."""
+    moves, stops = moves_of(changes, facts.jobs)
+    for job_id in stops:
+        ask_cancel(tx, rows[job_id])
+    changed, ready = Changes(tx), 0
+    for move in moves:
+        if move.event in RETRIES:
+            key_holder(tx, rows[move.job_id])  # it has its unique key again, unless another job has it by now
+        ready += changed.apply(rows[move.job_id], move.event, delay_s=move.delay_s, error=move.error) is JobState.READY
+    changed.flush()
+    return ready

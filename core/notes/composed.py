@@ -1,0 +1,14 @@
+"""All that is composed of notes and is called as a method of a store. Each store inherits it."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from callboard.core.notes.store import NoteStore
+
+
+class Composed(
+    NoteStore,
+    Protocol,
+):
+    """No method is added here any more: a new feature is a file of functions over `NoteStore`."""

@@ -1,0 +1,146 @@
+"""What the stores that are written in Python decide about an act on notes; `noting.lua` says the same for Redis."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.errors import InvalidArgument
+from callboard.core.lifecycle import Event, transition
+from callboard.core.notes.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, Drop, Heard, Put, Sweep
+from callboard.core.records import JobState
+from callboard.core.waits import GATE
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.notes.values import Change, Expect, Move
+    from callboard.core.records import Step, Token
+
+MOVES: Final = frozenset({
+    Event.BEGIN, Event.LET_IN, Event.STAND_BACK, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
+    Event.CANCEL,
+})
+"""The events that a change may order: none of them needs a token."""
+OTHERS_MAX: Final = 2_000
+"""News that are looked through for `Change.unless_news_of`. Only a leader that is behind has more, and it waits."""
+_PLACE_MAX: Final = NUMBER_MAX >> 1  # the store's time may be added
+
+
+class Standing(NamedTuple):
+    """What decides whether an event can happen to a job."""
+
+    state: JobState
+    step: Step
+    token: Token | None
+
+
+class Facts(NamedTuple):
+    """What was there before an act, as far as its changes ask.
+
+    Attributes:
+        notes: version and place, by kind and id.
+        news: numbers of those that are there.
+        news_of: numbers of the first news, by workflow.
+    """
+
+    now_ms: int
+    notes: Mapping[tuple[str, str], tuple[int, int]]
+    jobs: Mapping[str, Standing]
+    news: Collection[int]
+    news_of: Mapping[str, Collection[int]]
+
+
+class Writes(NamedTuple):
+    """What an act writes, each note once: sweeps come first. Places no longer count from now."""
+
+    sweeps: Sequence[Sweep]
+    drops: Sequence[Drop]
+    puts: Sequence[Put]
+
+
+def check(changes: Sequence[Change]) -> None:
+    """Raise InvalidArgument for what not every store could carry out."""
+    if any(change.jobs for change in changes) and any(change.moves for change in changes):
+        raise InvalidArgument("one act on notes pushes jobs or moves jobs, not both; make two of it")
+    for change in changes:
+        for write in change.writes:
+            if isinstance(write, Put):
+                _check_put(write, change.hears)
+        for move in change.moves:
+            if move.event not in MOVES:
+                raise InvalidArgument(f"no act on notes can order the event {move.event.value!r}", job=move.job_id)
+
+
+def _check_put(put: Put, hears: Collection[int]) -> None:
+    if not 0 < len(put.kind) <= KIND_MAX or ":" in put.kind:
+        raise InvalidArgument(f"a kind of notes has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
+    if len(put.id) > ID_MAX or len(put.line) > LINE_MAX:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored: its name may have {ID_MAX} characters, "
+                              f"and that of its line {LINE_MAX}")
+    if abs(put.place) > _PLACE_MAX:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
+    if isinstance(put.data, Heard) and put.data.n not in hears:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
+
+
+def named_jobs(changes: Sequence[Change]) -> list[str]:
+    """The jobs that `Facts` has to tell of."""
+    moved = [move.job_id for change in changes for move in change.moves]
+    return list(dict.fromkeys([*moved, *(change.run[0] for change in changes if change.run is not None)]))
+
+
+def holds(change: Change, facts: Facts) -> bool:
+    """Whether all conditions of a change hold."""
+    if change.run is not None:
+        job = facts.jobs.get(change.run[0])
+        if job is None or job.state is not JobState.RUNNING or job.token != change.run[1]:
+            return False
+    if change.unless_news_of and not set(change.hears).issuperset(facts.news_of.get(change.unless_news_of, ())):
+        return False
+    return (all(_is_so(one, facts) for one in change.expects) and all(n in facts.news for n in change.hears)
+            and all(happens(move, facts.jobs.get(move.job_id)) for move in change.moves if move.needed))
+
+
+def _is_so(expect: Expect, facts: Facts) -> bool:
+    version, place = facts.notes.get((expect.kind, expect.id), (ABSENT, 0))
+    return version == expect.version and (not expect.unexpired or place > facts.now_ms)
+
+
+def happens(move: Move, job: Standing | None) -> bool:
+    """Whether the move's event happens to the job."""
+    return (job is not None and job.state is not JobState.RUNNING
+            and transition(job.state, job.step, move.event) is not None)
+
+
+def moves_of(changes: Iterable[Change], jobs: Mapping[str, Standing]) -> tuple[list[Move], list[str]]:
+    """The moves that happen, and the ids of the running jobs that are to be stopped."""
+    moves: dict[str, Move] = {}
+    stops: dict[str, None] = {}
+    for move in (move for change in changes for move in change.moves):
+        job = jobs.get(move.job_id)
+        if happens(move, job):
+            moves.setdefault(move.job_id, move)
+        elif move.stops and job is not None and job.state is JobState.RUNNING:
+            stops[move.job_id] = None
+    return list(moves.values()), list(stops)
+
+
+def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
+    """All their writes, in the order of ids, so that two acts lock rows in one order."""
+    sweeps: list[Sweep] = []
+    last: dict[tuple[str, str], Put | Drop] = {}
+    for write in (write for change in changes for write in change.writes):
+        if isinstance(write, Sweep):
+            sweeps.append(write)
+        elif isinstance(write, Put) and write.from_now:
+            last[write.id, write.kind] = write._replace(place=now_ms + write.place, from_now=False)
+        else:
+            last[write.id, write.kind] = write
+    ordered = [last[key] for key in sorted(last)]
+    return Writes(sweeps, [one for one in ordered if isinstance(one, Drop)],
+                  [one for one in ordered if isinstance(one, Put)])
+
+
+def shows_data(job_id: str, state: JobState) -> bool:
+    """Whether news are read with their data. What a workflow's job returned may be much, and stays in the store."""
+    return state is JobState.RUNNING or job_id.startswith(GATE)
