@@ -45,8 +45,8 @@ def page(outcomes: Iterable[Outcome], started_s: float, took_s: float) -> str:
     machine = f"{os.cpu_count()} cores, Python {platform.python_version()}"
     lines = [
         "# The last whole run of the fault tests", "",
-        "Written by `make faults`: real processes and servers, with full loads. docs/guarantees.md says what each test",
-        "shows.", "",
+        "Written by `make faults`: real processes and servers, with full loads. docs/internals/promises.md says what",
+        "each test shows.", "",
         f"{at} UTC, {took_s / 60:.0f} minutes, {machine}: {_told(found)}.", "",
     ]
     return "\n".join([*lines, *_table(found)]) + "\n"

@@ -1,6 +1,6 @@
 """Modules written for Celery, on callboard: change `from celery import ...` to `from callboard.celery import ...`.
 
-See docs/celery.md for what works, what differs and what does not; `callboard celery check` tells it of a project.
+See docs/moving.md for what works, what differs and what does not; `callboard celery check` tells it of a project.
 """
 
 from __future__ import annotations

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MANUAL = ROOT / "docs"
-WITH_SERVERS = {"fastapi.md", "flask.md", "litestar.md", "starlette.md"}  # test_web_frameworks.py does these
+WITH_SERVERS = {"frameworks.md"}  # test_web_frameworks.py does it
 PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]
 CONFIGURATION = {"sql", "text", "toml"}
 BLOCK = re.compile(r"(?:<!-- (?P<mark>[^\n]*) -->\n)?^```(?P<kind>\w*)\n(?P<text>.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -156,12 +156,6 @@ def test_the_first_steps_lead_somewhere(folder: Path, background: list[subproces
     # Ada and Alan were greeted by this node or by the program's own, whose events went with it.
     eventually(lambda: queue.stats().completed_jobs == 3, 30, "three are greeted")
     assert (queue.stats().pending_jobs, queue.stats().failed_jobs) == (1, 0)
-
-
-def test_every_page_is_linked():
-    index = (ROOT / "README.md").read_text()
-    for path in MANUAL.glob("*.md"):
-        assert f"(docs/{path.name})" in index
 
 
 def test_the_tables_name_what_there_is():

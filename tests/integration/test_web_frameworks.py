@@ -1,4 +1,4 @@
-"""The manual's pages on web frameworks, as their readers use them: each one's server, its node, and HTTP."""
+"""The manual's page on web frameworks, as its readers use it: each one's server, its node, and HTTP."""
 
 from __future__ import annotations
 
@@ -27,6 +27,11 @@ ORDERS = 20
 FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 COMMAND = re.compile(r"^(?:callboard|uvicorn|flask|curl) .*$", re.MULTILINE)
 SERVERS = ("uvicorn", "flask --app shop run")
+SECTIONS = dict(re.findall(r"^## ([^\n]*)\n(.*?)(?=^## |\Z)", (ROOT / "docs" / "frameworks.md").read_text(),
+                           re.DOTALL | re.MULTILINE))
+READS = {"fastapi": ("FastAPI", "Tests"), "starlette": ("FastAPI", "Starlette", "Tests"),
+         "litestar": ("Litestar", "Tests"), "flask": ("Flask",)}
+"""The sections behind the common one; a later file takes the place of an earlier one of its name."""
 FAILS = {
     "fastapi": """
 from web import *
@@ -74,13 +79,18 @@ def python_for(name: str) -> str:
 
 def lay_out(name: str, folder: Path) -> list[str]:
     """Its files, and the commands that it names."""
-    text = (ROOT / "docs" / f"{name}.md").read_text()
-    if name == "starlette":  # it refers to the other for these
-        lay_out("fastapi", folder)
+    text = "".join(SECTIONS[heading] for heading in ("In every framework", *READS[name]))
+    if name in {"starlette", "litestar"}:
+        (module,) = re.findall(rf"from `({name}\.\w+)`", text)
+        text = text.replace("from fastapi.testclient import", f"from {module} import")
     for file, content in FILE.findall(text):
         (folder / file).write_text(content)
     (folder / "failing.py").write_text(FAILS[name])
-    return COMMAND.findall(text)
+    commands = COMMAND.findall(text)
+    if name == "flask":
+        *common, create, serve = commands
+        return [create, *(serve if command.startswith("uvicorn") else command for command in common)]
+    return commands
 
 
 def words(command: str, python: str, port: int) -> list[str]:
@@ -139,7 +149,7 @@ def test_orders_and_their_jobs_are_there_together(name, tmp_path):
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("name", ["fastapi", "litestar", "flask"])
+@pytest.mark.parametrize("name", FAILS)
 def test_the_page_s_own_tests_pass(name, tmp_path):
     lay_out(name, tmp_path)
     tests = [python_for(name), "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_shop.py"]

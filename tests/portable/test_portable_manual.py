@@ -1,4 +1,4 @@
-"""The README's first example and the page on FastAPI, in their own words."""
+"""The README's first example and what the manual has for FastAPI, in their own words."""
 
 from __future__ import annotations
 
@@ -12,12 +12,17 @@ from laptop import ROOT, WAIT_S, eventually, free_port, laptop  # noqa: F401 - a
 FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 
 
-def page(laptop, name):
-    """Save its files; its text."""
-    text = (ROOT / name).read_text(encoding="utf-8")
+def page(laptop, name, without=()):
+    """Save its files, but for those of these sections; its text."""
+    sections = re.split(r"^(?=## )", (ROOT / name).read_text(encoding="utf-8"), flags=re.MULTILINE)
+    text = "".join(section for section in sections if not section.startswith(without))
     for file, content in FILE.findall(text):
         laptop.write(file, content)
     return text
+
+
+def fastapi_page(laptop):
+    return page(laptop, "docs/frameworks.md", without=("## Starlette", "## Litestar", "## Flask"))
 
 
 def test_the_first_example(laptop):
@@ -57,7 +62,7 @@ class Shop:
 
 
 def test_fastapi_with_a_node(laptop):
-    text = page(laptop, "docs/fastapi.md")
+    text = fastapi_page(laptop)
     (route,) = re.findall(r"^```text\n(@app\.get.*?)^```$", text, re.DOTALL | re.MULTILINE)
     laptop.write("web.py", (laptop.folder / "web.py").read_text(encoding="utf-8") + "\n\n" + route)
     migrate, serve, start = re.findall(r"^(?:callboard|uvicorn) .*$", text, re.MULTILINE)
@@ -72,7 +77,7 @@ def test_fastapi_with_a_node(laptop):
 
 
 def test_fastapi_with_one_process_less(laptop):
-    text = page(laptop, "docs/fastapi.md")
+    text = fastapi_page(laptop)
     (lines,) = re.findall(r"^```text\n( +with callboard\.Worker.*?)^```$", text, re.DOTALL | re.MULTILINE)
     web = (laptop.folder / "web.py").read_text(encoding="utf-8")
     laptop.write("web.py", web.replace("    yield\n", lines, 1))
@@ -85,5 +90,5 @@ def test_fastapi_with_one_process_less(laptop):
 
 
 def test_fastapi_s_own_test(laptop):
-    page(laptop, "docs/fastapi.md")
+    fastapi_page(laptop)
     assert "1 passed" in laptop.run("python -m pytest -q -p no:cacheprovider test_shop.py")

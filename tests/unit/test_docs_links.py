@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 FOLDERS = ("docs", "benchmarks", "examples", "tests")
 PAGES = sorted(str(path.relative_to(ROOT)) for path in
                [*ROOT.glob("*.md"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.md"))])
+MANUAL_PAGES_MAX = 18
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 FILE = re.compile(r"`((?:core|actors|backends|bootstrap|tests|docs|benchmarks)/[\w/.*-]+|test_\w+\.py)`")
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]*))?\)")
@@ -49,6 +50,27 @@ def gone(page: Path) -> list[str]:
 @pytest.mark.parametrize("name", [name for name in PAGES if name != "CHANGELOG.md"])
 def test_files_that_a_page_names_are_there(name: str):
     assert not gone(ROOT / name)
+
+
+def test_the_readme_s_table_has_each_page_of_the_manual_once():
+    table = re.findall(r"^\| \[[^]]+\]\(docs/(\w+\.md)\) \|", (ROOT / "README.md").read_text(), re.MULTILINE)
+    assert sorted(table) == sorted(path.name for path in (ROOT / "docs").glob("*.md"))
+    assert len(table) <= MANUAL_PAGES_MAX, "a new subject joins the page on which its reader looks for it"
+
+
+def rows(text: str) -> list[list[str]]:
+    """The cells of all tables, without their heads."""
+    bodies = re.findall(r"^\|---.*\n((?:\|.*\n)+)", text, re.MULTILINE)
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for body in bodies for line in body.splitlines()]
+
+
+def test_each_promise_has_its_tests_in_the_internals():
+    checks = (ROOT / "docs" / "security.md").read_text().partition("## What callboard checks")[2]
+    promised = rows((ROOT / "docs" / "guarantees.md").read_text()) + rows(checks)
+    tested = rows((ROOT / "docs" / "internals" / "promises.md").read_text())
+    assert promised
+    assert [row[0] for row in tested] == [row[0] for row in promised]
+    assert [row for row in tested if not FILE.search(row[-1])] == []
 
 
 def test_a_file_that_is_gone_is_found(tmp_path: Path):
