@@ -162,7 +162,7 @@ class JobDefinition(NamedTuple):
             return ""
         shown = ", ".join(f"{name}=..." for name in options)
         return (f". {' and '.join(options)} belong{'s' if len(options) == 1 else ''} to the push: "
-                f"queue.push({self.origin[1]}.bind(...), {shown}), where callboard.driver() is the default queue")
+                f"queue.push({self.origin[1]}.bind(...), {shown}), where callboard.connect() is the default queue")
 
     def spec(self) -> JobSpec:
         """What others may know of it without running user code."""

@@ -221,6 +221,7 @@ class Option(NamedTuple):
         body: its key in a job's body, for what only the node that runs the job looks at. Without one, stores have a
             column for it, and NewJob a field of the same name.
         default: for the manual.
+        takes: for the manual, where `kind` does not say all.
         flag: of `callboard push`; made from the name unless given.
     """
 
@@ -233,6 +234,7 @@ class Option(NamedTuple):
     default: str = "none"
     flag: str = ""
     in_code: str = ""
+    takes: str = ""
     of_push: bool = True
     of_job: bool = True
 
@@ -241,9 +243,9 @@ OPTIONS: Final = {option.name: option for option in (
     Option("queue", "name", "where the job waits; a node serves the queues it was started for",
            lambda v: name_of(v, "queue"), "queue", default="the Queue's name"),
     Option("delay", "seconds", "how long it waits before it may start", lambda v: from_now(v, "delay"), "delay_s",
-           default="0", flag="--in"),
+           default="0", flag="--in", in_code=": [`later`](#later) with a duration"),
     Option("eta", "instant", "when it may start, instead of a delay; a time that has passed means now",
-           lambda v: instant(v, "eta"), of_job=False),
+           lambda v: instant(v, "eta"), of_job=False, in_code=": `later` with a datetime"),
     Option("at", "instant", "another name for eta", lambda v: instant(v, "at"), of_job=False),
     Option("max_attempts", "whole", "attempts in all", lambda v: whole(v, "max_attempts", 1, ATTEMPTS_MAX),
            "max_attempts", default="3"),
@@ -255,7 +257,7 @@ OPTIONS: Final = {option.name: option for option in (
            lambda v: whole(v, "priority", -PRIORITY_MAX, PRIORITY_MAX), "priority", default="0"),
     Option("permanent", "classes", "exceptions that are not retried", exception_classes, of_push=False),
     Option("unique", "key", "a key that only one job can hold; a push that meets it returns that job's id", unique_of,
-           "unique", in_code="; see [unique jobs](#unique-jobs)"),
+           "unique", takes="string, `Unique`", in_code="; see [unique jobs](#unique-jobs)"),
     Option("at_most_once", "flag", "never start it twice: it fails for good instead",
            lambda v: flag(v, "at_most_once"), "at_most_once", default="False",
            in_code="; see [at most once](#at-most-once)"),
@@ -268,7 +270,7 @@ OPTIONS: Final = {option.name: option for option in (
     Option("limit", "words", "keys that bound how many of their jobs run at once, or begin in a time", keys_of, "limit",
            "l", flag="--limit", in_code="; one or a list, see [limits](limits.md)"),
     Option("tenant", "key", "whom the job is for: tenants get equal shares of a queue", tenant_of, "tenant", "n",
-           in_code="; a name or a `Tenant`, see [fair shares](limits.md#fair-shares)"),
+           takes="string, `Tenant`", in_code="; see [fair shares](limits.md#fair-shares)"),
     Option("headers", "pairs", "up to 32 strings by name", headers_of, "headers", "h", flag="--header", of_job=False,
            in_code=", in `context.headers`"),
     Option("id", "name", "the job's id; pushing a known id makes no second job, until it is purged or forgotten",

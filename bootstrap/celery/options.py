@@ -45,7 +45,7 @@ CALL_OPTIONS: Final = {option.name: option for option in (
 )}
 NOT_OF_RUNS: Final = {
     "replace": "return a value, and link the other task, or push it",
-    "backend": "there is no result backend: ask AsyncResult(id), or callboard.driver().job(id)",
+    "backend": "there is no result backend: ask AsyncResult(id), or callboard.connect().job(id)",
 }
 """What a task can't do with `self`, and what to do instead."""
 _NO_GROUPS: Final = "callboard keeps no groups of results: keep their ids, and make a ResultSet of AsyncResult(id)"

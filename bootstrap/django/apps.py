@@ -19,7 +19,7 @@ registry.refuse_rows(Model)  # here, for jobs may be defined before the app is r
 
 
 class CallboardConfig(AppConfig):
-    """Makes `function.push` and `callboard.driver()` go by settings.py."""
+    """Makes `function.push` and `callboard.connect()` go by settings.py."""
 
     name = "callboard.django"
     label = "callboard"

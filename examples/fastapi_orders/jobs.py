@@ -14,7 +14,7 @@ def pack(order_id: int) -> None:
         order = session.get_one(Order, order_id)
         if order.state == "new":
             order.state = "packed"
-            callboard.driver().push(send.bind(order_id), connection=session)
+            callboard.connect().push(send.bind(order_id), connection=session)
 
 
 @callboard.job(retry_after=1)

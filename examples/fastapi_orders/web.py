@@ -15,7 +15,7 @@ import callboard
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-queue = callboard.driver()  # the store that callboard.toml names, as for the nodes
+queue = callboard.connect()  # the store that callboard.toml names, as for the nodes
 
 
 @asynccontextmanager

@@ -90,7 +90,7 @@ def test_an_order_to_scale_shows_and_can_be_lifted(place):
     with place.node("--node-id", "n1", "--queue", "emails:5") as node:
         assert not [event for event in node.events if event["event"] == "node.scaled"]
         place.ok("scale", "emails", "2")
-        place.ok("scale", "emails", "3", "--node", "n1")
+        place.ok("scale", "emails", "3", "--node-id", "n1")
     with place.node("--node-id", "n1", "--queue", "emails:20") as node:
         told = node.wait_event("node.scaled")
         assert (told["level"], told["queue"], told["slots"], told["configured"]) == ("warning", "emails", 3, 20)

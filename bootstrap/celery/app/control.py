@@ -9,7 +9,7 @@ from callboard.celery.exceptions import Unsupported
 from callboard.celery.result import AsyncResult
 
 _INSTEAD: Final = {
-    "inspect": "ask callboard.Client().status(), or callboard.driver().jobs(state='running')",
+    "inspect": "ask callboard.Client().status(), or callboard.connect().jobs(state='running')",
     "purge": "use the command callboard purge QUEUE",
     "ping": "ask callboard.Client().status()",
     "shutdown": "stop the nodes, or use the command callboard drain",
