@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from callboard.core.notes.cron import CronEntries
 from callboard.core.notes.store import NoteStore
 
 
 class Composed(
+    CronEntries,
     NoteStore,
     Protocol,
 ):

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
         JobState,
         QueueCounts,
         Retried,
-        ScheduleRow,
         SessionView,
         Shelves,
         Token,
@@ -132,31 +131,4 @@ class OperatorStore(Protocol):
 
     def set_draining(self, node: str, *, draining: bool) -> None:
         """Order that a node gets nothing new; durable by node name."""
-        ...
-
-    def schedules(self, names: Sequence[str] | None = None) -> tuple[ScheduleRow, ...]:
-        """Cron entries by name; None: all."""
-        ...
-
-    def put_schedule(self, row: ScheduleRow) -> None:
-        """Add or replace an entry by name.
-
-        It keeps its last_tick where line and time zone stay, and starts from row's where they don't.
-        """
-        ...
-
-    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
-        """Make these the program's entries, all in one act: put each, and remove what else is the program's.
-
-        Returns:
-            The names of those that were removed.
-        """
-        ...
-
-    def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
-        """Let an entry rest, or go on from now; whether there is one that can be read. See `ScheduleRow.set_paused`."""
-        ...
-
-    def remove_schedule(self, name: str) -> bool:
-        """Remove an entry; whether it was there."""
         ...

@@ -36,7 +36,6 @@ if TYPE_CHECKING:
         Survey,
         TakenJob,
         TermClaim,
-        Tick,
     )
 
 
@@ -132,16 +131,6 @@ class LeaderStore(Protocol):
 
         How many rows and ids went, together: if `limit` or more, another call may find more. Ended sessions go, too.
         Also recounts what sessions hold and follows the wall clock (see `core/storeclock.py`).
-        """
-        ...
-
-    def fire_ticks(self, epoch: Epoch, ticks: Sequence[Tick]) -> tuple[bool, ...]:
-        """Move each schedule's last_tick and push its jobs, tick after tick, in one act; which were carried out.
-
-        Not one whose schedule has another last_tick, or is gone: nothing is changed of it.
-
-        Raises:
-            QueueFull: Raised when a queue has no room; no tick is spent.
         """
         ...
 

@@ -111,7 +111,8 @@ class Look(NamedTuple):
         ready: a job that is ready could be given away, if there is room.
         due_s: seconds until the next delayed job is due, or a job expires; infinite: neither.
         shelved: jobs wait for a node that knows them.
-        entries: another value than before when a cron entry was written, removed or fired.
+        entries: another value than before when a cron entry was written, paused or removed: the version of
+            the guard `WRITTEN` of `core/notes/cron.py`.
         number: as in `Survey`.
     """
 

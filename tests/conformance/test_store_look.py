@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 
 import pytest
-from kit import fire_tick
 from storekit import Rig, ids
 
 from callboard.core.errors import StaleEpoch
@@ -62,13 +61,14 @@ def test_it_tells_that_cron_entries_have_changed(rig: Rig):
     seen = [look(rig).entries]
     for act in (lambda: rig.store.put_schedule(entry("* * * * *", 1_000)),
                 lambda: rig.store.put_schedule(entry("*/5 * * * *", 2_000)),
-                lambda: fire_tick(rig.store, rig.epoch, "e", 2_000, 3_000, ()),
+                lambda: rig.store.set_schedule_paused("e", paused=True),
+                lambda: rig.store.set_schedule_paused("e", paused=False),
+                lambda: rig.store.sync_schedules("shop", [entry("*/5 * * * *", 2_000)._replace(window_s=1.0)]),
                 lambda: rig.store.remove_schedule("e")):
         assert look(rig).entries == seen[-1]
         act()
         seen.append(look(rig).entries)
-    assert len(set(seen[:-1])) == 4
-    assert seen[-1] == seen[0]
+    assert len(set(seen)) == len(seen)
 
 
 def test_a_deposed_leader_does_not_look(rig: Rig):

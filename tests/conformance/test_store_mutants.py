@@ -176,8 +176,7 @@ def tick_not_compared(patch: Patch) -> None:
     fire = MemoryStore.fire_ticks
 
     def mutant(self: MemoryStore, epoch: Epoch, ticks: Any) -> tuple[bool, ...]:
-        rows = self._table.schedules
-        last = {name: row.last_tick_ms for name, row in rows.items()}
+        last = {row.name: row.last_tick_ms for row in self.schedules()}
         return fire(self, epoch, [tick._replace(last_tick_ms=last.get(tick.schedule, 0)) for tick in ticks])
 
     patch.setattr(MemoryStore, "fire_ticks", mutant)
@@ -186,7 +185,7 @@ def tick_not_compared(patch: Patch) -> None:
 def pause_forgotten(patch: Patch) -> None:
     """A program that writes its entry anew ends an operator's pause."""
     over = ScheduleRow.over
-    patch.setattr(ScheduleRow, "over", lambda self, before: over(self, before)._replace(last_tick_ms=self.last_tick_ms))
+    patch.setattr(ScheduleRow, "over", lambda self, before: over(self, before)._replace(paused=self.paused))
 
 
 def retry_not_compared(patch: Patch) -> None:

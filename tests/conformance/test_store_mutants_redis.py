@@ -17,7 +17,6 @@ import test_store_losses as losses
 import test_store_operators as operators
 import test_store_push as pushing
 import test_store_races as races
-import test_store_schedules as schedules
 import test_store_sessions as sessions
 import test_store_shelves as shelves
 import test_store_take as taking
@@ -180,9 +179,6 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "purged ids stay": (
         in_lua("change", "forget(r, NOW + 0.5)", "forget(r, NOW)"),
         partial(pushing.check_it_can_be_pushed_again, how=pushing.purge)),
-    "tick not compared": (
-        in_lua("fire_ticks", "last[name] == tick[2]", "true"),
-        schedules.test_a_tick_fires_once),
     "an operator's retry not compared": (
         in_lua("retry", "if A[2] >= 0 and", "if false and"),
         operators.test_retry_of_a_job_that_ran_again_is_a_conflict),

@@ -8,7 +8,11 @@ import pytest
 from kit import fire_tick
 from storekit import Rig, job
 
-from callboard.core.errors import QueueFull
+from callboard.core.codec import decode, encode
+from callboard.core.errors import Conflict, QueueFull
+from callboard.core.notes import guarded
+from callboard.core.notes.cron import CRON, entry_put
+from callboard.core.notes.values import Change, These
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
 
 TEMPLATE = NewJob("nightly", "app.report", "q", b"\x80", priority=3, max_attempts=2, timeout_s=1.5,
@@ -132,7 +136,7 @@ def test_a_paused_entry_fires_nothing_and_keeps_what_it_knows(rig: Rig):
     rig.store.put_schedule(ROW._replace(program="shop"))
     fire_tick(rig.store, rig.epoch, "nightly", 1_000, 60_000, [job("first")])
     row = pause(rig)
-    assert (row.decided_ms, row.fired_ms, row.program, row.job) == (60_000, 60_000, "shop", TEMPLATE)
+    assert (row.last_tick_ms, row.fired_ms, row.program, row.job) == (60_000, 60_000, "shop", TEMPLATE)
     assert pause(rig) == row, "twice is once"
     assert fire_tick(rig.store, rig.epoch, "nightly", 60_000, 120_000, [job("meanwhile")]) is False, "a late leader"
     assert rig.state("meanwhile") is None
@@ -144,7 +148,7 @@ def test_a_paused_entry_stays_so_whatever_its_program_writes(rig: Rig):
     for change in ({"cron": "0 5 * * *"}, {"timezone": "UTC"}, {"window_s": 5.0}):
         changed = ROW._replace(program="shop", last_tick_ms=9_000, **change)
         rig.store.sync_schedules("shop", [changed])
-        assert rig.store.schedules() == (changed._replace(last_tick_ms=row.last_tick_ms),)
+        assert rig.store.schedules() == (changed._replace(last_tick_ms=row.last_tick_ms, paused=True),)
         rig.store.put_schedule(changed._replace(missed="all"))
         assert rig.store.schedules()[0].paused
 
@@ -231,3 +235,91 @@ def test_ticks_of_many_entries_fire_in_one_act(rig: Rig):
     assert {row.name: (row.last_tick_ms, row.fired_ms) for row in rig.store.schedules()} == {
         "a": (3_000, 3_000), "b": (1_000, None), "c": (2_000, None)}
     assert rig.counts().ready == 2
+
+
+def put_data(rig: Rig, data: object) -> None:
+    rig.store.note([Change([entry_put(ROW)._replace(data=data if isinstance(data, bytes) else encode(data))])])
+
+
+DATA = decode(entry_put(ROW._replace(program="shop")).data)
+
+
+def test_what_a_newer_version_added_outlives_ticks_and_pauses(rig: Rig):
+    def stored():
+        return decode(rig.store.notes([These(CRON, ["nightly"])]).notes[0][0].data)
+
+    rig.store.put_schedule(ROW)
+    put_data(rig, stored() | {"colour": "red", "job": stored()["job"] | {"weight": 3}})
+    assert rig.store.schedules() == (ROW,)
+    assert fire_tick(rig.store, rig.epoch, "nightly", 1_000, 60_000, [job("first")])
+    pause(rig)
+    assert (stored()["colour"], stored()["job"]["weight"]) == ("red", 3)
+
+
+def test_an_unreadable_entry_says_why_never_fires_and_can_be_removed(rig: Rig):
+    for data in (b"\xc1", b"", [1], {}, DATA | {"job": 7}, DATA | {"job": DATA["job"] | {"body": "text"}},
+                 DATA | {"window_s": "long"}):
+        put_data(rig, data)
+        (row,) = rig.store.schedules()
+        assert "can't be read" in row.unreadable, data
+        assert not fire_tick(rig.store, rig.epoch, "nightly", row.last_tick_ms, 60_000, [job("tick")])
+        assert not rig.store.set_schedule_paused("nightly", paused=True)
+    assert rig.store.sync_schedules("shop", []) == ("nightly",), "its program can still be read"
+
+
+def between_read_and_write(rig: Rig, patch: pytest.MonkeyPatch, act, times: int = 1) -> None:
+    """Have something happen just before the next writes of notes."""
+    kind = type(getattr(rig.store, "_inner", rig.store))
+    note, left, busy = kind.note, [times], []
+
+    def late(self, *args, **options):
+        if left[0] and not busy:
+            left[0] -= 1
+            busy.append(True)
+            act()
+            busy.clear()
+        return note(self, *args, **options)
+
+    patch.setattr(kind, "note", late)
+
+
+def test_a_sync_that_another_overtakes_leaves_no_mixture(rig: Rig, monkeypatch):
+    between_read_and_write(rig, monkeypatch, lambda: rig.store.sync_schedules("shop", of("shop", "a")))
+    assert rig.store.sync_schedules("shop", of("shop", "b")) == ("a",)
+    assert rig.store.schedules() == (*of("shop", "b"),)
+
+
+def test_two_programs_that_name_the_same_entries_do_not_share_them(rig: Rig, monkeypatch):
+    rig.store.sync_schedules("shop", of("shop", "a"))
+    rig.store.sync_schedules("mail", of("mail", "b"))
+    between_read_and_write(rig, monkeypatch, lambda: rig.store.sync_schedules("mail", of("mail", "a", "b")))
+    rig.store.sync_schedules("shop", of("shop", "a", "b"))
+    assert rig.store.schedules() == (*of("shop", "a", "b"),)
+
+
+def test_a_write_that_a_tick_overtakes_does_not_bring_the_tick_back(rig: Rig, monkeypatch):
+    rig.store.put_schedule(ROW)
+    between_read_and_write(rig, monkeypatch, lambda: fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, []))
+    rig.store.put_schedule(ROW._replace(missed="all"))
+    assert rig.store.schedules() == (ROW._replace(missed="all", last_tick_ms=2_000),)
+
+
+def test_a_tick_that_a_pause_overtakes_does_not_fire(rig: Rig, monkeypatch):
+    rig.store.put_schedule(ROW)
+    between_read_and_write(rig, monkeypatch, lambda: pause(rig))
+    assert not fire_tick(rig.store, rig.epoch, "nightly", 1_000, 2_000, [job("tick")])
+    assert (rig.store.schedules(), rig.state("tick")) == ((ROW._replace(paused=True),), None)
+
+
+def test_who_is_overtaken_each_time_is_told_so(rig: Rig, monkeypatch):
+    monkeypatch.setattr(guarded, "TRIES_MAX", 3)
+    windows = iter(range(3))
+    between_read_and_write(rig, monkeypatch, lambda: rig.store.put_schedule(ROW._replace(window_s=next(windows))), 3)
+    with pytest.raises(Conflict, match="others changed schedule 'nightly' 3 times"):
+        rig.store.put_schedule(ROW)
+
+
+def test_a_program_syncs_thousands_of_entries(rig: Rig):
+    names = [f"e{number:04}" for number in range(4_100)]  # more than Lua passes to one command
+    rig.store.sync_schedules("shop", of("shop", *names))
+    assert rig.store.sync_schedules("shop", of("shop", names[0])) == tuple(names[1:])

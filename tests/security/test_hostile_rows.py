@@ -132,8 +132,8 @@ ROWS = {
     "callboard_draining (node)": NOT_UTF8,
     "callboard_desired (queue, node, slots)": f"'emails', {NOT_UTF8}, 3",
     "callboard_keys (unique_key, id)": f"{NOT_UTF8}, {NOT_UTF8}",
-    "callboard_schedules (name, cron, timezone, missed, window_s, job, last_tick_ms, version)":
-        f"{NOT_UTF8}, {NOT_UTF8}, {NOT_UTF8}, 'skip', 1.0, x'c1', 0, 1",
+    "callboard_notes (kind, id, version, line, place, data)": "), (".join(
+        f"'{kind}', {NOT_UTF8}, 1, '', 0, x'c1'" for kind in ("cron", "desired", "draining", "minute")),
     "callboard_sessions (node, boot_id, host, pid, version, socket, started_ms, counter, ttl_s, opened_ms)":
         f"{NOT_UTF8}, {NOT_UTF8}, {NOT_UTF8}, 1, {NOT_UTF8}, {NOT_UTF8}, 0, 1, 1.0, 0",
     "callboard_cluster_locks (key, holder, number, machine, start_s, ttl_s)":

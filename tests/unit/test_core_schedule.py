@@ -49,7 +49,7 @@ def test_looking_again_searches_no_tick_again(monkeypatch):
 def test_what_comes_due_while_it_is_paused_never_fires(policy):
     paused = row(policy, window_s=86_400.0).set_paused(paused=True, now_ms=START + 5 * MINUTE)
     assert due(paused, START + 9 * MINUTE) == ((), 0, None)
-    assert paused.decided_ms == START
+    assert paused.last_tick_ms == START
     again = paused.set_paused(paused=False, now_ms=START + 9 * MINUTE)
     assert fired(due(again, START + 10 * MINUTE)) == [10]
     back = paused.set_paused(paused=False, now_ms=START - MINUTE)

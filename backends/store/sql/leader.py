@@ -68,7 +68,7 @@ class LeaderPart(Part):
                 sessions=session_views(tx), ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
                 shelved=tx.run(*last_due).fetchone()[0] is not None,
-                entries=" ".join(map(str, tx.run("leader.entries").fetchone())))
+                entries="".join(str(version) for (version,) in tx.run("leader.entries")))
 
     _backlog: Backlog | None = None
     """Where more jobs are due than one act moves."""

@@ -1,6 +1,6 @@
--- needs: rows, views
+-- needs: rows, views, note_row
 -- A: {epoch, owner, the instant from which shelves begin}. Sessions; whether a job is ready; ms until the next one is due
--- or expires, or -1; whether some wait on a shelf; what changes with the cron entries.
+-- or expires, or -1; whether some wait on a shelf; the version of the cron entries' guard.
 if not leads(A[1], A[2]) then return stale() end
 local ready, due, shelved = false, nil, false
 
@@ -19,10 +19,7 @@ for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
 end
 comes(P .. 'expiring')
 
--- Of many entries it is not made out, several times a minute: they are looked at each time.
-local entries = tostring(NOW)
-if CALL('HLEN', P .. 'schedules') <= 100 then
-  entries = redis.sha1hex(table.concat(CALL('HVALS', P .. 'schedules')) .. table.concat(CALL('HVALS', P .. 'ticks')))
-end
+local guard = note_row(CALL('HGET', P .. 'notes:guard', 'cron'))
+local entries = guard and exactly(guard[1]) or ''
 local all, all_note = views()
 return answer(all, ready, due and math.max(0, due - NOW) or -1, shelved, entries, STORE[8] and all_note and WRITES or 0)

@@ -104,8 +104,9 @@ SELECT min(due_ms) FROM callboard_jobs {by callboard_jobs_delayed} WHERE state =
 -- name: next_shelf
 SELECT min(due_ms) FROM callboard_jobs {by callboard_jobs_delayed} WHERE state = 0 AND due_ms > ?
 
+-- The guard WRITTEN of core/notes/cron.py.
 -- name: entries
-SELECT count(*), sum(version), sum(last_tick_ms) FROM callboard_schedules
+SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'
 
 -- name: shelf
 SELECT first.queue, first.name, count(*), max(q.paused) FROM (

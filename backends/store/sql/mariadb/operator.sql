@@ -23,12 +23,6 @@ ON DUPLICATE KEY UPDATE slots = VALUES(slots), ordered = VALUES(ordered)
 -- name: drain
 INSERT IGNORE INTO callboard_draining (node) VALUES (?)
 
--- name: put_schedule
-INSERT INTO callboard_schedules (name, cron, timezone, missed, window_s, job, last_tick_ms, version)
-VALUES (?, ?, ?, ?, ?, ?, ?, ?)
-ON DUPLICATE KEY UPDATE cron = VALUES(cron), timezone = VALUES(timezone), missed = VALUES(missed),
-    window_s = VALUES(window_s), job = VALUES(job), last_tick_ms = VALUES(last_tick_ms), version = VALUES(version)
-
 -- It finds no place in an index by a comparison of rows.
 -- name: delayed_after
 SELECT due_ms, n, queue FROM callboard_jobs {by callboard_jobs_delayed}

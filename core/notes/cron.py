@@ -1,0 +1,203 @@
+"""Cron entries: a note for each, whose place is the newest tick that was decided.
+
+A tick moves that place by compare-and-set, in the act that pushes its jobs: so it fires once.
+"""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.notes.guarded import ask_guard, decide_and_write, hold_guard, move_guard
+from callboard.core.notes.store import NoteStore
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.records import Backoff, NewJob, ScheduleRow, UniqueUntil
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.notes.values import Found, Note
+    from callboard.core.records import Epoch, Tick
+
+CRON: Final = "cron"
+WRITTEN: Final = "cron"
+"""The guard that moves when an entry is written, paused or removed. Stores hand its version on as `Look.entries`."""
+_SYNCED: Final = "cron-sync"
+"""The guard of all syncs, for two programs may name the same entries."""
+_MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body, and what stands around it
+_NUMBER, _NONE = (int, float), type(None)
+_ENTRY: Final[Mapping[str, tuple[type, ...]]] = {
+    "cron": (str,), "timezone": (str,), "missed": (str,), "window_s": _NUMBER, "version": (int,), "unreadable": (str,),
+    "program": (str,), "fired_ms": (int, _NONE), "paused": (bool,),
+}
+"""The fields of ScheduleRow that a note's data have by name, beside "job"."""
+_JOB: Final[Mapping[str, tuple[type, ...]]] = {
+    "id": (str,), "name": (str,), "queue": (str,), "body": (bytes,), "priority": (int,), "delay_s": _NUMBER,
+    "max_attempts": (int, _NONE), "timeout_s": (*_NUMBER, _NONE), "backoff": (list, _NONE), "unique": (str, _NONE),
+    "unique_period_s": (*_NUMBER, _NONE), "expires_s": (*_NUMBER, _NONE), "result_ttl_s": _NUMBER,
+    "gate": (bytes, _NONE),
+}
+_JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob))
+
+
+def entry_put(row: ScheduleRow) -> Put:
+    """The note of an entry."""
+    job = {name: getattr(row.job, name) for name in _JOB_FIELDS}
+    return _put(row, {name: getattr(row, name) for name in _ENTRY} | {"job": job})
+
+
+def entry_of(note: Note) -> ScheduleRow:
+    """The entry in a note, or what stands for one that can't be read. What a newer version added is left out."""
+    program = ""
+    try:
+        found = decode(note.data, max_bytes=_MAX_BYTES)
+        program = found["program"] if isinstance(found["program"], str) else ""
+        _check(found, _ENTRY)
+        return ScheduleRow(name=note.id, job=_job(found["job"]), last_tick_ms=note.place,
+                           **{name: found[name] for name in _ENTRY})
+    except (CodecError, AttributeError, TypeError, LookupError, ValueError) as error:
+        return ScheduleRow.not_read(note.id, f"it can't be read from the store: {error!r}", program)
+
+
+class CronEntries(NoteStore, Protocol):
+    """What programs and operators do with cron entries, and the leader's ticks. Each write is durable."""
+
+    def schedules(self, names: Sequence[str] | None = None) -> tuple[ScheduleRow, ...]:
+        """Cron entries by name; None: all."""
+        (found,) = self.notes([InLine(CRON) if names is None else These(CRON, names)]).notes
+        return tuple(map(entry_of, sorted(found, key=lambda note: note.id)))
+
+    def put_schedule(self, row: ScheduleRow) -> None:
+        """Add or replace an entry by name; `ScheduleRow.over` says what stays of the one before."""
+        def decide(found: Found) -> tuple[Change | None, None]:
+            notes = _by_name(found.notes[0])
+            return _change(_puts([row], notes), notes), None
+
+        decide_and_write(self, [These(CRON, (row.name,))], decide, f"schedule {row.name!r}", durable=True)
+
+    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
+        """Make these the program's entries, all in one act: put each, and remove what else is the program's.
+
+        Two at once follow each other, so that what stands in the end is one of both.
+
+        Returns:
+            The names of those that were removed.
+        """
+        stay = {row.name for row in rows}
+
+        def decide(found: Found) -> tuple[Change | None, tuple[str, ...]]:
+            guard, notes = found.notes[0], _by_name(found.notes[1])
+            gone = tuple(name for name in sorted(notes.keys() - stay) if entry_of(notes[name]).program == program)
+            change = _change([*_puts(rows, notes), *(Drop(CRON, name) for name in gone)], notes)
+            if change is None:
+                return None, gone
+            return Change((*change.writes, move_guard(_SYNCED)), (*change.expects, hold_guard(_SYNCED, guard))), gone
+
+        return decide_and_write(self, [ask_guard(_SYNCED), InLine(CRON)], decide,
+                                f"the schedules of program {program!r}", durable=True)
+
+    def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
+        """Let an entry rest, or go on from now, as `ScheduleRow.set_paused` says.
+
+        Returns:
+            Whether there is such an entry, and it can be read.
+        """
+        def decide(found: Found) -> tuple[Change | None, bool]:
+            notes = _by_name(found.notes[0])
+            if name not in notes or (row := entry_of(notes[name])).unreadable:
+                return None, False
+            after = row.set_paused(paused=paused, now_ms=found.now_ms)
+            return _change([] if after == row else [_moved(notes[name], after)], notes), True
+
+        return decide_and_write(self, [These(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
+
+    def remove_schedule(self, name: str) -> bool:
+        """Remove an entry. Returns True if it was there."""
+        def decide(found: Found) -> tuple[Change | None, bool]:
+            notes = _by_name(found.notes[0])
+            return _change([Drop(CRON, one) for one in notes], notes), bool(notes)
+
+        return decide_and_write(self, [These(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
+
+    def fire_ticks(self, epoch: Epoch, ticks: Sequence[Tick]) -> tuple[bool, ...]:
+        """Move each entry's last tick and push its jobs, tick after tick, in one act of the leader.
+
+        Returns:
+            For each tick, whether it was carried out. It is not where its entry has another last tick, is paused,
+            unreadable or gone, or is written at this very time: nothing is changed of that entry.
+
+        Raises:
+            QueueFull: Raised when a queue has no room; no tick is spent.
+            StaleEpoch: Raised when the epoch is over.
+        """
+        (found,) = self.notes([These(CRON, sorted({tick.schedule for tick in ticks}))], epoch).notes
+        changes, follows = _fired(_by_name(found), ticks)
+        if not changes:
+            return tuple(follows)
+        done = dict(zip(changes, self.note(list(changes.values()), epoch, durable=True).done, strict=True))
+        return tuple(is_next and done[tick.schedule] for tick, is_next in zip(ticks, follows, strict=True))
+
+
+def _fired(notes: Mapping[str, Note], ticks: Sequence[Tick]) -> tuple[dict[str, Change], list[bool]]:
+    """A change for each entry that moves; and for each tick, whether it is its entry's next."""
+    rows = {one.name: one for one in map(entry_of, notes.values()) if not one.paused and not one.unreadable}
+    jobs: dict[str, list[NewJob]] = {}
+    follows: list[bool] = []
+    for tick in ticks:
+        row = rows.get(tick.schedule)
+        if row is None or row.last_tick_ms != tick.last_tick_ms:
+            follows.append(False)
+            continue
+        follows.append(True)
+        jobs.setdefault(row.name, []).extend(tick.jobs)
+        rows[row.name] = row._replace(last_tick_ms=tick.tick_ms, fired_ms=tick.tick_ms if tick.jobs else row.fired_ms)
+    return {name: Change((_moved(notes[name], rows[name]),), (Expect(CRON, name, notes[name].version),), jobs=pushed)
+            for name, pushed in jobs.items()}, follows
+
+
+def _by_name(notes: Sequence[Note]) -> dict[str, Note]:
+    return {note.id: note for note in notes}
+
+
+def _puts(rows: Sequence[ScheduleRow], notes: Mapping[str, Note]) -> list[Put]:
+    """The notes of those entries that differ from what is there."""
+    puts: list[Put] = []
+    for name, row in {row.name: row for row in rows}.items():
+        before = entry_of(notes[name]) if name in notes else None
+        if (after := row.over(before)) != before:
+            puts.append(entry_put(after))
+    return puts
+
+
+def _change(writes: Sequence[Put | Drop], notes: Mapping[str, Note]) -> Change | None:
+    """These writes, if their entries are still as they were read; None where there is nothing to write."""
+    if not writes:
+        return None
+    return Change((*writes, move_guard(WRITTEN)),
+                  [Expect(CRON, one.id, notes[one.id].version if one.id in notes else ABSENT) for one in writes])
+
+
+def _moved(note: Note, row: ScheduleRow) -> Put:
+    """A readable note with this row's ticks and pause. The rest stays whole: a newer version may have written more."""
+    return _put(row, decode(note.data, max_bytes=_MAX_BYTES) | {"fired_ms": row.fired_ms, "paused": row.paused})
+
+
+def _put(row: ScheduleRow, data: Mapping[str, object]) -> Put:
+    return Put(CRON, row.name, encode(data, max_bytes=_MAX_BYTES, what="a schedule's job"), place=row.last_tick_ms)
+
+
+def _job(found: dict[str, Any]) -> NewJob:
+    known = {name: found[name] for name in _JOB_FIELDS if name in found}
+    _check(known, _JOB)
+    if known.get("backoff") is not None:
+        known["backoff"] = Backoff(*map(float, known["backoff"][: len(Backoff._fields)]))
+    known["unique_until"] = UniqueUntil(known["unique_until"])
+    return NewJob(**known)
+
+
+def _check(found: Mapping[str, object], types: Mapping[str, tuple[type, ...]]) -> None:
+    for name, allowed in types.items():
+        if name in found and not isinstance(found[name], allowed):
+            raise CodecError(f"its {name} is of the type {type(found[name]).__name__}")
