@@ -5,11 +5,13 @@ from __future__ import annotations
 from typing import Protocol
 
 from callboard.core.notes.cron import CronEntries
+from callboard.core.notes.minutes import Minutes
 from callboard.core.notes.store import NoteStore
 
 
 class Composed(
     CronEntries,
+    Minutes,
     NoteStore,
     Protocol,
 ):

@@ -1,4 +1,4 @@
-"""The contract of a job store: what the operators' page reads, and its history by minutes."""
+"""The contract of a job store: what the operators' page reads."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.records import DueTime, JobsInOrder, JobState, MinuteNote, PageMark, WaitingCount
+    from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
 
 
 WAITING_MAX: Final = 10_000
@@ -51,16 +51,4 @@ class BoardStore(Protocol):
 
     def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
         """Since when (in ms) the job waits that is given away next, by queue; without those that have none."""
-        ...
-
-    def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """Keep what `part` says of the minute that began so long ago; replaces what it said of that minute before.
-
-        Nothing is decided by it, so it is not fenced. Kept for a day: the leader's note (`part` is empty) removes
-        older ones.
-        """
-        ...
-
-    def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
-        """All notes of these minutes, both included, oldest first."""
         ...

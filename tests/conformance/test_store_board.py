@@ -249,8 +249,6 @@ def test_notes_of_minutes_are_kept_for_a_day(rig: Rig):
 
 
 def test_older_notes_go(rig: Rig):
-    if rig.place.name == "redis":
-        pytest.skip("they expire by the server's own clock: test_redis_board.py")
     minute = (rig.store.store_now_ms() + 30_000) // 60_000
     rig.store.note_minute("1:q", 0, b"old")
     rig.clock.advance(MINUTE)

@@ -6,8 +6,7 @@ from heapq import nsmallest
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.minutes import DAY_MINUTES, minute_of
-from callboard.core.records import DueTime, JobsInOrder, JobState, MinuteNote, PageMark, WaitingCount
+from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
 from callboard.core.waits import FLOW_NAME, LINES_FROM_MS, timeless
 
 from .base import MemoryBase
@@ -71,21 +70,6 @@ class BoardReads(MemoryBase):
             table = self._open()
             first = {name: table.queues[name].ready.first() for name in queues if name in table.queues}
             return {name: row.due_ms for name, row in first.items() if row is not None}
-
-    def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """Keep what a part says of a minute."""
-        with self._lock:
-            minutes, minute = self._open().minutes, minute_of(self._now_ms(), ago_ms)
-            minutes[minute, part] = data
-            if not part:
-                for key in [key for key in minutes if key[0] <= minute - DAY_MINUTES]:
-                    del minutes[key]
-
-    def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
-        """The notes of these minutes."""
-        with self._lock:
-            found = self._open().minutes
-            return tuple(MinuteNote(*key, found[key]) for key in sorted(found) if first <= key[0] <= last)
 
 
 def _of(table: Table, state: JobState) -> Iterator[JobRow]:

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from heapq import nsmallest
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.minutes import DAY_MINUTES
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import DueTime, JobsInOrder, JobState, MinuteNote, PageMark, WaitingCount
+from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
 from callboard.core.waits import LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS
 
 from .part import Part
@@ -19,8 +18,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.records import JobRecord
-
-_KEPT_MS: Final = (DAY_MINUTES + 1) * 60_000
 
 
 class BoardPart(Part):
@@ -74,13 +71,3 @@ class BoardPart(Part):
         names = list(dict.fromkeys(queues))
         (found,) = self._call("first_in_line", *names)
         return {name: int(due_ms) for name, due_ms in zip(names, found, strict=True) if due_ms >= 0}
-
-    def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """See the port. A minute's notes expire together."""
-        self._call("note_minute", part, ago_ms, data, _KEPT_MS)
-
-    def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
-        """See the port."""
-        (found,) = self._call("minutes", first, last)
-        notes = (MinuteNote(int(minute), shown_text(part), data) for minute, part, data in found)
-        return tuple(sorted(notes))

@@ -5,12 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
-from callboard.core.minutes import DAY_MINUTES, minute_of
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import DueTime, JobsInOrder, JobState, MinuteNote, PageMark, WaitingCount
+from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
 from callboard.core.waits import FLOW_NAME, LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS, timeless, waits
 
-from .again import again
 from .reads import record_of
 from .tx import Part, Tx
 
@@ -78,21 +76,6 @@ class BoardPart(Part):
         with self._look(*calls) as tx:
             found = {call[1]: tx.run(*call).fetchone() for call in calls}
         return {queue: row[0] for queue, row in found.items() if row is not None}
-
-    @again
-    def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """See the port."""
-        with self._act() as tx:
-            minute = minute_of(tx.now_ms, ago_ms)
-            tx.do("board.note_minute", minute, part, data)
-            if not part:
-                tx.do("board.drop_minutes", minute - DAY_MINUTES)
-
-    def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
-        """See the port."""
-        call = ("board.minutes", first, last)
-        with self._look(call) as tx:
-            return tuple(MinuteNote(minute, part, bytes(data)) for minute, part, data in tx.run(*call))
 
 
 def _in_order(tx: Tx, page: Sequence[PageMark], goes_on: PageMark | None, looked_at: int) -> JobsInOrder:

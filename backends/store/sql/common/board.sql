@@ -33,13 +33,3 @@ SELECT finished_ms, n FROM callboard_jobs WHERE id {texts ?1} AND state = ?2 ORD
 -- name: first_ready
 SELECT due_ms FROM callboard_jobs {by callboard_jobs_ready}
 WHERE queue = ? AND state = 1 AND losses < 2 ORDER BY rank LIMIT 1
-
--- name: note_minute
-INSERT INTO callboard_minutes (minute, part, data) VALUES (?1, ?2, ?3)
-ON CONFLICT (minute, part) DO UPDATE SET data = ?3
-
--- name: drop_minutes
-DELETE FROM callboard_minutes WHERE minute <= ?
-
--- name: minutes
-SELECT minute, part, data FROM callboard_minutes WHERE minute >= ? AND minute <= ? ORDER BY minute, part

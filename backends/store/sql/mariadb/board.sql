@@ -23,6 +23,3 @@ SELECT queue, count(*) FROM (
     SELECT queue FROM callboard_jobs {by callboard_jobs_delayed}
     WHERE phase = 0 AND lane = '' AND place >= ?1 AND place < ?2 LIMIT ?3) AS first
 GROUP BY queue ORDER BY queue
-
--- name: note_minute
-INSERT INTO callboard_minutes (minute, part, data) VALUES (?, ?, ?) ON DUPLICATE KEY UPDATE data = VALUES(data)
