@@ -54,6 +54,7 @@ class Heartbeat(Actor):
         self._deadline_s = 0.0
         self._reports = {pool.name: PoolReport(pool.name, pool.queues, pool.slots, 0) for pool in parts.config.pools}
         self._desired: tuple[Desired, ...] = ()
+        self._unreadable = ""
         self._draining = False
         self._reporting = False
         self._waiting_for: set[str] = set()
@@ -150,7 +151,8 @@ class Heartbeat(Actor):
             return BeatAnswered(started_s, ended=True)
         except QueueError as error:
             return BeatAnswered(started_s, error=str(error), broken=isinstance(error, StoreError))
-        return BeatAnswered(started_s, reply.desired, reply.draining, reply.cancels, reply.waiting, reply.running)
+        return BeatAnswered(started_s, reply.desired, reply.draining, reply.cancels, reply.waiting, reply.running,
+                            unreadable=reply.unreadable)
 
     @handles(BeatAnswered)
     def answered(self, message: BeatAnswered) -> None:
@@ -203,6 +205,9 @@ class Heartbeat(Actor):
         if message.desired != self._desired:
             self._desired = message.desired
             self.parts.directory.tell_all(WORKER, DesiredChanged(message.desired))
+        if message.unreadable and message.unreadable != self._unreadable:
+            self.emit("heartbeat.order_unreadable", error=message.unreadable)
+        self._unreadable = message.unreadable
         if message.draining and not self._draining:
             self.emit("heartbeat.drained", node=self.parts.info.node)
         self._draining = message.draining

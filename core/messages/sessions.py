@@ -90,6 +90,7 @@ class BeatAnswered(Message, frozen=True):
         ended: the session is over.
         error: why it failed, else empty.
         broken: it can't succeed again: the store is another, corrupt or too new.
+        unreadable: as in `BeatReply`.
     """
 
     control: ClassVar[bool] = True
@@ -102,6 +103,7 @@ class BeatAnswered(Message, frozen=True):
     ended: bool = False
     error: str = ""
     broken: bool = False
+    unreadable: str = ""
 
 
 @message(53)

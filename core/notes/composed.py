@@ -6,12 +6,14 @@ from typing import Protocol
 
 from callboard.core.notes.cron import CronEntries
 from callboard.core.notes.minutes import Minutes
+from callboard.core.notes.slots import Slots
 from callboard.core.notes.store import NoteStore
 
 
 class Composed(
     CronEntries,
     Minutes,
+    Slots,
     NoteStore,
     Protocol,
 ):

@@ -10,7 +10,6 @@ if TYPE_CHECKING:
 
     from callboard.core.records import (
         CancelResult,
-        Desired,
         FenceView,
         JobRecord,
         JobState,
@@ -117,18 +116,9 @@ class OperatorStore(Protocol):
         """Pause or resume a queue: while paused nothing is assigned; pausing withdraws what is assigned, uncharged."""
         ...
 
-    def set_desired(self, desired: Desired) -> None:
-        """Order a number of slots for a queue, per node or for all ("*"): that replaces the orders for single nodes."""
-        ...
-
-    def lift_desired(self, queue: str, node: str) -> None:
-        """Forget the order for a queue on this node, or all orders for the queue ("*"): nodes' own settings hold."""
-        ...
-
-    def desired(self) -> tuple[Desired, ...]:
-        """The orders for slots that hold, the newest last."""
-        ...
-
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """Order that a node gets nothing new; durable by node name."""
+        """Order that a node gets nothing new, by its name: write or drop the note `core.notes.slots.draining_put`.
+
+        It is no mere note, for the act waits for an assign to that node, and rings nodes and leader.
+        """
         ...

@@ -286,6 +286,7 @@ class BeatReply(NamedTuple):
         cancels: running jobs of this session to be stopped.
         waiting: rows assigned to this session and not taken yet.
         running: rows that it runs, as far as the store knows.
+        unreadable: which orders for this node's slots are left out, and why; empty: none.
     """
 
     desired: tuple[Desired, ...]
@@ -293,3 +294,4 @@ class BeatReply(NamedTuple):
     cancels: tuple[CancelRequest, ...]
     waiting: int
     running: int
+    unreadable: str = ""

@@ -6,6 +6,8 @@ import pytest
 from kit import eventually
 
 from callboard.core.messages import Adjust, Crash, DesiredChanged
+from callboard.core.notes.slots import DESIRED
+from callboard.core.notes.values import Change, Put
 from callboard.core.records import Desired
 from callboard.core.runs import SLOTS_MAX
 
@@ -28,6 +30,16 @@ def test_a_pool_of_several_queues_obeys_the_newest_order_for_any_of_them(bench):
                                    Desired("default", "*", 6)), 1):
         bench.store.set_desired(order)
         assert node.events.wait("worker.scaled", count)[-1]["slots"] == order.slots
+
+
+def test_orders_that_cannot_be_read_are_said_once_and_the_others_hold(bench):
+    bench.store.note([Change([Put(DESIRED, "n1", b"\xc1")])])
+    node = bench.node()
+    node.events.wait("heartbeat.order_unreadable")
+    bench.store.set_desired(Desired("default", "*", 9))
+    assert node.events.wait("worker.scaled")[0]["slots"] == 9
+    (said,) = node.events.named("heartbeat.order_unreadable")
+    assert "'n1' can't be read" in said["error"]
 
 
 def test_what_the_nodes_owner_set_outlives_the_actor_and_orders_for_other_queues(bench):

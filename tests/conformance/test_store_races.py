@@ -14,6 +14,7 @@ from callboard.core.errors import Conflict, NotFound, QueueError, SessionEnded, 
 from callboard.core.records import (
     Assignment,
     CancelResult,
+    Desired,
     JobState,
     Outcome,
     OutcomeKind,
@@ -219,6 +220,13 @@ def test_two_releases_sync_their_entries(rounds):
         assert all(isinstance(gone, tuple) for gone in results)
         stands = [row for row in rig.store.schedules() if row.program == program]
         assert stands in (sorted(old), sorted(new)), "one of both, and no mixture"
+
+
+def test_two_operators_scale_two_queues(rounds):
+    for number, rig, other in rounds:
+        orders = Desired(f"a{number}", "*", 2), Desired(f"b{number}", "*", 3)
+        assert race(partial(rig.store.set_desired, orders[0]), partial(other.set_desired, orders[1])) == [None, None]
+        assert set(rig.store.desired()[-2:]) == set(orders)
 
 
 def test_two_operators_retry_one_job(rounds):

@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 from storekit import BOOM, Rig, info, pools
 
+from callboard.core.codec import decode, encode
 from callboard.core.errors import Conflict, SessionEnded
+from callboard.core.notes.slots import DESIRED, desired_puts, draining_put
+from callboard.core.notes.values import Change, Put, These
 from callboard.core.records import Desired, JobState, OutcomeKind, Released, SessionId
 
 
@@ -144,6 +147,36 @@ def test_an_order_for_slots_holds_until_it_is_lifted(rig: Rig):
     assert rig.store.desired() == (another,)
     assert rig.store.beat(session, pools("a")).desired == ()
     rig.store.lift_desired("a", "*")
+
+
+def test_orders_hold_that_were_written_as_notes(rig: Rig):
+    session = rig.node("n1", "a", "b")
+    orders = (Desired("b", "*", 1), Desired("a", "n1", 4), Desired("a", "n2", 3), Desired("c", "*", 2))
+    rig.store.note([Change([*desired_puts(orders), draining_put("n1")])])
+    assert rig.store.desired() == orders
+    assert rig.store.beat(session, pools("a", "b"))[:2] == (orders[:2], True)
+    rig.store.set_draining("n1", draining=False)
+    assert not rig.store.beat(session, pools("a", "b")).draining
+
+
+def test_a_beat_says_which_orders_cannot_be_read_until_they_are_replaced(rig: Rig):
+    session = rig.node("n1", "a")
+    rig.store.set_desired(Desired("a", "*", 5))
+    for data in (b"\xc1", encode([[[1, "a", "many"]]]), encode({})):
+        rig.store.note([Change([Put(DESIRED, "n1", data)])])
+        reply = rig.store.beat(session, pools("a"))
+        assert reply.desired == rig.store.desired() == (Desired("a", "*", 5),)
+        assert "on node 'n1' can't be read" in reply.unreadable
+    rig.store.set_desired(Desired("a", "n1", 2))
+    reply = rig.store.beat(session, pools("a"))
+    assert (reply.desired[-1], reply.unreadable) == (Desired("a", "n1", 2), "")
+
+
+def test_what_a_newer_version_added_to_an_order_stays(rig: Rig):
+    rig.store.note([Change([Put(DESIRED, "*", encode([[[7, "a", 3, "more"]]]))])])
+    rig.store.set_desired(Desired("b", "*", 1))
+    assert rig.store.desired() == (Desired("a", "*", 3), Desired("b", "*", 1))
+    assert decode(rig.store.notes([These(DESIRED, ["*"])]).notes[0][0].data)[0][0] == [7, "a", 3, "more"]
 
 
 def test_a_beat_tells_of_draining_in_every_life_of_the_node(rig: Rig):

@@ -47,7 +47,7 @@ MUTANTS = {
     "a leader that was rung": (asks_no_leader, ends("ring")),
     "orders stay behind": (in_lua("assign", "if q.order and not order then", "if false then"), ends("wait_without")),
     "a paused queue": (in_lua("lone", " and q[4] ~= '1'", ""), ends("pause")),
-    "a node that drains": (in_lua("standing", "'draining', s[1]) == 1", "'draining', s[1]) == 2"), ends("drain")),
+    "a node that drains": (in_lua("standing", "draining', s[1]) == 1", "draining', s[1]) == 2"), ends("drain")),
     "other pools": (in_lua("standing", "    return false\n", "    return true\n"), ends("other_pools")),
     "no room": (in_lua("standing", "math.min(most, of[4])", "most"), ends("no_room")),
     "a silent node": (in_lua("standing", "silent >= SUSPECT *", "silent >= 100 *"), ends("silence")),

@@ -70,7 +70,7 @@ MUTANTS = {
     "an epoch that is over": (in_sql("lock", "t.epoch = ", "0 <> "), check_an_older_leaders_wait_revives_no_order),
     "orders stay behind": (in_sql("clear", "standing IS NOT NULL", "1 = 0"), ends("wait_without")),
     "a paused queue": (in_sql("lock", "q.paused = 0", "1 = 1"), ends("pause")),
-    "a node that drains": (in_sql("room", "s.node = d.node", "s.node <> d.node"), ends("drain")),
+    "a node that drains": (in_sql("room", "d.id = s.node", "d.id <> s.node"), ends("drain")),
     "no room": (room_for_all, ends("no_room")),
     "a silent node": (never_silent, ends("silence")),
     "one that is ready is overtaken": (

@@ -188,7 +188,7 @@ def test_a_deadlock_is_tried_again(url: str, store):
         cursor.execute("SET innodb_lock_wait_timeout = 10")
         cursor.execute("START TRANSACTION")
         for number in range(2_000):  # heavier than the other, so that it is not the one that is undone
-            cursor.execute("INSERT INTO callboard_draining VALUES (%s)", (f"weight-{number}",))
+            cursor.execute("INSERT INTO callboard_queues (queue) VALUES (%s)", (f"weight-{number}",))
         cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'b' FOR UPDATE")
         answers: list[object] = []
         thread = threading.Thread(target=lambda: answers.append(finish_all(store, session, taken)))

@@ -231,7 +231,8 @@ def test_a_session_with_an_absurd_count_of_jobs_gets_nothing_and_hides_no_other(
 
 
 KEYS = ["rows", "jobs", "ids", "queues", "q:q", "ready:q", "delayed:q", "alone:q", "expiring", "finished", "failed",
-        "gone", "unique", "sessions", "draining", "desired", "notes:cron", "notes:cron:in:", "notes:guard",
+        "gone", "unique", "sessions", "notes:draining", "notes:desired",
+        "notes:cron", "notes:cron:in:", "notes:guard",
         "results", "s:*", "s:*:a", "s:*:r", "s:*:q"]
 
 

@@ -27,7 +27,6 @@ from callboard.core.errors import (
 )
 from callboard.core.records import (
     Assignment,
-    Desired,
     Held,
     JobState,
     NodeInfo,
@@ -59,17 +58,6 @@ def test_a_store_that_a_newer_callboard_made_is_refused(server: RedisServer):
         admin.hset(key, "schema", 9_999)
     with pytest.raises(SchemaTooNew, match="upgrade callboard"):
         open_redis(server.url)
-
-
-def test_an_older_versions_order_for_one_node_stands_over_that_for_all(server: RedisServer):
-    with opened(server.url) as store, client(server) as admin:
-        _, session = lead(store)
-        orders = Desired("q", "*", 5), Desired("q", "n", 2)
-        for order in orders:
-            store.set_desired(order)
-        (key,) = [key for key in admin.keys("*") if key.endswith(b":ordered")]
-        admin.delete(key)  # it wrote none
-        assert store.beat(session, POOL).desired == orders
 
 
 # Restarts -------------------------------------------------------------------------------------------------------------

@@ -129,8 +129,6 @@ NOT_UTF8 = "CAST(x'41ff' AS TEXT)"
 OF_JOBS = ("id", "name", "unique_key", "node", "progress_message", "queue")
 ROWS = {
     "callboard_queues (queue)": NOT_UTF8,
-    "callboard_draining (node)": NOT_UTF8,
-    "callboard_desired (queue, node, slots)": f"'emails', {NOT_UTF8}, 3",
     "callboard_keys (unique_key, id)": f"{NOT_UTF8}, {NOT_UTF8}",
     "callboard_notes (kind, id, version, line, place, data)": "), (".join(
         f"'{kind}', {NOT_UTF8}, 1, '', 0, x'c1'" for kind in ("cron", "desired", "draining", "minute")),

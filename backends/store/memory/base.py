@@ -118,4 +118,4 @@ class MemoryBase:
 def views(table: Table, since: int = 0) -> tuple[SessionView, ...]:
     """Live sessions as the leader sees them; `since`: only those that have changed after this number."""
     rows = [table.sessions[one] for one in table.changes.since(since)] if since else table.sessions.values()
-    return tuple(row.view(draining=row.info.node in table.draining) for row in rows)
+    return tuple(row.view(draining=table.drains(row.info.node)) for row in rows)

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 from callboard.backends.store import refusals
 from callboard.core.enderrors import CLOSED, error_at_end
 from callboard.core.lifecycle import HELD, Event, event_of
+from callboard.core.notes.slots import DESIRED, EVERY_NODE, orders_of
+from callboard.core.notes.values import These
 from callboard.core.prefetch import Handful
 from callboard.core.records import (
     BeatReply,
@@ -71,12 +73,13 @@ class NodeActs(MemoryBase):
             self._replace_pools(table, row, pools)
             node = row.info.node
             queues = {share.queue for pool in row.pools.values() for share in pool.queues}
-            desired = [order for order in table.desired.values() if order.queue in queues and order.node in {node, "*"}]
+            notes = table.notes.find(These(DESIRED, (EVERY_NODE, node)), row.heard_ms)
+            desired, unreadable = orders_of([(note.id, note.data) for note in notes], queues)
             cancels = [CancelRequest(job.job.id, job.token) for job in row.held.values()
                        if job.cancel_asked and job.token is not None]
             waiting = sum(1 for _ in row.rows(JobState.ASSIGNED))
             running = len(row.held) - waiting
-            return BeatReply(tuple(desired), node in table.draining, tuple(cancels), waiting, running)
+            return BeatReply(desired, table.drains(node), tuple(cancels), waiting, running, unreadable)
 
     def report(self, session: SessionId, pools: Sequence[PoolReport]) -> None:
         """Replace the pools' reports between two beats."""

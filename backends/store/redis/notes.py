@@ -41,7 +41,7 @@ class NotePart(Part):
         act = "note_moves" if any(change.moves for change in changes) else "note"
         try:
             done, version, now_ms, ready = self._call(
-                act, epoch is not None and self._fence(epoch), [_change(change) for change in changes],
+                act, epoch is not None and self._fence(epoch), [pack_change(change) for change in changes],
                 self._options.queue_max_jobs)
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
@@ -58,7 +58,8 @@ def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes
     return Note(shown_text(note_id), int(version), shown_text(line), int(place), data)
 
 
-def _change(change: Change) -> tuple[object, ...]:
+def pack_change(change: Change) -> tuple[object, ...]:
+    """A change as `lua/noting.lua` takes it."""
     moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops)
              for one in change.moves]
     return (

@@ -5,8 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
+from callboard.core.notes.slots import DRAINING, draining_put
+from callboard.core.notes.values import Change, Drop
 from callboard.core.records import CancelResult, Retried, Token
 
+from .notes import pack_change
 from .part import Part, Refusal
 from .rows import shown_text, stored_id
 
@@ -14,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.ports.operators import Told
-    from callboard.core.records import Desired, QueueLimits
+    from callboard.core.records import QueueLimits
 
 _AT_ONCE: Final = 2_000
 """Rows that one script forgets: more go in several, so that none keeps the server for long."""
@@ -105,17 +108,10 @@ class OperatorPart(Part):
         """See the port."""
         self._call("pause", queue, paused)
 
-    def set_desired(self, desired: Desired) -> None:
-        """See the port."""
-        self._call("desired", *desired)
-
-    def lift_desired(self, queue: str, node: str) -> None:
-        """See the port."""
-        self._call("desired", queue, node, False)  # noqa: FBT003 - for the script
-
     def set_draining(self, node: str, *, draining: bool) -> None:
         """See the port."""
-        self._call("drain", node, draining)
+        write = draining_put(node) if draining else Drop(DRAINING, node)
+        self._call("drain", node, [pack_change(Change([write]))])
 
     def set_limits(self, queue: str, limits: QueueLimits) -> None:
         """See the port."""

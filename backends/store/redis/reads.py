@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.errors import StoreError
-from callboard.core.records import Desired, JobState, QueueCounts, SessionId, Shelf, Shelves
+from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
 from callboard.core.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
 from callboard.core.waits import SHELVES_FROM_MS
 
@@ -48,11 +48,6 @@ class ReadPart(Part):
                         for queue, at_ms, jobs, options, paused in found)
         return Shelves(shelves, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
                                  for session, text in known})
-
-    def desired(self) -> tuple[Desired, ...]:
-        """See the port."""
-        (found,) = self._call("orders")
-        return tuple(Desired(shown_text(queue), shown_text(node), slots) for queue, node, slots, _ordered in found)
 
     def job(self, job_id: str) -> JobRecord | None:
         """See the port."""

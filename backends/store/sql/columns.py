@@ -1,14 +1,16 @@
-"""From rows to the jobs that nodes get, and pools to and from their columns."""
+"""From rows to the jobs that nodes get, pools to and from their columns, and the versions of notes."""
 
 from __future__ import annotations
 
 import json
 import math
+import os
 import struct
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.lifecycle import attempt_number
+from callboard.core.notes.values import NUMBER_MAX
 from callboard.core.records import Backoff, PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
 from callboard.core.waits import plain_name
 
@@ -75,3 +77,8 @@ def unpack_queues(column: str) -> tuple[QueueShare, ...]:
         return tuple(QueueShare(str(queue), int(str(weight))) for queue, weight in found)
     except (ValueError, TypeError):
         return ()
+
+
+def new_version() -> int:
+    """A note's, at random: a counter would be a row that all acts wait for, and a restored copy would count again."""
+    return int.from_bytes(os.urandom(8)) % NUMBER_MAX + 1

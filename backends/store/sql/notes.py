@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from itertools import compress
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,6 +14,7 @@ from callboard.core.waits import flow_of, seen_state
 
 from .again import again
 from .changes import Changes, JobRow
+from .columns import new_version
 from .operator import ask_cancel, key_holder
 from .producer import push_in
 from .tx import Part
@@ -29,11 +29,6 @@ if TYPE_CHECKING:
 
 _LAST_CHARACTER: Final = "\U0010ffff"
 """Behind a prefix, it sorts after all that begin so."""
-
-
-def new_version() -> int:
-    """Drawn at random: a counter would be a row that all acts wait for, and a restored copy would count again."""
-    return int.from_bytes(os.urandom(8)) % NUMBER_MAX + 1
 
 
 class NotePart(Part):

@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.store import refusals
 from callboard.core.lifecycle import LIVE, Event
+from callboard.core.notes.slots import DRAINING
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
 
 from .again import again
 from .changes import Changes, JobRow
+from .columns import new_version
 from .dialect import Fence
 from .producer import take_key
 from .tx import Part, Tx
@@ -18,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.ports.operators import Told
-    from callboard.core.records import Desired, QueueLimits, Token
+    from callboard.core.records import QueueLimits, Token
 
 T = TypeVar("T")
 
@@ -143,31 +145,14 @@ class OperatorPart(Part):
             tx.rings.add("nodes")
 
     @again
-    def set_desired(self, desired: Desired) -> None:
-        """See the port."""
-        with self._act() as tx:
-            (last,) = tx.run("operator.last_desired").fetchone()
-            if desired.node == "*":
-                tx.run("operator.forget_desired", desired.queue)
-            tx.run("operator.put_desired", *desired, last + 1)
-            tx.rings.add("nodes")
-
-    @again
-    def lift_desired(self, queue: str, node: str) -> None:
-        """See the port."""
-        with self._act() as tx:
-            if node == "*":
-                tx.run("operator.forget_desired", queue)
-            else:
-                tx.run("operator.forget_desired_of", queue, node)
-            tx.rings.add("nodes")
-
-    @again
     def set_draining(self, node: str, *, draining: bool) -> None:
         """See the port."""
         with self._act() as tx:
             tx.lock("operator.lock_node", node)
-            tx.run("operator.drain" if draining else "operator.undrain", node)
+            if draining:
+                tx.many("notes.put", [(DRAINING, node, new_version(), "", 0, b"")])
+            else:
+                tx.do("notes.drop", DRAINING, tx.array([node]))
             tx.freed()
             tx.rings.add("nodes")
 

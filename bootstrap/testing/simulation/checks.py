@@ -333,7 +333,7 @@ def _pushed(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: To
     checks.need(not before, "{} overtakes {}", job_id, before)
     checks.need(new.token > newest and new.token.epoch == checks.store.fence().epoch, "{} has an old token", job_id)
     checks.need(not table.queues[queue].paused, "{} is given from a paused queue", job_id)
-    drains = table.sessions[new.session].info.node in table.draining
+    drains = table.drains(table.sessions[new.session].info.node)
     checks.need(not drains, "{} is given to a node that drains", job_id)
     silent_s = checks.world.now - checks.beats[new.session]
     checks.need(silent_s < SESSION_TTL_S / 2, "{} is given to a node that was silent for {} s", job_id, silent_s)

@@ -13,7 +13,7 @@ local function room_of(session)
   local key = P .. 's:' .. session
   local s = CALL('HMGET', key, 'node', 'pools', 'alone')
   room = false
-  if s[1] and CALL('SISMEMBER', P .. 'draining', s[1]) == 0 then
+  if s[1] and CALL('HEXISTS', P .. 'notes:draining', s[1]) == 0 then
     room = {pools = {}, held = {}, alone = (tonumber(s[3] or '') or 0) > 0}
     for _, pool in ipairs(cmsgpack.unpack(s[2])) do
       local queues = {}

@@ -1,7 +1,8 @@
--- needs: rows, lifecycle, queues, change, flush
--- A: {node, whether it is to be drained}.
+-- needs: rows, lifecycle, queues, change, flush, note_row, noting
+-- A: {node, the one change that writes or drops its note}.
+plan_notes(A[2])
 wrote()
-CALL(A[2] and 'SADD' or 'SREM', P .. 'draining', A[1])
+write_notes()
 local session = STORE[8] and CALL('HGET', P .. 'sessions', A[1])
 if session then note(session) end
 ring('nodes')

@@ -37,7 +37,7 @@ if STORE[5] == '1' then
     local s = CALL('HMGET', key, 'node', 'pools', 'alone', 'heard', 'ttl')
     local silent = NOW - (tonumber(s[4] or '') or 0)
     if not s[1] or (tonumber(s[3] or '') or 0) > 0 or silent < 0 or silent >= SUSPECT * (tonumber(s[5] or '') or 0)
-      or CALL('SISMEMBER', P .. 'draining', s[1]) == 1 then return nil end
+      or CALL('HEXISTS', P .. 'notes:draining', s[1]) == 1 then return nil end
     if not has_room(key, s[2], pool, most) then return nil end
     local topic = 'given-' .. session .. '-' .. pool
     local heard = redis.pcall('PUBSUB', 'NUMSUB', P .. 'bell:' .. topic)  -- this user may not be allowed to ask

@@ -10,7 +10,7 @@ end
 -- Of these sessions; and whether all their nodes note what they change.
 local function views_of(sessions)
   local list, drained, all_note = {}, {}, true
-  for _, node in ipairs(CALL('SMEMBERS', P .. 'draining')) do drained[node] = 1 end
+  for _, node in ipairs(CALL('HKEYS', P .. 'notes:draining')) do drained[node] = 1 end
   for _, session in ipairs(sessions) do
     local key = P .. 's:' .. session
     local s = CALL('HMGET', key, 'node', 'info', 'counter', 'ttl', 'pools', 'alone', 'notes')

@@ -38,12 +38,13 @@ INSERT INTO callboard_pools (session, pool, position, queues, slots, capacity) V
 -- name: know_queue
 INSERT INTO callboard_queues (queue) VALUES (?) ON CONFLICT DO NOTHING
 
+-- As they are: core/notes/slots.py reads them.
 -- name: desired_of
-SELECT queue, node, slots FROM callboard_desired
-WHERE node = '*' OR node = (SELECT node FROM callboard_sessions WHERE session = ?) ORDER BY ordered, queue, node
+SELECT id, data FROM callboard_notes
+WHERE kind = 'desired' AND id IN ('*', (SELECT node FROM callboard_sessions WHERE session = ?))
 
 -- name: draining
-SELECT 1 FROM callboard_draining WHERE node = (SELECT node FROM callboard_sessions WHERE session = ?)
+SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = (SELECT node FROM callboard_sessions WHERE session = ?)
 
 -- name: cancels
 SELECT id, epoch, seq FROM callboard_jobs {by callboard_jobs_held}

@@ -16,13 +16,6 @@ WHERE q.queue = ? GROUP BY q.queue
 SELECT coalesce(sum(`delayed`), 0), coalesce(sum(ready), 0), coalesce(sum(assigned), 0), coalesce(sum(running), 0),
     coalesce(sum(finished), 0), coalesce(sum(failed), 0) FROM callboard_counts
 
--- name: put_desired
-INSERT INTO callboard_desired (queue, node, slots, ordered) VALUES (?, ?, ?, ?)
-ON DUPLICATE KEY UPDATE slots = VALUES(slots), ordered = VALUES(ordered)
-
--- name: drain
-INSERT IGNORE INTO callboard_draining (node) VALUES (?)
-
 -- It finds no place in an index by a comparison of rows.
 -- name: delayed_after
 SELECT due_ms, n, queue FROM callboard_jobs {by callboard_jobs_delayed}

@@ -24,7 +24,8 @@ FROM callboard_pools p
 WHERE p.session = ?1 AND p.pool = ?2
     AND EXISTS (SELECT 1 FROM callboard_bell WHERE one = 1 AND waiting = 1)
     AND NOT EXISTS (
-        SELECT 1 FROM callboard_draining d JOIN callboard_sessions s ON s.node = d.node WHERE s.session = ?1)
+        SELECT 1 FROM callboard_sessions s JOIN callboard_notes d ON d.kind = 'draining' AND d.id = s.node
+        WHERE s.session = ?1)
     AND NOT EXISTS (
         SELECT 1 FROM callboard_jobs j {by callboard_jobs_alone}
         WHERE j.session = ?1 AND j.state IN (2, 3) AND j.losses >= 2)

@@ -27,8 +27,7 @@ SELECT 'leader', concat_ws(' ', CASE WHEN b.waiting = 0 THEN b.xmin::text END,
 FROM callboard_bell b WHERE b.one = 1
 UNION ALL SELECT 'nodes', concat_ws(' ',
     (SELECT sum(hashtext(queue)::bigint) FROM callboard_queues WHERE paused = 1),
-    (SELECT sum(xmin::text::bigint) FROM callboard_desired),
-    (SELECT sum(hashtext(node)::bigint) FROM callboard_draining),
+    (SELECT sum(version) FROM callboard_notes WHERE kind IN ('desired', 'draining')),
     (SELECT sum(n) FROM callboard_jobs
         WHERE session = ANY (?1::bigint[]) AND state IN (2, 3) AND state = 3 AND cancel = 1))
 UNION ALL SELECT 'session-' || session, concat_ws(' ', max(seq), sum(cancel)) FROM callboard_jobs

@@ -26,7 +26,8 @@ FROM callboard_pools p
 WHERE p.session = ?1::bigint AND p.pool = ?2::text
     AND EXISTS (SELECT 1 FROM callboard_bell WHERE one = 1 AND waiting = 1)
     AND NOT EXISTS (
-        SELECT 1 FROM callboard_draining d JOIN callboard_sessions s ON s.node = d.node WHERE s.session = ?1::bigint)
+        SELECT 1 FROM callboard_sessions s JOIN callboard_notes d ON d.kind = 'draining' AND d.id = s.node
+        WHERE s.session = ?1::bigint)
     AND NOT EXISTS (SELECT 1 FROM callboard_jobs WHERE session = ?1::bigint AND state IN (2, 3) AND losses >= 2)
     AND NOT EXISTS (SELECT 1 FROM callboard_jobs WHERE queue = ?3::text AND state = 1 AND losses < 2)
     AND NOT EXISTS (
