@@ -6,6 +6,7 @@ from typing import Protocol
 
 from callboard.core.notes.cron import CronEntries
 from callboard.core.notes.minutes import Minutes
+from callboard.core.notes.queues import QueueSettings
 from callboard.core.notes.slots import Slots
 from callboard.core.notes.store import NoteStore
 
@@ -13,6 +14,7 @@ from callboard.core.notes.store import NoteStore
 class Composed(
     CronEntries,
     Minutes,
+    QueueSettings,
     Slots,
     NoteStore,
     Protocol,

@@ -1,4 +1,4 @@
-"""The contract of a job store: start marks, progress, results, limits of queues."""
+"""The contract of a job store: start marks, progress, results."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.records import Held, JobRecord, Progress, QueueLimits, SessionId, Token
+    from callboard.core.records import Held, JobRecord, Progress, SessionId, Token
 
 
 class LifeStore(Protocol):
@@ -49,15 +49,6 @@ class LifeStore(Protocol):
         """The job now, or None. While it has not ended, its end rings the topic `job-<id>` from now on.
 
         It ends as completed, failed, cancelled or forgotten; listen first, then call this.
-        """
-        ...
-
-    def set_limits(self, queue: str, limits: QueueLimits) -> None:
-        """Order a queue's limits; they replace the earlier ones, and hold for what is pushed from now on.
-
-        A push, or a cron tick, that would leave more than max_depth jobs delayed and ready is refused whole; what comes
-        back (retries, releases, an operator's retry) never is. The aging counts for ranks that are made from now on.
-        Pushes within transactions of their callers don't wait for each other: together they may go beyond max_depth.
         """
         ...
 

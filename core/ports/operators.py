@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
+from callboard.core.notes.queues import QueueStore
+
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
@@ -25,7 +27,7 @@ Told = Callable[[int], None]
 """Called after each slice of a long order, with how many jobs it dealt with."""
 
 
-class OperatorStore(Protocol):
+class OperatorStore(QueueStore, Protocol):
     """What operators read and order.
 
     Each is one transaction, but for those "in slices": they may concern millions of jobs, so all others get their turn
@@ -110,10 +112,6 @@ class OperatorStore(Protocol):
 
     def purge(self, queue: str, told: Told | None = None) -> int:
         """Forget the queue's delayed, ready and assigned jobs; running ones are left alone. How many. In slices."""
-        ...
-
-    def set_paused(self, queue: str, *, paused: bool) -> None:
-        """Pause or resume a queue: while paused nothing is assigned; pausing withdraws what is assigned, uncharged."""
         ...
 
     def set_draining(self, node: str, *, draining: bool) -> None:

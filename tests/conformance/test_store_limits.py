@@ -6,7 +6,7 @@ import pytest
 from kit import fire_tick
 from storekit import BOOM, Rig, job
 
-from callboard.core.errors import QueueFull
+from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import JobState, OutcomeKind, QueueLimits, ScheduleRow
 
 
@@ -219,3 +219,22 @@ def test_what_is_due_again_has_the_place_that_the_order_gives(rig: Rig):
     rig.clock.advance(5.0)
     rig.succeed(session, taken, OutcomeKind.SNOOZED)
     assert [rig.get_one(session).id for _ in range(2)] == ["later", "high"]
+
+
+def test_one_act_changes_the_settings_that_are_given_and_no_others(rig: Rig):
+    def settings():
+        counts = rig.counts()
+        return counts.paused, counts.max_depth, counts.aging_s
+
+    rig.push("a")
+    rig.assign(rig.node())
+    rig.store.set_queue("q", paused=True, limits=QueueLimits(0, 2.0))
+    assert (settings(), rig.counts().ready) == ((True, 0, 2.0), 1)
+    rig.store.set_queue("q", limits=QueueLimits(5))
+    assert settings() == (True, 5, None)
+    with pytest.raises(InvalidArgument):
+        rig.store.set_queue("q", paused=False, limits=QueueLimits(-1))
+    rig.store.set_queue("q")
+    assert settings() == (True, 5, None)
+    rig.store.set_queue("q", paused=False)
+    assert settings() == (False, 5, None)

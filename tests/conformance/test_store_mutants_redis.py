@@ -204,7 +204,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "notes from before they began count": (
         in_lua("survey", "and known >= noted", "and known > 0"), changes.test_who_keeps_nothing_reads_all),
     "pause leaves what is assigned": (
-        in_lua("pause", "if A[2] then", "if false then"),
+        in_lua("set_queue", "if A[2] then", "if false then"),
         operators.test_pausing_withdraws_what_is_assigned_uncharged),
 }
 

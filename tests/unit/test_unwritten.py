@@ -9,7 +9,7 @@ REFUSED = {
     # an operator's
     "adopt", "cancel", "forget_failed", "lift_desired", "prune_finished", "purge", "remove_schedule", "retry_failed",
     "retry_all_failed", "retry_these", "set_desired", "set_draining", "set_key", "set_limits", "set_paused",
-    "set_schedule_paused",
+    "set_queue", "set_schedule_paused",
     # a node's
     "advance_flows", "advance_gates", "assign", "beat", "begin_term", "close_session", "end_session", "finish",
     "fire_ticks", "flow_news", "gates", "hear", "look", "mark_started", "note", "note_minute", "open_session",

@@ -104,20 +104,18 @@ class OperatorPart(Part):
                 told(gone)
         return went
 
-    def set_paused(self, queue: str, *, paused: bool) -> None:
-        """See the port."""
-        self._call("pause", queue, paused)
+    def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
+        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        numbers: list[int] = []
+        if limits is not None:
+            max_depth, aging_s = refusals.checked_limits(limits)
+            numbers = [-1 if max_depth is None else max_depth, -1 if aging_s is None else round(aging_s * 1000)]
+        self._call("set_queue", queue, bool(paused), paused is not None, numbers)
 
     def set_draining(self, node: str, *, draining: bool) -> None:
         """See the port."""
         write = draining_put(node) if draining else Drop(DRAINING, node)
         self._call("drain", node, [pack_change(Change([write]))])
-
-    def set_limits(self, queue: str, limits: QueueLimits) -> None:
-        """See the port."""
-        max_depth, aging_s = refusals.checked_limits(limits)
-        self._call("limits", queue, -1 if max_depth is None else max_depth,
-                   -1 if aging_s is None else round(aging_s * 1000))
 
     def adopt(self, cluster_id: str, backend: str) -> None:
         """See the port."""

@@ -132,17 +132,16 @@ class OperatorPart(Part):
         return gone
 
     @again
-    def set_paused(self, queue: str, *, paused: bool) -> None:
-        """See the port."""
+    def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
+        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        checked = None if limits is None else refusals.checked_limits(limits)
         with self._act() as tx:
             tx.many("node.know_queue", [(queue,)])
-            tx.lock("operator.lock_queue", queue)
-            tx.run("operator.set_paused", int(paused), queue)
-            if paused:
-                assigned = [n for (n,) in tx.run("operator.assigned_of_queue", queue)]
-                _change(tx, _rows(tx, assigned), Event.WITHDRAW)
-            tx.freed()
-            tx.rings.add("nodes")
+            if paused is not None:
+                _set_paused(tx, queue, paused=paused)
+            if checked is not None:
+                max_depth, aging_s = checked
+                tx.run("operator.set_limits", max_depth, None if aging_s is None else round(aging_s * 1000), queue)
 
     @again
     def set_draining(self, node: str, *, draining: bool) -> None:
@@ -155,14 +154,6 @@ class OperatorPart(Part):
                 tx.do("notes.drop", DRAINING, tx.array([node]))
             tx.freed()
             tx.rings.add("nodes")
-
-    @again
-    def set_limits(self, queue: str, limits: QueueLimits) -> None:
-        """See `LifeStore`."""
-        max_depth, aging_s = refusals.checked_limits(limits)
-        with self._act() as tx:
-            tx.many("node.know_queue", [(queue,)])
-            tx.run("operator.set_limits", max_depth, None if aging_s is None else round(aging_s * 1000), queue)
 
     @again
     def adopt(self, cluster_id: str, backend: str) -> None:
@@ -204,6 +195,16 @@ class OperatorPart(Part):
         with self._act() as tx:
             found = [n for (n,) in tx.run(select, queue, last, BATCH_ROWS)]
             return _change(tx, _rows(tx, found), Event.PURGE)
+
+
+def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
+    tx.lock("operator.lock_queue", queue)
+    tx.run("operator.set_paused", int(paused), queue)
+    if paused:
+        assigned = [n for (n,) in tx.run("operator.assigned_of_queue", queue)]
+        _change(tx, _rows(tx, assigned), Event.WITHDRAW)
+    tx.freed()
+    tx.rings.add("nodes")
 
 
 def ask_cancel(tx: Tx, row: JobRow) -> None:

@@ -1,0 +1,22 @@
+-- needs: rows, lifecycle, queues, change, flush
+-- A: {queue, whether it is to be paused, whether that is ordered at all, {depth or -1, aging in ms or -1} or {}}. Jobs
+-- that wait keep the rank that they have.
+local key = P .. 'q:' .. A[1]
+if A[2] then
+  for _, session in ipairs(CALL('HVALS', P .. 'sessions')) do
+    for _, r in ipairs(rows_of(CALL('SMEMBERS', P .. 's:' .. session .. ':a'))) do
+      if r and r.queue == A[1] and r.state == ASSIGNED then move(r, E_WITHDRAW, 0) end
+    end
+  end
+end
+if A[3] then flush() else wrote() end
+for field, value in pairs({depth = A[4][1], aging = A[4][2]}) do
+  if value < 0 then CALL('HDEL', key, field) else CALL('HSET', key, field, value) end
+end
+CALL('SADD', P .. 'queues', A[1])
+if not A[3] then return answer() end
+CALL('HSET', key, 'paused', A[2] and '1' or '0')
+queue_of(A[1]).paused = A[2]
+ring('nodes')
+wake(true)
+return answer()
