@@ -1,4 +1,4 @@
-"""The quick part of tests/upgrade: no public name of version 0.1.0 is gone, and what it stored in SQLite is read.
+"""The quick part of tests/upgrade: no public name of a released version is gone, and what it stored in SQLite is read.
 
 Here, so that whoever changes one of them hears of it at once.
 """
@@ -8,14 +8,19 @@ from __future__ import annotations
 import re
 from itertools import zip_longest
 
+import pytest
+from old_version import RELEASES
 from public_names import BY_NAME, OLD, public_names
 from stored_data import load
 from test_upgrade_stored import test_results_keys_limits_and_the_failed_list_go_on as check_stored
+from upgradekit import say
 
 import callboard
 from callboard.core.events import EVENTS
 
 BY_PLACE = {"POSITIONAL_ONLY", "POSITIONAL_OR_KEYWORD"}
+ON_PURPOSE = {"setting web_proxies"}
+"""Its default has changed: without a header for users' names, no proxy is believed unless it is named."""
 
 
 def broken(name, old, new):
@@ -47,9 +52,10 @@ def broken_call(name, old, new):
                 if one not in [before for before, *_ in old] and default is None and not kind.startswith("VAR_"))
 
 
-def test_no_public_name_is_gone_or_takes_less():
+@pytest.mark.parametrize("release", RELEASES)
+def test_no_public_name_is_gone_or_takes_less(release):
     now = public_names()
-    assert [what for name, old in OLD.items()
+    assert [what for name, old in OLD[release].items() if name not in ON_PURPOSE
             for what in (broken(name, old, now[name]) if name in now else [f"{name} is gone"])] == []
 
 
@@ -61,8 +67,10 @@ def test_a_changed_call_is_noticed():
         assert list(broken("f", old, new)), new
 
 
-def test_what_is_stored_in_sqlite_is_read(tmp_path):
+@pytest.mark.parametrize("release", RELEASES)
+def test_what_is_stored_in_sqlite_is_read(release, tmp_path):
     url = f"sqlite:///{tmp_path}/jobs.db"
-    load("sqlite", url)
+    load("sqlite", url, release)
+    say(f"migrate --store {url}")
     check_stored(url)
     callboard.connect(url).close()

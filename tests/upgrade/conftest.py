@@ -1,15 +1,18 @@
-"""Stores to upgrade, and version 0.1.0 to run beside today's."""
+"""Stores to upgrade, and the released versions that filled them."""
 
 from __future__ import annotations
 
 import os
-from contextlib import nullcontext
+import shutil
+from contextlib import nullcontext, suppress
+from functools import cache
 
 import old_version
 import pytest
 from leftovers import MARK
 from servers import shared
-from stored_data import FILES, KINDS, PAYLOAD_KEY, load
+from stored_data import APPS, FILES, KINDS, PAYLOAD_KEY, load
+from upgradekit import say
 
 import callboard
 
@@ -30,9 +33,14 @@ def kind(request):
     return request.param
 
 
+@pytest.fixture(params=old_version.RELEASES)
+def release(request):
+    return request.param
+
+
 @pytest.fixture
 def empty_url(kind, tmp_path, monkeypatch):
-    """An empty store's address; programs and commands find it in their environment."""
+    """An empty store's address; programs and commands find it in their environment, and the apps in their folder."""
     with database(kind, tmp_path) as address:
         for name in tuple(os.environ):
             if name.startswith(("CALLBOARD_", "QUEUE_")) and name != MARK:
@@ -41,18 +49,35 @@ def empty_url(kind, tmp_path, monkeypatch):
         if kind == "sealed":
             monkeypatch.setenv("CALLBOARD_PAYLOAD_KEY", PAYLOAD_KEY)
         monkeypatch.chdir(tmp_path)
+        for program in APPS:
+            shutil.copy(old_version.HERE / program, tmp_path)
         yield address
-        callboard.connect(address).close()  # the next test may get this database, filled anew
+        with suppress(callboard.QueueError):  # it is not migrated, so nobody has it open
+            callboard.connect(address).close()  # the next test may get this database, filled anew
 
 
 @pytest.fixture
-def url(kind, empty_url):
-    """The address of a store as the old version left it."""
-    load(kind, empty_url)
+def old_url(kind, release, empty_url):
+    """The address of a store as the release left it."""
+    load(kind, empty_url, release)
     return empty_url
 
 
+@pytest.fixture
+def url(old_url):
+    """The same after `callboard migrate`."""
+    if not old_url.startswith("redis"):
+        say("migrate")
+    return old_url
+
+
 @pytest.fixture(scope="session")
-def old_version_env(tmp_path_factory):
-    """The variables that make a Python run version 0.1.0."""
-    return old_version.unpack(tmp_path_factory.mktemp("old"))
+def env_of(tmp_path_factory):
+    """From a release to the variables that make a Python run it."""
+    return cache(lambda release: old_version.unpack(tmp_path_factory.mktemp(release), release))
+
+
+@pytest.fixture(scope="session")
+def old_version_env(env_of):
+    """Those of the first one."""
+    return env_of(old_version.FIRST)

@@ -1,24 +1,33 @@
 """Fills a store as its users do: two nodes, a program, an operator; both nodes are killed at their work.
 
-Runs by callboard 0.1.0 (commit bd7c242); `make_stored.py` starts it, in an empty folder, with the store's address as
+Runs by callboard bd7c242; `make_stored.py` starts it, in an empty folder, with the store's address as
 CALLBOARD_STORE. It takes a file's name, for what that version's commands tell of all this.
 """
 
 from __future__ import annotations
 
+import atexit
+import io
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 import time
+from contextlib import redirect_stdout
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import upgrade_app as app
 
 import callboard
 from callboard import Unique
+from callboard.cli.main import run
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 # The machine's name is nobody's business: it is stored with each node.
 RUN = "import socket; socket.gethostname = lambda: 'shop.example'; from callboard.__main__ import main; main()"
@@ -35,15 +44,28 @@ def later() -> None:
     """The nodes' app has no such job."""
 
 
-def start_node(name: str, *queues: str) -> subprocess.Popen[bytes]:
-    flags = ["--lease-ttl=2", "--session-ttl=2", *(f"--queue={queue}" for queue in queues)]
-    return subprocess.Popen([sys.executable, "-c", RUN, "node", "--app", "upgrade_app", "--node-id", name, *flags],
+def start_node(name: str, *queues: str, flags: tuple[str, ...] = ()) -> subprocess.Popen[bytes]:
+    flags = (*flags, "--lease-ttl=2", "--session-ttl=2", *(f"--queue={queue}" for queue in queues))
+    node = subprocess.Popen([sys.executable, "-c", RUN, "node", "--app", "upgrade_app", "--node-id", name, *flags],
                             start_new_session=True)
+    atexit.register(node.kill)
+    return node
+
+
+def until(happened: Callable[[], object], what: str) -> None:
+    end_s = time.monotonic() + 60
+    while not happened():
+        if time.monotonic() > end_s:
+            raise SystemExit(f"this did not happen: {what}")
+        time.sleep(0.05)
 
 
 def command(*args: str) -> object:
-    done = subprocess.run([sys.executable, "-c", RUN, *args, "--json"], check=True, stdout=subprocess.PIPE)
-    return json.loads(done.stdout)
+    with redirect_stdout(io.StringIO()) as printed:
+        code = run([*args, "--json"])
+    if code:
+        raise SystemExit(f"{args} ended with {code}")
+    return json.loads(printed.getvalue())
 
 
 class Shop:
@@ -59,18 +81,34 @@ class Shop:
         return self.queue.push(job, id=job_id, **options)
 
     def wait(self, job_id: str, state: str, *, begun: bool = False) -> None:
-        end_s = time.monotonic() + 30
-        while time.monotonic() < end_s:
+        def there() -> object:
             found = self.client.store.job(job_id)
-            if found and found.state.name == state and (found.progress or not begun):
-                return
-            time.sleep(0.02)
-        raise SystemExit(f"{job_id} is not {state}: {found}")
+            return found and found.state.name == state and (found.progress or not begun)
+
+        until(there, f"{job_id} is {state}")
+
+    def before(self) -> None:
+        """For a later release: before the first node starts."""
+
+    def early(self) -> None:
+        """For a later release: before the first job here is pushed."""
+
+    def meanwhile(self) -> None:
+        """For a later release: while a node leads."""
+
+    def without_leader(self) -> None:
+        """For a later release: when both nodes are dead."""
+
+    def questions(self) -> list[tuple[str, ...]]:
+        """Commands that tell of all this."""
+        return [*(("job", job_id) for job_id in self.ids), ("failed", "list"), ("schedule", "list"), ("status",)]
 
     def work(self) -> None:
         """What ended while nodes ran, and what was under way when they were killed."""
         Path("hold").touch()
+        self.before()
         leader = start_node("node-1", "default:2", "orders:1", "held:2")
+        self.early()
         self.push("completed", app.add.bind(2, b=3))
         self.wait("completed", "COMPLETED")
         other = start_node("node-2", "given:2")
@@ -90,12 +128,14 @@ class Shop:
             self.wait(job_id, state)
         for job_id in ("running", "running-once"):
             self.wait(job_id, "RUNNING", begun=True)
+        self.meanwhile()
         other.send_signal(signal.SIGSTOP)
         self.push("assigned", app.add.bind(4, 4), queue="given")
         self.wait("assigned", "ASSIGNED")
         for node in (leader, other):
             node.kill()
             node.wait()
+        self.without_leader()
 
     def leave(self) -> None:
         """What waits, and an operator's orders."""
@@ -123,14 +163,14 @@ class Shop:
             scheduler.add(app.add.bind(9, b=9), "30 2 29 2 *", timezone="Europe/Berlin")
 
 
-def main(told: str) -> None:
-    shop = Shop(os.environ["CALLBOARD_STORE"])
+def main(kind: type[Shop], told: str) -> None:
+    socket.gethostname = lambda: "shop.example"
+    shop = kind(os.environ["CALLBOARD_STORE"])
     shop.work()
     shop.leave()
-    asked = [*(("job", job_id) for job_id in shop.ids), ("failed", "list"), ("schedule", "list"), ("status",)]
-    lines = [json.dumps([" ".join(args), command(*args)], ensure_ascii=False) for args in asked]
+    lines = [json.dumps([" ".join(args), command(*args)], ensure_ascii=False) for args in shop.questions()]
     Path(told).write_text("[\n" + ",\n".join(lines) + "\n]\n")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(Shop, *sys.argv[1:])

@@ -1,6 +1,6 @@
-"""Callboard 0.1.0 as it was released, to run beside today's: its source, packed here, on today's dependencies.
+"""The released versions of callboard: their source, packed here, runs on today's dependencies, alembic among them.
 
-A clone may lack the commit (bd7c242), so it is not taken from there. `python old_version.py` packs it anew.
+A clone may lack their commits, so they are not taken from there. `python old_version.py` packs them anew.
 """
 
 from __future__ import annotations
@@ -11,15 +11,21 @@ import tarfile
 from pathlib import Path
 
 HERE = Path(__file__).parent
-COMMIT = "bd7c242"
-PACKED = HERE / f"callboard-{COMMIT}.tar.xz"
+RELEASES = FIRST, SECOND = ("bd7c242", "40637f4")
+"""By their commits: both call themselves 0.1.0."""
 PLACES = {"bootstrap": "callboard", **{name: f"callboard/{name}" for name in ("core", "actors", "backends")}}
-"""Where its folders lie once it is installed (setup.cfg)."""
+"""Where their folders lie once they are installed (setup.cfg)."""
 
 
-def from_history() -> dict[str, bytes] | None:
+def archive_of(release: str) -> Path:
+    """The file here."""
+    return HERE / f"callboard-{release}.tar.xz"
+
+
+def from_history(release: str) -> dict[str, bytes] | None:
     """Its files as installed, or None where this clone does not have the commit."""
-    done = subprocess.run(["git", "archive", COMMIT, *PLACES], cwd=HERE.parent.parent, capture_output=True, check=False)
+    done = subprocess.run(["git", "archive", release, *PLACES], cwd=HERE.parent.parent, capture_output=True,
+                          check=False)
     if done.returncode:
         return None
     with tarfile.open(fileobj=io.BytesIO(done.stdout)) as archive:
@@ -28,29 +34,30 @@ def from_history() -> dict[str, bytes] | None:
     return {f"{PLACES[top]}/{rest}": content for (top, rest), content in files.items()}
 
 
-def packed() -> dict[str, bytes]:
+def packed(release: str) -> dict[str, bytes]:
     """The same from the file here."""
-    with tarfile.open(PACKED) as archive:
+    with tarfile.open(archive_of(release)) as archive:
         return {member.name: archive.extractfile(member).read() for member in archive}
 
 
-def unpack(folder: Path) -> dict[str, str]:
+def unpack(folder: Path, release: str = FIRST) -> dict[str, str]:
     """Lay it out in a folder; the variables of a process that is to import it."""
-    for name, content in packed().items():
+    for name, content in packed(release).items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
     return {"PYTHONPATH": str(folder)}
 
 
-def pack() -> None:
+def pack(release: str) -> None:
     """Write the file here."""
-    with tarfile.open(PACKED, "w:xz", preset=9) as archive:
-        for name, content in sorted(from_history().items()):
+    with tarfile.open(archive_of(release), "w:xz", preset=9) as archive:
+        for name, content in sorted(from_history(release).items()):
             about = tarfile.TarInfo(name)
             about.size = len(content)
             archive.addfile(about, io.BytesIO(content))
 
 
 if __name__ == "__main__":
-    pack()
+    for each in RELEASES:
+        pack(each)

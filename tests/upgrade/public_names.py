@@ -1,4 +1,4 @@
-"""All that users write of callboard: names with their arguments, commands with their flags, settings, events.
+"""All that users write of callboard: names with their arguments, commands with their flags, settings, events, routes.
 
 `python public_names.py` prints it, of whichever callboard Python finds, a line each.
 """
@@ -8,14 +8,14 @@ from __future__ import annotations
 import inspect
 import json
 import re
+from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from old_version import RELEASES
 
-import callboard
-import callboard.messages
-import callboard.testing
 from callboard.cli.main import cli
 from callboard.core.events import EVENTS
 
@@ -24,23 +24,26 @@ if TYPE_CHECKING:
 
 try:
     from callboard.config.sources import SETTINGS
-except ImportError:  # version 0.1.0
+except ImportError:  # bd7c242
     from callboard.config import SETTINGS
 
 
-OLD = json.loads((Path(__file__).parent / "stored" / "public_names.json").read_text())
-"""What this printed of version 0.1.0."""
+OLD = {release: json.loads((Path(__file__).parent / "stored" / release / "public_names.json").read_text())
+       for release in RELEASES}
+"""What this printed of each."""
+MODULES = ("callboard", "callboard.messages", "callboard.testing", "callboard.web", "callboard.celery")
 BY_NAME = {"KEYWORD_ONLY", "POSITIONAL_OR_KEYWORD"}
 
 
 def public_names() -> dict[str, Any]:
     """Everything, by name."""
     found: dict[str, Any] = {}
-    for module in (callboard, callboard.messages, callboard.testing):
+    for module in map(import_module, filter(find_spec, MODULES)):
         for name in module.__all__:
             if not inspect.ismodule(getattr(module, name)):
                 found |= described(f"{module.__name__}.{name}", getattr(module, name))
     found |= commands(cli, "$ callboard")
+    found |= dict.fromkeys(routes())
     found |= {f"setting {one.name}": [one.variable, one.flag, one.default, *one.choices] for one in SETTINGS.values()}
     return found | {f"event {name}": [doc.level, *fields(doc.meaning)] for name, doc in EVENTS.items()}
 
@@ -76,6 +79,13 @@ def commands(command: click.Command, path: str, parent: click.Context | None = N
     if isinstance(command, click.Group):
         for name in command.list_commands(context):
             yield from commands(command.get_command(context, name), f"{path} {name}", context)
+
+
+def routes() -> Iterator[str]:
+    """Those of the board, with their methods."""
+    if find_spec("callboard.web"):
+        for route in import_module("callboard.web").app("memory://routes", login=lambda _request: None).routes:
+            yield from (f"route {method} {route.path}" for method in sorted(route.methods))
 
 
 def fields(meaning: str) -> list[str]:

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urlsplit
 
+from old_version import FIRST
 from servers.mariadbserver import connect
 from servers.packages import Recipe, find
 
@@ -23,11 +24,18 @@ KINDS = (*STORES, "sealed")
 """The last one is a SQLite file whose jobs' data are sealed with PAYLOAD_KEY."""
 PAYLOAD_KEY = "the payload key of a shop of 2026"
 FILES = ("sqlite", "sealed")
+APPS = ("upgrade_app.py", "upgrade_more.py", "fill_store.py", "fill_more.py")
+"""The programs that filled them, and their jobs."""
 
 
-def text_file(kind: str) -> Path:
+def text_file(kind: str, release: str = FIRST) -> Path:
     """Statements of SQL, or a command to Redis in each line, written as Python writes a tuple of bytes."""
-    return FOLDER / f"{kind}.{'txt' if kind == 'redis' else 'sql'}"
+    return FOLDER / release / f"{kind}.{'txt' if kind == 'redis' else 'sql'}"
+
+
+def told_file(kind: str, release: str) -> Path:
+    """Commands, and what the release answered."""
+    return FOLDER / release / f"{kind}.json"
 
 
 # Out of a store -------------------------------------------------------------------------------------------------------
@@ -96,9 +104,9 @@ def _redis_commands(url: str) -> Iterator[tuple[bytes, ...]]:
 # Into an empty one ----------------------------------------------------------------------------------------------------
 
 
-def load(kind: str, url: str) -> None:
+def load(kind: str, url: str, release: str = FIRST) -> None:
     """Fill an empty database with what is stored here."""
-    text = text_file(kind).read_text()
+    text = text_file(kind, release).read_text()
     if kind in FILES:
         with closing(sqlite3.connect(url.removeprefix("sqlite:///"))) as connection:
             connection.executescript(text)

@@ -1,4 +1,4 @@
-"""Programs and scripts for callboard 0.1.0 run unchanged. Names alone are compared in tests/unit/test_released.py."""
+"""Programs and scripts for the released versions run unchanged. Names alone are compared in unit/test_released.py."""
 
 from __future__ import annotations
 
@@ -15,20 +15,25 @@ from contextlib import closing
 import commandhost
 import old_version
 import pytest
+from asgikit import Http
 from clikit import NodeProcess, Place
 from kit import eventually
-from old_version import HERE
+from old_version import FIRST, HERE, SECOND
 from public_names import BY_NAME, OLD
 
 import callboard
+import callboard.web
 
-PROGRAMS = (HERE / "every_name.py", HERE / "every_node.py")
+PROGRAMS = {FIRST: ("every_name.py", "every_node.py"), SECOND: ("every_name.py", "every_node.py", "every_more.py")}
 COMMANDS = HERE / "every_command.txt"
 INNER = re.compile(r"""
     \.(QueueStats|QueueHealth|DistributedStats|PoolStats|JobContext|Run|PushedJob|Report|BoundJob|FunctionJob|InlineQueue|NodeStatus|NewJob
        |LockToken|Term|Token|PushOutcomeUnknown|DistributedQueue\.prepare|Queue)$  # who gets one makes none
     | \.(control|coalesced|prepare|only|holds|period_s|definition|node_settings|on_event|finish_calls|role|watch|holder
          |ask_node|job_spec|live|unique_until|unique_period_s)$
+    | \.(by_place|first|living|steps_of|follow|has_callbacks|gate|scraped|Cron\.entry|FailedJob|JobView|JobPage|Push)$
+    | Workflow\.(definitions|has|jobs|plan)$
+    | ^callboard\.(celery|web)\.  # Celery's own programs are in tests/integration; the board is asked below
     | Term\.handle$ | Job\.(handle|failed)$ | NodeStatus\.""", re.VERBOSE)
 """Public by their spelling, and never shown to users: they must stay all the same, but no program has them."""
 
@@ -36,32 +41,33 @@ INNER = re.compile(r"""
 # The program ----------------------------------------------------------------------------------------------------------
 
 
-def test_the_packed_version_is_the_released_one():
-    history = old_version.from_history()
+def test_the_packed_version_is_the_released_one(release):
+    history = old_version.from_history(release)
     if history is None:
-        pytest.skip(f"this clone does not reach back to {old_version.COMMIT}: it is shallow")
-    assert old_version.packed() == history
+        pytest.skip(f"this clone does not reach back to {release}: it is shallow")
+    assert old_version.packed(release) == history
 
 
-def test_the_program_uses_every_name():
-    tree = [node for program in PROGRAMS for node in ast.walk(ast.parse(program.read_text()))]
+def test_the_program_uses_every_name(release):
+    tree = [node for program in PROGRAMS[release] for node in ast.walk(ast.parse((HERE / program).read_text()))]
     names = {node.attr for node in tree if isinstance(node, ast.Attribute)}
     names |= {node.id for node in tree if isinstance(node, ast.Name)}
     arguments = {node.arg for node in tree if isinstance(node, ast.keyword)} | {"password", "user"}  # given by **
-    public = {name: {one for one, kind, _ in call or () if kind in BY_NAME} for name, call in OLD.items()
+    public = {name: {one for one, kind, _ in call or () if kind in BY_NAME} for name, call in OLD[release].items()
               if name.startswith("callboard.") and not name.endswith(" is") and not INNER.search(name)}
     assert [name for name in public if name.rpartition(".")[2] not in names | arguments] == []
     assert {name: left for name, taken in public.items() if (left := taken - arguments)} == {}
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "today"])
-@pytest.mark.parametrize("program", PROGRAMS, ids=lambda program: program.stem)
-def test_the_program_runs(program, version, tmp_path, old_version_env):
-    for one in PROGRAMS:
-        shutil.copy(one, tmp_path)
+@pytest.mark.parametrize(("program", "version"), [
+    *((program, FIRST) for program in PROGRAMS[FIRST]), ("every_more.py", SECOND),
+    *((program, "today") for program in PROGRAMS[SECOND])])
+def test_the_program_runs(program, version, tmp_path, env_of):
+    for one in PROGRAMS[SECOND]:
+        shutil.copy(HERE / one, tmp_path)
     env = {name: value for name, value in os.environ.items() if not name.startswith(("QUEUE_", "CALLBOARD_STORE"))}
-    done = subprocess.run([sys.executable, program.name], cwd=tmp_path, capture_output=True, text=True, check=False,
-                          timeout=100, env=env | (old_version_env if version == "0.1.0" else {}))
+    done = subprocess.run([sys.executable, program], cwd=tmp_path, capture_output=True, text=True, check=False,
+                          timeout=100, env=env | ({} if version == "today" else env_of(version)))
     assert done.returncode == 0, done.stderr
 
 
@@ -76,10 +82,10 @@ def lines():
             yield code or "0", shlex.split(words)
 
 
-def test_the_commands_have_every_flag():
+def test_the_commands_have_every_flag(release):
     there = {" ".join(["$ callboard", *words[:depth], flag]) for _, words in lines() for depth in range(3)
              for flag in words if flag.startswith("-")}
-    flags = {name for name in OLD if name.startswith("$ ") and " -" in name}
+    flags = {name for name in OLD[release] if name.startswith("$ ") and " -" in name}
     assert flags - there - {flag for flag in flags if flag.endswith((" --help", " -h"))} == set()
 
 
@@ -120,3 +126,16 @@ def hourly(queue):
 
     with callboard.Scheduler(queue) as scheduler:
         scheduler.add(upgrade_app.report.bind(), "@hourly", "hourly")
+        scheduler.add(upgrade_app.report.bind(), "@daily", "daily")
+
+
+# Routes ---------------------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(("kind", "release"), [("sqlite", SECOND)])
+def test_each_page_of_the_board_shows_a_migrated_store(url, release):
+    pages = {name.removeprefix("route GET ") for name in OLD[release] if name.startswith("route GET ")}
+    board = Http(callboard.web.app(url, login=lambda _request: ("ada", "read")))
+    asked = {"/queue": "/queue?name=limited", "/job": "/job?id=stripe-2", "/workflow": "/workflow?id=chord",
+             "/static/{name}": "/static/board.css"}
+    assert {page: board.get(asked.get(page, page)).status_code for page in pages} == dict.fromkeys(pages, 200)

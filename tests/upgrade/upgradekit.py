@@ -1,0 +1,54 @@
+"""Today's commands and nodes on the store that the environment names."""
+
+from __future__ import annotations
+
+import io
+import json
+import os
+from contextlib import closing, contextmanager, redirect_stderr, redirect_stdout, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from clikit import NodeProcess
+from kit import eventually
+
+from callboard.cli.main import run
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+WAIT_S = 60.0
+
+
+def say(line: str) -> Any:
+    """What a command tells; it must succeed."""
+    with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
+        code = run([*line.split(), "--json"])
+    assert code == 0, (line, err.getvalue())
+    return json.loads(out.getvalue())
+
+
+@contextmanager
+def leading(name: str, *pools: str, flags: tuple[str, ...] = ()) -> Iterator[NodeProcess]:
+    """A node that has begun its term without anybody's help, and in the end has had nothing to complain of."""
+    flags = (*flags, "--app", "fill_more", "--node-id", name, *(f"--queue={pool}" for pool in pools))
+    with closing(NodeProcess(Path.cwd(), flags, dict(os.environ))) as node:
+        node.wait_event("dispatcher.term_begun")
+        yield node
+        assert node.stop() == 0
+    assert [event for event in node.events
+            if event["level"] in {"error", "critical"} or "unreadable" in event["event"]] == []
+
+
+def becomes(look: Callable[[], object], expected: object) -> None:
+    """Wait until it is so; else fail with the difference."""
+    with suppress(AssertionError):
+        eventually(lambda: look() == expected, WAIT_S, "it is as expected")
+    found = look()
+    assert found == expected, f"{found!r} instead of {expected!r}"
+
+
+def reports() -> list[str]:
+    """What jobs have noted in this folder, in order."""
+    file = Path("reports.txt")
+    return file.read_text().splitlines() if file.exists() else []
