@@ -46,7 +46,7 @@ def broken_call(name, old, new):
         yield f"{name} takes {places[1]} by place instead of {places[0]}"
     now = {one: (kind, default) for one, kind, default in new}
     for one, kind, default in old:
-        if one not in now or (kind in BY_NAME and now[one][0] not in BY_NAME) or now[one][1] != default:
+        if one not in now or (kind in BY_NAME and now[one][0] not in BY_NAME) or default not in {None, now[one][1]}:
             yield f"{name}: argument {one}={default} is now {now.get(one)}"
     yield from (f"{name} needs {one}" for one, (kind, default) in now.items()
                 if one not in [before for before, *_ in old] and default is None and not kind.startswith("VAR_"))
@@ -63,6 +63,7 @@ def test_a_changed_call_is_noticed():
     old = [["a", "POSITIONAL_OR_KEYWORD", None], ["b", "KEYWORD_ONLY", "1"], ["more", "VAR_KEYWORD", None]]
     c = ["c", "KEYWORD_ONLY", None]
     assert list(broken("f", old, [*old, ["c", "KEYWORD_ONLY", "2"]])) == []
+    assert list(broken("f", old, [[*old[0][:2], "1"], *old[1:]])) == []  # what had to be given may be left out
     for new in (old[1:], [*old, c], [old[0], ["b", "KEYWORD_ONLY", "2"]], [["x", *old[0][1:]], *old], None):
         assert list(broken("f", old, new)), new
 
