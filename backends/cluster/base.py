@@ -7,9 +7,9 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Literal
 
 from callboard.core.errors import ClusterUnavailable, StoreError, StoreUnavailable
+from callboard.core.notes.leases import LOCK_TTL_MAX_S
 
 from .checks import (
-    LOCK_TTL_MAX_S,
     LOCKS_MAX,
     NODES_MAX,
     info_of,

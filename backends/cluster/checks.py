@@ -7,17 +7,13 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.checks import text
 from callboard.core.codec import BROADCAST_MAX_BYTES
 from callboard.core.errors import InvalidArgument, PayloadTooLarge
+from callboard.core.notes.cluster import NUMBER_MAX
+from callboard.core.notes.leases import KEY_MAX, LEASE_TTL_MAX_S
 
 if TYPE_CHECKING:
     from callboard.core.records import LockToken, NodeInfo, Term
 
 TTL_MIN_S: Final = 0.05
-LEASE_TTL_MAX_S: Final = 3_600.0
-"""Of a term and of a membership."""
-LOCK_TTL_MAX_S: Final = 86_400.0
-KEY_MAX: Final = 255
-"""Characters of a lock's key and holder, of an owner, and of each string of a NodeInfo."""
-NUMBER_MAX: Final = 2**62
 NODES_MAX: Final = 1_000
 LOCKS_MAX: Final = 10_000
 """Live locks of one cluster; a backend that counts them refuses one more."""

@@ -16,17 +16,17 @@ _SHARE: Final = 1 / 3
 class Kept:
     """What this process registered last."""
 
-    def __init__(self, info: NodeInfo | None = None, ttl_s: float = 0.0) -> None:
-        """None: nothing."""
+    def __init__(self, info: NodeInfo | None = None, ttl_s: float = 0.0, version: int = 0) -> None:
+        """None: nothing. version: of its note."""
+        self.version = version
         self._registered = info
         self.ttl_s = ttl_s
         self._renewed_s = -math.inf
         self.boot_id = "" if info is None else info.boot_id
 
-    def renewed(self, boot_id: str, started_s: float) -> None:
+    def renewed(self, version: int, started_s: float) -> None:
         """A renewal that began then has prolonged the membership of this node."""
-        if boot_id == self.boot_id:
-            self._renewed_s = started_s
+        self.version, self._renewed_s = version, started_s
 
     def covers(self, info: NodeInfo, ttl_s: float) -> bool:
         """Whether a renewal has just done what registering this would do."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, InvalidArgument
@@ -12,7 +12,7 @@ from callboard.core.records import NodeInfo
 from .checks import info_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable
 
 INFO_MAX_BYTES: Final = 16_384
 _LOG: Final = logging.getLogger(__name__)
@@ -37,16 +37,6 @@ def unpack_info(data: object) -> NodeInfo | None:
         problem = error
     _LOG.warning("a node in the cluster's memory is none of ours, left out: %s", problem)
     return None
-
-
-def node_of(row: Sequence[Any]) -> NodeInfo | None:
-    """Return the node in a table's row; None, and a warning, for what is none of ours."""
-    info = NodeInfo(*row)
-    try:
-        return info_of(info)
-    except InvalidArgument as error:
-        _LOG.warning("a node in the cluster's table is none of ours, left out: %s", error)
-        return None
 
 
 def by_name(found: Iterable[NodeInfo | None]) -> tuple[NodeInfo, ...]:

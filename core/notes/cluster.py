@@ -26,7 +26,7 @@ CHANGED: Final = "changed"
 HEAD: Final = These(KIND, (ID, TERMS, LOCKS, CHANGED))
 """Asked for with every read."""
 TOUCH: Final = Put(KIND, CHANGED, encode([]))
-"""Written when a member comes, changes or goes, and when a leader resigns: watchers compare its version."""
+"""Written when a member comes, changes or goes: watchers compare its version."""
 
 
 class Counter(NamedTuple):
@@ -109,4 +109,4 @@ def fields(note: Note) -> list[Any]:
         value = decode(note.data)
     except CodecError:
         return []
-    return cast("list[Any]", value) if isinstance(value, list) else []
+    return list(cast("Sequence[Any]", value)) if isinstance(value, list) else []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import ExitStack, closing
 
 import psycopg
-from cluster_kit import COUNT_KEPT, Place
+from cluster_kit import Place, notes_place
 from servers import mariadbserver, shared
 
 from callboard.backends.cluster.server.mariadb import MariadbCluster
@@ -13,11 +13,6 @@ from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 
 OPEN = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster}
 KINDS = tuple(OPEN)
-WIPE = (
-    "DELETE FROM callboard_cluster_locks",
-    "DELETE FROM callboard_cluster_nodes",
-    "UPDATE callboard_cluster SET owner = '', handle = '', ttl_s = 0",
-)
 
 
 def connect(url: str):
@@ -44,7 +39,4 @@ def open_place(kind: str) -> Place:
     """A cluster in a database of its own."""
     database = ExitStack()
     url = database.enter_context(shared.database(kind, prepare))
-    def kept() -> int:
-        return edit(url, COUNT_KEPT)[0][0]
-
-    return Place(kind, lambda: OPEN[kind](url), 0.6, lambda: edit(url, *WIPE), done=database.close, kept=kept)
+    return notes_place(kind, lambda: OPEN[kind](url), 0.6, done=database.close)

@@ -1,134 +1,123 @@
-"""The conformance suite sees the bugs that it is there for: planted in the memory cluster, each makes a test fail."""
+"""The suite sees the bugs that it is there for: each is planted in the cluster on notes, and makes a test fail.
+
+All stores share that code, so the memory store serves.
+"""
+
+import inspect
+from textwrap import dedent
 
 import pytest
 import test_cluster_broadcast as broadcast
 import test_cluster_election as election
 import test_cluster_locks as locks
 import test_cluster_members as members
-from cluster_kit import ClusterRig, Place
+import test_cluster_notes as notes
+from cluster_kit import ClusterRig, notes_place
 
-from callboard.backends.cluster import memory
 from callboard.backends.cluster.memory import MemoryCluster
+from callboard.backends.cluster.notes import NotesCluster
+from callboard.core.notes import broadcasts, leases
+from callboard.core.notes.cluster import Counter
+
+EXPIRY = election.test_the_loser_is_told_when_the_winner_dies_and_not_before_its_ttl
+VOID = notes.test_a_lease_that_cannot_be_ours_or_a_clock_that_was_set_holds_nobody_up
+LATE = notes.test_a_late_resignation_or_release_ends_nothing_of_the_next
+ALONE = notes.test_a_whole_term_or_lock_in_between_gets_its_number_alone
 
 
-class ReleasesWithoutOwnerCheck(MemoryCluster):
-    def release_lock(self, token):
-        return self._locks.pop(token.key, None) is not None
+def numbers_of_a_key_grow(rig):
+    locks.test_numbers_of_a_key_only_grow_whatever_ended_the_lock(rig, "release")
 
 
-class LocksForWhoeverComes(MemoryCluster):
-    def acquire_lock(self, key, holder, ttl_s):
-        self._locks.pop(key, None)
-        return super().acquire_lock(key, holder, ttl_s)
+MUTANTS = {
+    "terms never end": (leases.live, "note.place <= now.ms or ", "", EXPIRY),
+    "locks never end": (leases.live, "note.place <= now.ms or ", "",
+                        locks.test_a_lock_ends_with_its_ttl_and_not_before),
+    "members never go": (leases.description, "live(note, now)", "note and lease_of(note)",
+                         members.test_who_is_not_heard_of_is_no_member_any_more_and_the_watch_tells),
+    "a lease from the future holds": (leases.live, "<= now.ms + _SLACK_MS", "", VOID),
+    "a lease of another boot holds": (leases.live, "lease.machine != now.machine or ", "", VOID),
+    "numbers of terms do not grow": (Counter.draw, "encode([self.last + 1])", "encode([self.last])",
+                                     election.test_the_loser_is_told_when_the_winner_resigns),
+    "numbers of locks do not grow": (leases.acquisition, "now), drawn)", "now),)", numbers_of_a_key_grow),
+    "a term's number is given twice": (leases.campaign, "(note)), unchanged)", "(note)),)", ALONE),
+    "a lock's number is given twice": (leases.acquisition, "(note)), unchanged)", "(note)),)", ALONE),
+    "elects two": (leases.campaign, "in_force(note, now) is not None", "False",
+                   election.test_of_many_at_once_one_wins),
+    "elects over a renewal": (leases.campaign, "Expect(TERM, TERM, _version(note)), unchanged", "unchanged,",
+                              notes.test_a_campaign_loses_against_a_renewal_that_was_under_way),
+    "leadership is remembered": (NotesCluster.leader, "return leases", "return self._written[0] or leases",
+                                 election.test_what_is_seen_is_the_backends_state_and_no_memory_of_it),
+    "renews what is over": (leases.renewal, ", unexpired=True", "",
+                            election.test_a_renewal_after_the_end_is_refused_even_if_nobody_else_leads),
+    "renews whatever was written since": (leases.renewal, "Expect(TERM, TERM, version, unexpired=True),", "", VOID),
+    "renews whatever the handle": (leases.same, "other.handle", "one.handle",
+                                   election.test_a_term_that_was_never_granted_neither_renews_nor_resigns),
+    "renews any term by the version it knows": (NotesCluster._renew, "leases.same(written[0], term) and ", "",
+                                                election.test_an_old_term_of_the_same_owner_does_not_end_its_new_one),
+    "renews for the first ttl": (NotesCluster._prolong, "term._replace(ttl_s=ttl_s)", "term",
+                                 election.test_a_renewal_counts_from_when_it_was_made),
+    "gives up after a lost answer": (NotesCluster._renew, "read.note is None or", "True or",
+                                     notes.test_a_renewal_whose_answer_was_lost_is_followed_by_one_that_holds),
+    "resigns any term": (NotesCluster._resign, "or not leases.holds(term, read.note, read.now)", "",
+                         election.test_a_deposed_leader_can_neither_renew_nor_end_its_successors_term),
+    "resigns late": (leases.resignation, "Expect(TERM, TERM, version),", "", LATE),
+    "tells nobody of terms": (leases.outlook, "held is not None, ", "", EXPIRY),
+    "tells nobody of changed members": (leases.registration, "(put, TOUCH)", "(put,)",
+                                        members.test_a_watch_that_was_there_before_is_told_of_each_change),
+    "looks at the first members only": (NotesCluster.look, "len(first) < read.total", "False",
+                                        notes.test_a_look_sees_each_end_however_many_members_are_over),
+    "locks for whoever comes": (leases.acquisition, "held.holder != wish.holder", "False",
+                                locks.test_a_lock_excludes_others_and_not_other_locks),
+    "lets two in": (leases.acquisition, "held is None", "True", locks.test_only_one_is_inside_however_many_try),
+    "releases whoever holds": (leases.release, "token.holder", "held.holder",
+                               locks.test_a_lock_is_not_released_by_another),
+    "releases whatever the number": (leases.release, "token.number", "held.number",
+                                     locks.test_a_lock_is_not_released_by_another),
+    "releases late": (leases.release, "Expect(LOCK, token.key, _version(note), unexpired=True),", "", LATE),
+    "delivers what was sent before": (NotesCluster._newest, "broadcasts.newest(notes)", "0",
+                                      broadcast.test_what_was_sent_before_is_not_delivered),
+    "delivers twice": (NotesCluster.messages_after, "number, limit)).notes[0]",
+                       ("number // 2, limit)).notes[0]; "
+                        "notes = [one._replace(place=2 * one.place + k) for one in notes for k in (0, 1)]"),
+                       broadcast.test_every_subscriber_gets_each_message_once_in_order_the_senders_own_too),
+    "drops doubles": (NotesCluster._broadcast, "    for _ in",
+                      "    if message in dict(self.messages_after(0, 9)).values():\n        return\n    for _ in",
+                      broadcast.test_the_same_message_sent_twice_arrives_twice),
+    "numbers two broadcasts alike": (broadcasts.sending, "Expect(KIND, SENT, notes[0].version),", "",
+                                     notes.test_a_broadcast_that_was_overtaken_gets_the_next_number),
+    "keeps the last broadcast only": (broadcasts.sending, "number - MESSAGES_MAX", "number - 1",
+                                      notes.test_many_who_send_and_lock_at_once_all_get_through),
+    "keeps old broadcasts": (broadcasts._is_over, "or not young ", "", notes.test_broadcasts_are_capped_by_age),
+}
 
 
-class LocksNeverExpire(MemoryCluster):
-    def _live(self, key, _now_s):
-        return self._locks.get(key)
+def plant(function, old: str, new: str, monkeypatch) -> None:
+    """Give a function the code of its changed text."""
+    text = dedent(inspect.getsource(function))
+    assert text.count(old) == 1, f"{function.__name__} has changed: plant {old!r} anew"
+    made = {}
+    exec(f"from __future__ import annotations\n{text.replace(old, new)}", function.__globals__, made)  # noqa: S102 - ours
+    monkeypatch.setattr(function, "__code__", made[function.__name__].__code__)
 
 
-class NumbersStartAgain(MemoryCluster):
-    def acquire_lock(self, key, holder, ttl_s):
-        if key not in self._locks:
-            self._lock_number = 0
-        return super().acquire_lock(key, holder, ttl_s)
-
-
-class NumbersOfTermsStartAgain(MemoryCluster):
-    def resign(self, term):
-        super().resign(term)
-        self._term_number = 0
-
-
-class LeadershipIsCached(MemoryCluster):
-    seen = None
-
-    def leader(self):
-        self.seen = self.seen or super().leader()
-        return self.seen
-
-
-class TermsNeverExpire(MemoryCluster):
-    def _in_force(self, _now_s):
-        return self._term
-
-
-class RenewsWhatIsOver(MemoryCluster):
-    def renew(self, term, ttl_s):
-        self._term, self._term_ends_s = term, self._clock.boot_s() + ttl_s
-        return True
-
-
-class ResignsAnyTerm(MemoryCluster):
-    def resign(self, _term):
-        self._term = None
-        self._follower.ring()
-
-
-class ElectsTwo(MemoryCluster):
-    def campaign(self, owner, ttl_s):
-        self._term = None
-        return super().campaign(owner, ttl_s)
-
-
-class TellsNobody(MemoryCluster):
-    def look(self):
-        return "all is as ever", None
-
-
-class MembersNeverExpire(MemoryCluster):
-    def register(self, info, ttl_s):
-        super().register(info, ttl_s)
-        self._members[info.boot_id] = memory._Member(info, float("inf"))
-
-
-class DeliversTwice(MemoryCluster):
-    def messages_after(self, number, limit):
-        return [(2 * n + k, body) for n, body in super().messages_after(number // 2, limit) for k in (0, 1)]
-
-
-class DropsDoubles(MemoryCluster):
-    last = None
-
-    def broadcast(self, message):
-        if message != self.last:
-            super().broadcast(message)
-        self.last = message
-
-
-CAUGHT = [
-    (ReleasesWithoutOwnerCheck, locks.test_a_lock_is_not_released_by_another),
-    (ReleasesWithoutOwnerCheck, locks.test_a_paused_holders_number_is_stale_and_its_release_frees_nothing),
-    (LocksForWhoeverComes, locks.test_a_lock_excludes_others_and_not_other_locks),
-    (LocksForWhoeverComes, locks.test_only_one_is_inside_however_many_try),
-    (LocksNeverExpire, locks.test_a_lock_ends_with_its_ttl_and_not_before),
-    (NumbersStartAgain, lambda rig: locks.test_numbers_of_a_key_only_grow_whatever_ended_the_lock(rig, "release")),
-    (NumbersOfTermsStartAgain, election.test_the_loser_is_told_when_the_winner_resigns),
-    (LeadershipIsCached, election.test_what_is_seen_is_the_backends_state_and_no_memory_of_it),
-    (TermsNeverExpire, election.test_the_loser_is_told_when_the_winner_dies_and_not_before_its_ttl),
-    (RenewsWhatIsOver, election.test_a_renewal_after_the_end_is_refused_even_if_nobody_else_leads),
-    (RenewsWhatIsOver, election.test_a_term_that_was_never_granted_neither_renews_nor_resigns),
-    (ResignsAnyTerm, election.test_a_deposed_leader_can_neither_renew_nor_end_its_successors_term),
-    (ElectsTwo, election.test_of_many_at_once_one_wins),
-    (TellsNobody, election.test_the_loser_is_told_when_the_winner_dies_and_not_before_its_ttl),
-    (MembersNeverExpire, members.test_who_is_not_heard_of_is_no_member_any_more_and_the_watch_tells),
-    (DeliversTwice, broadcast.test_every_subscriber_gets_each_message_once_in_order_the_senders_own_too),
-    (DropsDoubles, broadcast.test_the_same_message_sent_twice_arrives_twice),
-]
-
-
-@pytest.mark.parametrize(("mutant", "test"), CAUGHT, ids=[f"{m.__name__}-{n}" for n, (m, _) in enumerate(CAUGHT)])
-def test_the_suite_catches(mutant, test):
-    cluster = mutant()
-    rig = ClusterRig(Place("mutant", lambda: cluster, 0.2, shared=False), wait_s=1.0)
-    with pytest.raises(AssertionError):
-        test(rig)
-    rig.close()
-
-
-@pytest.mark.parametrize("test", dict.fromkeys(test for _, test in CAUGHT), ids=lambda test: test.__name__)
-def test_and_passes_without_them(test):
+def run(test, wait_s: float) -> None:
     cluster = MemoryCluster()
-    rig = ClusterRig(Place("sound", lambda: cluster, 0.2, shared=False), wait_s=5.0)
-    test(rig)
-    rig.close()
+    rig = ClusterRig(notes_place("memory", lambda: cluster, 0.2, shared=False), wait_s=wait_s)
+    try:
+        test(rig)
+    finally:
+        rig.close()
+
+
+@pytest.mark.parametrize("name", MUTANTS)
+def test_the_suite_catches(name, monkeypatch):
+    *bug, test = MUTANTS[name]
+    plant(*bug, monkeypatch)
+    with pytest.raises(AssertionError):
+        run(test, 1.0)
+
+
+@pytest.mark.parametrize("test", dict.fromkeys(test for *_, test in MUTANTS.values()), ids=lambda test: test.__name__)
+def test_and_passes_without_them(test):
+    run(test, 5.0)

@@ -1,4 +1,4 @@
-"""The `store` cluster on SQLite: boots, clocks, hostile rows, bounds, locked files."""
+"""The `store` cluster on SQLite: boots, clocks, locked files; the rest: tests/conformance/test_cluster_notes.py."""
 
 import sqlite3
 import time
@@ -7,11 +7,9 @@ from contextlib import closing
 import pytest
 from kit import eventually
 
-from callboard.backends.cluster import sql
 from callboard.backends.cluster.sql import SqliteCluster
 from callboard.backends.socket_bells import SocketBells
 from callboard.backends.store.sql import open_sqlite
-from callboard.backends.store.sql.migrate import upgrade
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
 from callboard.core.records import NewJob, NodeInfo, TermClaim
 
@@ -60,11 +58,6 @@ def edit(path, *statements):
     with closing(sqlite3.connect(path, timeout=5.0)) as connection, connection:
         for statement in statements:
             connection.execute(statement)
-
-
-def read(path, statement):
-    with closing(sqlite3.connect(path, timeout=5.0)) as connection:
-        return connection.execute(statement).fetchall()
 
 
 def node(name="n1"):
@@ -146,144 +139,21 @@ def test_store_and_cluster_share_a_file_in_any_order_of_opening(tmp_path):
         cluster.close()
 
 
-def test_a_file_of_the_first_version_gets_the_clusters_tables_and_keeps_its_jobs(tmp_path):
-    from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as above
-
-    path = str(tmp_path / "old.db")
-    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
-        connection.execute("BEGIN IMMEDIATE")
-        upgrade(connection, "0001")
-        connection.execute("""INSERT INTO callboard_jobs (id, queue, state, has_failed_hook, priority, rank, due_ms,
-            pushed_ms, name, body) VALUES ('j1', 'q', 1, 0, 0, 0, 0, 0, 'job', x'80')""")
-        connection.execute("COMMIT")
-    cluster = SqliteCluster(path)
-    assert cluster.campaign("A", 30.0).number == 1
-    cluster.close()
-    store = open_sqlite(path, clock=SystemClock())
-    assert store.job("j1") is not None
-    store.close()
-
-
-# Rows that are none of ours
-
-
-def test_hostile_members_are_left_out(opened, path):
+def test_a_step_of_the_stores_own_clock_moves_no_lease(opened, path):
     cluster = opened()
-    cluster.register(node("good"), 100.0)
-    long = "x" * 300
-    hostile = (
-        f"'b1', '{long}', '', 0, '', '', 0",
-        f"'{long}', 'n', '', 0, '', '', 0",
-        "'b2', 'n' || char(10), '', 0, '', '', 0",
-        "'b3', 'n', char(0), 0, '', '', 0",
-        "'b4', 'n', '', -5, '', '', 0",
-        "'b5', 'n', '', 0, '', '', 9223372036854775807",
-        "'', 'n', '', 0, '', '', 0",
-    )
-    for values in hostile:
-        edit(path, f"INSERT INTO callboard_cluster_nodes VALUES ({values}, 'boot-a', 5000.0, 100.0)")  # noqa: S608 - our own words
-    assert [row[0] for row in read(path, "SELECT count(*) FROM callboard_cluster_nodes")] == [1 + len(hostile)]
-    assert cluster.nodes() == (node("good"),)
+    term, lock = cluster.campaign("A", 10.0), cluster.acquire_lock("k", "h", 10.0)
+    for step_s in (3_600, -7_200):
+        edit(path, f"UPDATE callboard_store SET wall_s = wall_s + {step_s}")  # noqa: S608 - our own words
+        assert cluster.leader() == term
+        assert cluster.acquire_lock("k", "h", 10.0) == lock
 
 
-@pytest.mark.parametrize(
-    "lease", ["start_s = 9e12", "start_s = 5002.0", "ttl_s = 1e12", "ttl_s = 9e999", "ttl_s = -5", "machine = 'x'"]
-)
-def test_a_lease_that_cannot_be_ours_holds_nobody_up(opened, path, lease):
-    cluster = opened()
-    assert cluster.campaign("A", 10.0) is not None
-    edit(path, f"UPDATE callboard_cluster SET {lease}")  # noqa: S608 - the test's own words
-    assert cluster.leader() is None
-    assert cluster.campaign("B", 10.0) is not None
-
-
-def test_a_lock_that_cannot_be_ours_holds_nobody_up(opened, path):
-    cluster = opened()
-    first = cluster.acquire_lock("k", "h", 10.0)
-    edit(path, "UPDATE callboard_cluster_locks SET ttl_s = 1e12")
-    assert cluster.acquire_lock("k", "other", 10.0).number > first.number
-
-
-@pytest.mark.parametrize("damage", [
-    "UPDATE callboard_cluster SET number = -1",
-    "UPDATE callboard_cluster SET number = 9223372036854775807",
-    "UPDATE callboard_cluster SET lock_number = 9223372036854775807",
-    "UPDATE callboard_cluster SET cluster_id = ''",
-    "UPDATE callboard_cluster SET cluster_id = 'another'",
-    "DELETE FROM callboard_cluster",
-    "DROP TABLE callboard_cluster",
-])
-def test_a_damaged_row_is_said_to_be_and_grants_nothing(opened, path, damage):
-    cluster = opened()
-    term = cluster.campaign("A", 10.0)
-    edit(path, damage)
-    for call in (cluster.leader, lambda: cluster.campaign("B", 10.0), lambda: cluster.renew(term, 10.0),
-                 lambda: cluster.acquire_lock("k", "h", 10.0), lambda: cluster.broadcast(b"x")):
-        with pytest.raises(ClusterUnavailable):
-            call()
-
-
-def test_a_broadcast_over_the_limit_is_left_out_and_the_next_arrives(opened, path):
-    cluster, got = opened(), []
-    cluster.subscribe(got.append)
-    large = "('boot-a', 5000.0, zeroblob(65537))"
-    edit(path, f"INSERT INTO callboard_cluster_messages (machine, sent_s, body) VALUES {large}")  # noqa: S608 - our own words
-    cluster.broadcast(b"next")
-    assert eventually(lambda: got, WAIT_S, "a broadcast arrives") == [b"next"]
-
-
-# Bounds of the broadcasts' table
-
-
-def rows(path):
-    [(count, size)] = read(path, "SELECT count(*), coalesce(sum(length(body)), 0) FROM callboard_cluster_messages")
-    noted = read(path, "SELECT message_bytes FROM callboard_cluster")
-    assert noted == [(size,)], "the bytes that are noted are those that are there"
-    return count, size
-
-
-def test_broadcasts_are_capped_by_number(opened, path, monkeypatch):
-    monkeypatch.setattr(sql, "MESSAGES_MAX", 20)
-    cluster = opened()
-    for n in range(300):
-        cluster.broadcast(b"%d" % n)
-    assert rows(path)[0] == 20
-
-
-def test_broadcasts_are_capped_by_size(opened, path, monkeypatch):
-    monkeypatch.setattr(sql, "MESSAGES_MAX_BYTES", 1_000)
-    cluster = opened()
-    for _ in range(50):
-        cluster.broadcast(b"x" * 99)
-    assert rows(path) == (10, 990)
-    cluster.broadcast(b"x" * 5_000)
-    assert rows(path) == (1, 5_000)
-
-
-def test_broadcasts_are_capped_by_age_and_those_of_another_boot_go(opened, path, clock):
-    cluster = opened()
-    for _ in range(50):
-        cluster.broadcast(b"old")
-    clock.boot += 599.0
-    cluster.broadcast(b"young")
-    assert rows(path)[0] == 51
-    clock.boot += 2.0
-    cluster.broadcast(b"new")
-    assert rows(path)[0] == 2
-    opened("boot-b").broadcast(b"after a reboot")
-    assert rows(path)[0] == 1
-
-
-def test_who_fell_behind_the_cap_gets_what_is_left_and_goes_on(opened, monkeypatch):
-    monkeypatch.setattr(sql, "MESSAGES_MAX", 5)
-    cluster, sender, got = opened(), opened(), []
-    held = cluster._follower._wake
-    cluster.subscribe(got.append)
-    with held:  # the follower can't begin a round meanwhile
-        for n in range(50):
-            sender.broadcast(b"%d" % n)
-    last = eventually(lambda: b"49" in got and list(got), WAIT_S, "the newest broadcast arrives")
-    assert len(last) == len(set(last))
+def test_broadcasts_of_the_boot_before_go(opened, clock):
+    opened().broadcast(b"before")
+    clock.boot = 20.0
+    after = opened("boot-b")
+    after.broadcast(b"after a reboot")
+    assert after.messages_after(0, 10) == [(2, b"after a reboot")]
 
 
 # A file that can't be had

@@ -10,11 +10,13 @@ from contextlib import closing
 from dataclasses import replace
 from socket import socket
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
 
 import pytest
 from servers import shared
-from servers.proxy import Proxy
+from servers.proxy import Proxy, through
 
+from callboard.backends.cluster.redis import open_redis_cluster
 from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
@@ -56,9 +58,7 @@ def mariadb_port(store: Any) -> int:
     return store._database.pool._idle[-1]._sock.getsockname()[1]
 
 
-CLUSTERS = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster}
-LINK_PORT = {"postgresql": lambda link: port_of(link.driver.pgconn.socket),
-             "mariadb": lambda link: link._driver._sock.getsockname()[1]}
+CLUSTERS = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster, "redis": open_redis_cluster}
 PORT = {"postgresql": postgresql_port, "mariadb": mariadb_port}
 OPEN = {"postgresql": open_postgresql, "mariadb": open_mariadb}
 POOLS = (PoolReport("p", (QueueShare("q", 1), QueueShare("r", 1)), 10, 20),)
@@ -273,44 +273,70 @@ def test_a_push(counted):
     assert counted.count(lambda: counted.push(3)) <= 4, "what is prepared is forgotten after a read"
 
 
-def test_the_clusters_acts(proxied):
-    kind, url, proxy = proxied
-    OPEN[kind](url).close()
-    with closing(CLUSTERS[kind](url)) as cluster:
-        term = cluster.campaign("boot-1", 60.0)
-        cluster.register(node("n1"), 60.0)
-        for act in (lambda: cluster.renew(term, 60.0), lambda: cluster.register(node("n1"), 60.0), cluster.leader,
-                    lambda: cluster.campaign("boot-2", 60.0)):
-            ports = [LINK_PORT[kind](link._connection) for link in (cluster._acts, cluster._renewals)]
-            before = sum(proxy.round_trips[port] for port in ports)
+@pytest.fixture(params=["postgresql", "mariadb", "redis"])
+def proxied_cluster(request) -> Iterator[tuple[Any, Proxy]]:
+    """A cluster behind a proxy. Nobody follows it, and it rings nobody elsewhere: all that is counted are acts."""
+    kind = request.param
+    with (shared.redis_database() if kind == "redis" else shared.database(kind, lambda _url: None) as url,
+          closing(Proxy(urlsplit(url).port)) as proxy, closing(CLUSTERS[kind](through(url, proxy.port))) as cluster):
+        if kind == "mariadb":  # on a connection of their own, at a time of their own
+            cluster._acts._bells.ring = lambda _topic: None
+        yield cluster, proxy
+
+
+def trips(proxy: Proxy, act: Callable[[], Any]) -> int:
+    """Round trips of an act, on all connections."""
+    before = sum(proxy.round_trips.values())
+    act()
+    return sum(proxy.round_trips.values()) - before
+
+
+def test_the_clusters_acts(proxied_cluster):
+    cluster, proxy = proxied_cluster
+    term = cluster.campaign("boot-n1", 60.0)
+    acts = {
+        "register": (3, lambda: cluster.register(node("n1"), 60.0)),
+        "renew": (2, lambda: cluster.renew(term, 60.0)),
+        "register as leader": (0, lambda: cluster.register(node("n1"), 60.0)),
+        "leader": (1, cluster.leader),
+        "nodes": (1, cluster.nodes),
+        "look": (1, cluster.look),
+        "a lost campaign": (1, lambda: cluster.campaign("boot-2", 60.0)),
+        "broadcast": (3, lambda: cluster.broadcast(b"x")),
+        "lock": (3, lambda: cluster.acquire_lock("k", "h", 60.0)),
+    }
+    for _ in range(2):  # connections are made, scripts loaded
+        for _, act in acts.values():
             act()
-            assert sum(proxy.round_trips[port] for port in ports) - before == 1
+    cluster._kept._renewed_s -= 60.0
+    counted = {name: trips(proxy, act) for name, (_, act) in acts.items()}
+    assert {name: count for name, count in counted.items() if count > acts[name][0]} == {}
+    assert counted["renew"] > 0
+    assert [trips(proxy, lambda: cluster.renew(term, 60.0)) for _ in range(3)] == [counted["renew"]] * 3
 
 
 def test_a_connection(proxied):
     """TCP's own round trip comes on top."""
     kind, url, proxy = proxied
-    OPEN[kind](url).close()
     with closing(CLUSTERS[kind](url)) as cluster:
-        cluster._acts.hang_up()
+        cluster._acts.pool.drop_idle()
         cluster.leader()
-        assert proxy.round_trips[LINK_PORT[kind](cluster._acts._connection)] <= 6
+        assert proxy.round_trips[PORT[kind](cluster._acts)] <= 6
 
 
 def test_who_wins_renews_without_connecting_and_holds_a_connection_for_it_while_it_leads(proxied):
     kind, url, proxy = proxied
-    OPEN[kind](url).close()
     with closing(CLUSTERS[kind](url)) as cluster:
-        used = cluster._acts._connection
+        port = PORT[kind](cluster._acts)
         term = cluster.campaign("boot-1", 60.0)
-        before = proxy.round_trips[LINK_PORT[kind](used)]
+        before = proxy.round_trips[port]
         assert cluster.renew(term, 60.0)
-        assert cluster._renewals._connection is used
-        assert proxy.round_trips[LINK_PORT[kind](used)] - before == 1
+        assert PORT[kind](cluster._renewals) == port
+        assert proxy.round_trips[port] - before == 2
         assert cluster.campaign("boot-2", 60.0) is None
-        assert cluster._renewals._connection is not None
+        assert cluster._renewals.pool._idle
         cluster.resign(term)
-        assert cluster._renewals._connection is None
+        assert not cluster._renewals.pool._idle
         term = cluster.campaign("boot-2", 60.0)
         assert not cluster.renew(term._replace(number=term.number + 1), 60.0)
-        assert cluster._renewals._connection is None
+        assert not cluster._renewals.pool._idle

@@ -134,10 +134,8 @@ ROWS = {
         f"'{kind}', {NOT_UTF8}, 1, '', 0, x'c1'" for kind in ("cron", "desired", "draining", "minute")),
     "callboard_sessions (node, boot_id, host, pid, version, socket, started_ms, counter, ttl_s, opened_ms)":
         f"{NOT_UTF8}, {NOT_UTF8}, {NOT_UTF8}, 1, {NOT_UTF8}, {NOT_UTF8}, 0, 1, 1.0, 0",
-    "callboard_cluster_locks (key, holder, number, machine, start_s, ttl_s)":
-        f"{NOT_UTF8}, {NOT_UTF8}, 1, {NOT_UTF8}, 0.0, 1.0",
-    "callboard_cluster_nodes (boot_id, node, host, pid, version, socket, started_ms, machine, start_s, ttl_s)":
-        f"{NOT_UTF8}, {NOT_UTF8}, {NOT_UTF8}, 1, {NOT_UTF8}, {NOT_UTF8}, 0, {NOT_UTF8}, 0.0, 1.0",
+    "callboard_notes (id, kind, version, line, place, data)": ", 1, '', 1 << 50, x'c1'), (".join(
+        (f"{NOT_UTF8}, 'lock'", f"{NOT_UTF8}, 'member'", "'term', 'term', 1, '', 1 << 50, x'c1'")),
 }
 COMMANDS = (("status",), ("status", "--json"), ("jobs",), ("jobs", "--json"), ("failed", "list"),
             ("failed", "list", "--json"), ("schedule", "list"), ("doctor",), ("events", "--last", "5"))

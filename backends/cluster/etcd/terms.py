@@ -6,9 +6,10 @@ import logging
 import secrets
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.cluster.checks import LEASE_TTL_MAX_S, is_term
+from callboard.backends.cluster.checks import is_term
 from callboard.core.codec import decode, encode
 from callboard.core.errors import ClusterUnavailable, CodecError
+from callboard.core.notes.leases import LEASE_TTL_MAX_S
 from callboard.core.records import Term
 
 from . import requests as ask

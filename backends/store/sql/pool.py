@@ -44,20 +44,22 @@ class _Turn(Generic[C]):
 
 
 class Pool(Generic[C]):
-    """Up to `CONNECTIONS_MAX` connections, for many threads.
+    """A few connections, for many threads.
 
     The one that was used last goes first, so that those of a burst are left alone afterwards, and closed. When all are
     lent, who came first is served first: otherwise a thread that comes again at once would overtake all who sleep.
     """
 
-    def __init__(self, name: str, connect: Callable[[], C], wait_s: float) -> None:
+    def __init__(self, name: str, connect: Callable[[], C], wait_s: float, most: int = CONNECTIONS_MAX) -> None:
         """Open nothing yet.
 
         Args:
             name: for messages.
             connect: opens one.
             wait_s: how long a borrower waits for one at most.
+            most: connections at most.
         """
+        self.most = most
         self._name = name
         self._connect = connect
         self._wait_s = wait_s
@@ -77,6 +79,10 @@ class Pool(Generic[C]):
         """In a forked child: the connections are the parent's; let go of them without a word to the server."""
         self._begin()
 
+    def another(self) -> Pool[C]:
+        """Return an empty one like it."""
+        return Pool(self._name, self._connect, self._wait_s, self.most)
+
     def borrow(self) -> tuple[C, bool]:
         """A connection, and whether it was opened just now.
 
@@ -86,7 +92,7 @@ class Pool(Generic[C]):
         turn: _Turn[C] | None = None
         with self._lock:
             self._refuse_if_closed()
-            if self._lent >= CONNECTIONS_MAX:
+            if self._lent >= self.most:
                 turn = _Turn()
                 self._waiting.append(turn)
             else:
@@ -152,8 +158,8 @@ class Pool(Generic[C]):
                 self.give_back(turn.connection, sound=True)
             raise
         if not came and self._withdrew(turn):
-            raise StoreUnavailable(f"job store {self._name}: {CONNECTIONS_MAX} transactions have taken "
-                                   f"{self._wait_s:g} s")
+            others = f"{self.most} transactions" if self.most > 1 else "the calls before this one"
+            raise StoreUnavailable(f"job store {self._name}: {others} have taken {self._wait_s:g} s")
         self._refuse_if_closed()
         return turn.connection
 

@@ -43,7 +43,7 @@ class PostgresqlBells:
         self._line = line
         self.channel = channel
         self._wait_s = wait_s
-        self._watch = watch
+        self.watch = watch
         self._here = Bells("callboard-bells")
         self.closed = False
         self._begin()
@@ -159,7 +159,7 @@ class PostgresqlBells:
     def look(self, connection: PostgresqlConnection) -> bool | None:
         """See `Subscriber`."""
         topics = self._here.topics()
-        before, self._seen = self._seen, self._watch(connection, topics) if topics else {}
+        before, self._seen = self._seen, self.watch(connection, topics) if topics else {}
         rung = [topic for topic in topics if topic in self._seen and self._seen[topic] != before.get(topic)]
         for topic in rung:
             self.ring_here(topic)
