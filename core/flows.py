@@ -19,7 +19,7 @@ from callboard.core.errors import CodecError
 from callboard.core.flowplan import PLAN_MAX_BYTES, At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
 from callboard.core.flowplan import pack_steps as _pack
 from callboard.core.flowplan import unpack_steps as _unpack
-from callboard.core.lifecycle import LIVE, Event
+from callboard.core.lifecycle import LIVE
 from callboard.core.records import ErrorRecord, FlowEnd, FlowMove, FlowNews, FlowRow, JobState, News
 from callboard.core.waits import flow_of, is_member
 
@@ -33,8 +33,6 @@ LOOK_ENDED_S: Final = 600.0
 """The same once it has ended: it is kept for as long as its own job is."""
 AGAIN_S: Final = 1.0
 """A move that looks again so soon is not all that there is to do: its leader goes on at once, a new one then."""
-ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN}
-"""The event that each end is for the workflow's own job."""
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
 _STEPS: Final = "w"
 """Key of the steps in the body of a workflow's job; see `core/body.py`."""
@@ -123,7 +121,7 @@ def move_of(row: FlowRow, news: Sequence[News], limit: int, *, more: bool = Fals
         _hear(plan, one)
     found = () if states is None else _compare(plan, row, states)
     heard = tuple(one.n for one in news)
-    keep = tuple(one.n for one in news if one.state is JobState.COMPLETED and is_member(one.job_id))
+    keep = tuple((one.n, one.job_id) for one in news if one.state is JobState.COMPLETED and is_member(one.job_id))
     move = _Mover(row, plan, limit, more=more, looked=states is not None).move()
     return move._replace(heard=heard, keep=keep, found=found, rests=move.rests or states is not None)
 

@@ -74,11 +74,6 @@ def key_held(job_id: str, holder: str, key: str | None) -> Conflict:
     return Conflict(f"job {holder} holds the unique key {key!r} now; cancel it first, or forget this one", job=job_id)
 
 
-def known_steps(job_id: str) -> Conflict:
-    """Return the error for a running job that adds jobs of which the store knows some."""
-    return Conflict(f"a job of those that {job_id} adds is there already", job=job_id)
-
-
 def not_fresh() -> Conflict:
     """Return the error for jobs that were all to be new."""
     return Conflict("one of the jobs is there already, and none was pushed")

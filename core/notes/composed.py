@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Protocol
 
 from callboard.core.notes.cron import CronEntries
+from callboard.core.notes.flows import FlowStore
+from callboard.core.notes.gates import GateStore
 from callboard.core.notes.minutes import Minutes
 from callboard.core.notes.queues import QueueSettings
 from callboard.core.notes.slots import Slots
@@ -16,6 +18,8 @@ class Composed(
     Minutes,
     QueueSettings,
     Slots,
+    FlowStore,
+    GateStore,
     NoteStore,
     Protocol,
 ):

@@ -58,6 +58,10 @@ class OperatorStore(QueueStore, Protocol):
         """These jobs, 1,000 at most, in any order; those that are unknown are left out."""
         ...
 
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """The states of these jobs, 1,000 at most; those that are gone are left out."""
+        ...
+
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:

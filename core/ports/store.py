@@ -7,8 +7,6 @@ from typing import TYPE_CHECKING, Protocol
 from callboard.core.enderrors import CLOSED
 from callboard.core.notes.composed import Composed
 from callboard.core.ports.board import BoardStore
-from callboard.core.ports.flows import FlowStore
-from callboard.core.ports.gates import GateStore
 from callboard.core.ports.life import LifeStore
 from callboard.core.ports.operators import OperatorStore
 
@@ -202,7 +200,7 @@ class NodeStore(Protocol):
 
 
 class JobStore(
-    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, FlowStore, GateStore, Composed, Protocol,
+    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, Composed, Protocol,
 ):
     """Where jobs live and survive. It is the truth, also about who runs what."""
 

@@ -26,7 +26,7 @@ class FlowRow(NamedTuple):
     """A workflow as the leader last wrote it.
 
     Attributes:
-        version: grows with each change; 0: none was written yet.
+        version: another one after each change; 0: none was written yet.
         plan: see `core/flowplan.py`.
         body: of the workflow's own job, for the first plan; None where that job is gone.
     """
@@ -67,7 +67,7 @@ class FlowMove(NamedTuple):
         plan: from now on; None: the workflow is over and gone, and so are its plan and what its jobs returned.
         look_s: seconds until it is to be looked at, whatever the news.
         heard: numbers of the news that are dealt with.
-        keep: those of them whose results later steps may ask for.
+        keep: those of them whose results later steps may ask for, each with its job.
         found: jobs of which no news told that they completed: their results are in their rows.
         rests: it rests on a failure, or on a look: nothing is done if there are news of this workflow that were not
             heard.
@@ -84,7 +84,7 @@ class FlowMove(NamedTuple):
     plan: bytes | None
     look_s: float
     heard: tuple[int, ...] = ()
-    keep: tuple[int, ...] = ()
+    keep: tuple[tuple[int, str], ...] = ()
     found: tuple[str, ...] = ()
     rests: bool = False
     begin: tuple[tuple[str, float], ...] = ()

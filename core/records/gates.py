@@ -34,7 +34,7 @@ class GatedRow(NamedTuple):
     """A job that must be let in.
 
     Attributes:
-        version: grows with each change.
+        version: another one after each change.
         line: where it waits; LET_IN: nowhere; OUTSIDE: it is in no line yet, or has failed and may begin anew.
         place: in its line, the lowest first.
         about: see `core/gatewords.py`.

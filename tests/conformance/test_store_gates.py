@@ -195,24 +195,30 @@ def test_a_key_waits_as_long_as_it_was_told_also_for_the_next_leader(rig: Rig, l
     assert other.settle() == 1
 
 
+def step_of(rig: Rig, job_id: str, *step) -> GateStep:
+    """A step that is decided by the job's note as it is now."""
+    (row,) = rig.store.gated([job_id])
+    return GateStep(job_id, row.version, *step)
+
+
 def test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by(rig: Rig):
     rig.store.push(limited("a", "b"))
     news = rig.store.flow_news(rig.epoch, 10).news
     assert {(one.job_id, one.state) for one in news} == {(GATE, S.WAITING)}
     assert sum(unpack_joined(one.data).jobs for one in news) == 2
-    step = GateStep("a", 0, LET_IN, 0, GateAct.LET_IN)
+    step = step_of(rig, "a", LET_IN, 0, GateAct.LET_IN)
     heard = [one.n for one in news]
     assert rig.store.advance_gates(rig.epoch, heard, [step], {}) == ({"a"}, 1)
     assert rig.store.advance_gates(rig.epoch, heard, [step], {}) == (frozenset(), 0)
     assert rig.store.flow_news(rig.epoch, 10).news == ()
     rig.run_one(rig.node())
-    back = GateStep("a", 1, "later", 5, GateAct.BACK)
+    back = step_of(rig, "a", "later", 5, GateAct.BACK)
     assert rig.store.advance_gates(rig.epoch, [], [back], {}).moved == frozenset(), "it runs"
-    into_line = GateStep("b", 0, "k:x", 7)
+    into_line = step_of(rig, "b", "k:x", 7)
     assert [rig.store.advance_gates(rig.epoch, [], [into_line], {}).moved for _ in range(2)] == [{"b"}, frozenset()]
     rig.store.cancel("b")
-    assert not rig.store.advance_gates(rig.epoch, [], [GateStep("b", 1, LET_IN, 0, GateAct.LET_IN)], {}).moved
-    assert rig.store.advance_gates(rig.epoch, [], [GateStep("b", 1, GONE, 0)], {}).moved == {"b"}
+    assert not rig.store.advance_gates(rig.epoch, [], [step_of(rig, "b", LET_IN, 0, GateAct.LET_IN)], {}).moved
+    assert rig.store.advance_gates(rig.epoch, [], [step_of(rig, "b", GONE, 0)], {}).moved == {"b"}
     assert line_of(rig, "b") is None
 
 
@@ -267,14 +273,24 @@ def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Lead
 def test_lines_are_read_in_their_order_and_a_new_leader_knows_them(rig: Rig):
     rig.store.push(limited("a", "b", "c", "d"))
     places = {"a": 3, "b": 1, "c": 2}
-    steps = [GateStep(job_id, 0, "k:x", place) for job_id, place in places.items()]
-    rig.store.advance_gates(rig.epoch, [], [*steps, GateStep("d", 0, LET_IN, 0, GateAct.LET_IN)], {"x": b"spent"})
+    steps = [step_of(rig, job_id, "k:x", place) for job_id, place in places.items()]
+    rig.store.advance_gates(rig.epoch, [], [*steps, step_of(rig, "d", LET_IN, 0, GateAct.LET_IN)], {"x": b"spent"})
     assert [row.id for row in rig.store.in_line("k:x", 2)] == ["b", "c"]
     assert rig.store.in_line("k:other", 2) == ()
     view = rig.store.gates(rig.epoch)
     assert ([row.id for row in view.let_in], view.lines) == (["d"], {"k:x": 3})
     assert view.keys == (KeyRow("x", None, b"spent"),)
     assert rig.store.key_limits() == view.keys
+
+
+def test_an_id_that_was_purged_and_is_pushed_again_stands_in_its_new_line_alone(rig: Rig):
+    rig.store.push(limited("a"))
+    old = step_of(rig, "a", "k:old", 1)
+    rig.store.advance_gates(rig.epoch, [], [old], {})
+    rig.store.purge("q")
+    rig.store.push(limited("a"))
+    assert (rig.store.in_line("k:old", 9), sum(rig.store.gates(rig.epoch).lines.values())) == ((), 1)
+    assert not rig.store.advance_gates(rig.epoch, [], [old], {}).moved
 
 
 def test_a_deposed_leader_lets_nobody_in(rig: Rig):

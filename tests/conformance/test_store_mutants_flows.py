@@ -6,6 +6,7 @@ The rules are those of `docs/internals/workflows.md` and `limits.md`; PostgreSQL
 from __future__ import annotations
 
 from contextlib import ExitStack
+from functools import partial
 from itertools import cycle
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ import pytest
 import test_store_flows as flows
 import test_store_gates as gates
 import test_store_gates_late as late
+import test_store_notes as notes
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 from sqlmutants import edit
@@ -21,14 +23,14 @@ from test_store_mutants_redis import in_lua
 from test_store_twins import Twins
 
 from callboard.actors import gates as leading
-from callboard.backends.store.memory import MemoryStore, base, table
-from callboard.backends.store.memory import flows as memory_flows
-from callboard.backends.store.memory import gates as memory_gates
+from callboard.backends.store.memory import base, table
+from callboard.backends.store.memory import notes as memory_notes
 from callboard.backends.store.redis import scripts
-from callboard.backends.store.sql import SqlStore, changes, producer
-from callboard.backends.store.sql import flows as sql_flows
+from callboard.backends.store.sql import changes, producer
+from callboard.backends.store.sql import notes as sql_notes
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.core.gates import Gates
+from callboard.core.notes import flows as composed
 from callboard.core.records import JobState
 
 if TYPE_CHECKING:
@@ -64,42 +66,16 @@ def in_sql(name: str, old: str, new: str) -> Plant:
     return lambda patch: edit(sqlite_dialect(), name, old, new, patch)
 
 
-def any_move_in_memory(patch: Patch) -> None:
+def without(module: Any, **conditions: Any) -> Plant:
+    """A store that is written in Python does not look at these conditions of a change."""
+    holds = module.holds
+    return replaced(module, "holds", lambda change, facts: holds(change._replace(**conditions), facts))
+
+
+def any_move(patch: Patch) -> None:
     """Whatever it was decided by."""
-    note = memory_flows._note
-    patch.setattr(memory_flows, "_holds", lambda _table, _move: True)
-    patch.setattr(memory_flows, "_note", lambda table, move, now_ms: note(
-        table, move._replace(heard=[n for n in move.heard if n in table.news]), now_ms))
-
-
-def any_move_in_redis(patch: Patch) -> None:
-    """The same."""
-    in_lua("advance_flows", "~= m[2] then return nil end", "== -1 then return nil end")(patch)
-    in_lua("advance_flows", "heard[n] = news_of(n)", "heard[n] = news_of(n) or cmsgpack.pack({n, '', 0, ''})")(patch)
-
-
-def rests_on_nothing(patch: Patch) -> None:
-    """What a move rests on is not looked at."""
-    holds = memory_flows._holds
-    patch.setattr(memory_flows, "_holds", lambda table, move: holds(table, move._replace(rests=False)))
-
-
-def any_version_in_memory(patch: Patch) -> None:
-    """A step is carried out on any version."""
-    carry_out = memory_gates._carry_out
-
-    def mutant(found: Any, step: Any, now_ms: int) -> bool:
-        row = found.gated.get(step.id)
-        return carry_out(found, step if row is None else step._replace(version=row.version), now_ms)
-
-    patch.setattr(memory_gates, "_carry_out", mutant)
-
-
-def any_run_adds(kind: type[MemoryStore | SqlStore]) -> Plant:
-    """Steps are added by whoever says so."""
-    add: Any = kind.add_steps
-    return replaced(kind, "add_steps", lambda self, job_id, _token, *more: add(
-        self, job_id, self.job(job_id).token, *more))
+    without(memory_notes, expects=(), hears=())(patch)
+    patch.setattr(composed, "Heard", lambda _n: b"")
 
 
 def telling(found: Any) -> Any:
@@ -114,31 +90,29 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         "redis": in_lua("change", "NEWS[#NEWS + 1] = r.news", ""),
     }),
     "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
-        "memory": any_move_in_memory,
-        "sqlite": replaced(sql_flows, "_holding", lambda _tx, moves: list(moves)),
-        "redis": any_move_in_redis,
+        "memory": any_move,
     }),
     "2: what a job returned is kept in the same act": (
         flows.test_results_and_plans_go_with_the_workflow_when_that_is_pruned, {
-            "memory": replaced(memory_flows, "_keep", lambda *_: None),
-            "sqlite": in_sql("flows.keep", "WHERE n = ?4", "WHERE n = -?4"),
-            "redis": in_lua("advance_flows", "keep(flow, told[2], told[4])", ""),
+            "memory": replaced(composed, "Heard", lambda _n: b""),
+            "sqlite": in_sql("notes.put_heard", "WHERE n = ?7", "WHERE n = -?7"),
+            "redis": in_lua("noting", "cmsgpack.unpack(HEARD[data])[4]", "''"),
         }),
     "3: nothing rests on a failure while there are news": (
         flows.test_nothing_rests_on_a_failure_that_was_retried_meanwhile, {
-            "memory": rests_on_nothing,
-            "sqlite": in_sql("flows.others", "ORDER BY", "WHERE n < 0 ORDER BY"),
-            "redis": in_lua("advance_flows", "if m[8] then", "if false then"),
+            "memory": without(memory_notes, unless_news_of=""),
+            "sqlite": in_sql("news.others", "ORDER BY", "WHERE n < 0 ORDER BY"),
+            "redis": in_lua("noting", "if not hears[n] then", "if false then"),
         }),
     "4: only the run under way adds steps": (flows.test_a_running_job_adds_steps_that_those_after_it_wait_for, {
-        "memory": any_run_adds(MemoryStore),
-        "sqlite": any_run_adds(SqlStore),
-        "redis": in_lua("add_steps", " or r.seq ~= A[3]", ""),
+        "memory": without(memory_notes, run=None),
+        "sqlite": without(sql_notes, run=None),
+        "redis": in_lua("noting", " and r.seq == run[3]", ""),
     }),
     "5: the leader is told whom to look at": (flows.test_a_look_finds_what_no_news_told, {
-        "memory": replaced(memory_flows, "LOOKS_MAX", 0),
-        "sqlite": in_sql("flows.due", "look_ms <= ?", "look_ms < -?"),
-        "redis": in_lua("flow_news", "'-inf', NOW", "'-inf', 0"),
+        "memory": replaced(composed, "LOOKS_MAX", 0),
+        "sqlite": in_sql("notes.in_line", "place <= ?", "place < -?"),
+        "redis": in_lua("notes", "ask[5] or NOW", "ask[5] or 0"),
     }),
     "6: jobs are pushed only with their workflow": (
         flows.test_a_workflow_whose_key_is_held_writes_none_of_its_jobs, {
@@ -154,10 +128,19 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         }),
     "limits 4: a late copy of a step lets nobody in": (
         gates.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {
-            "memory": any_version_in_memory,
-            "sqlite": in_sql("gates.versions", "SELECT id, version", "SELECT id, 0"),
-            "redis": in_lua("advance_gates", "row[2] == version", "true"),
+            "memory": without(memory_notes, expects=()),
+            "sqlite": without(sql_notes, expects=()),
+            "redis": in_lua("noting", "(row and row[1] or 0) ~= one[3]", "false"),
         }),
+    "notes: of two who make a note, one is heard": (
+        partial(notes.test_of_those_who_decided_by_one_version_one_is_heard, there=False), {
+            "postgresql": replaced(sql_notes, "ABSENT", -1),
+            "mariadb": replaced(sql_notes, "ABSENT", -1),
+        }),
+    "notes: no version comes twice": (notes.test_a_note_that_was_dropped_and_made_again_has_another_version, {
+        "sqlite": replaced(sql_notes, "new_version", lambda: 1),
+        "redis": in_lua("noting", "= WRITES + 1, nil", "= 1, nil"),
+    }),
     "limits: a step with keys is waited for after a retry": (
         led(gates.test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for), {
             "memory": replaced(table, "tells", telling(table.tells)),

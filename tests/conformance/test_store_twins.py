@@ -240,15 +240,20 @@ class Twins(RuleBasedStateMachine):
 
     @invariant()
     def workflows_are_alike(self) -> None:
-        self.both(lambda twin: [twin.store.flow(flow) for flow in self.flows])
+        self.both(lambda twin: unversioned(twin.store.flows(self.flows)))
         self.both(lambda twin: [twin.store.step_results(f"{flow}~{name}") for flow in self.flows for name in "abcd"])
         self.both(lambda twin: told(twin.store.flow_news(twin.rig.epoch, 1_000)))
 
     @invariant()
     def lines_are_alike(self) -> None:
-        self.both(lambda twin: sorted(twin.store.gated(self.ids)))
-        self.both(lambda twin: [sorted(part) if isinstance(part, tuple) else part
+        self.both(lambda twin: unversioned(twin.store.gated(self.ids)))
+        self.both(lambda twin: [unversioned(part) if isinstance(part, tuple) else part
                                 for part in twin.store.gates(twin.rig.epoch)])
+
+
+def unversioned(rows) -> list:
+    """Each store has versions of its own: all that compares is whether there is one."""
+    return sorted(row._replace(version=bool(row.version)) if hasattr(row, "version") else row for row in rows)
 
 
 def about(keys: tuple[str, ...], tenant: str | None = None) -> bytes:
@@ -266,7 +271,7 @@ def told(found: FlowNews) -> tuple[object, ...]:
         else:
             waits = one.job_id.startswith(GATE) and one.state in {JobState.DELAYED, JobState.WAITING, JobState.RUNNING}
             jobs[one.job_id].append((one.state, one.data if waits else None))
-    return dict(jobs), dict(lines), sorted(found.flows), found.looks
+    return dict(jobs), dict(lines), unversioned(found.flows), found.looks
 
 
 @pytest.mark.timeout(600)

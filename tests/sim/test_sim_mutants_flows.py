@@ -5,10 +5,12 @@ from __future__ import annotations
 from simmutants import each, expect_caught
 
 from callboard.backends.store.memory import MemoryStore, base
-from callboard.backends.store.memory import flows as stored
+from callboard.backends.store.memory import notes as stored
 from callboard.backends.store.memory.table import Table
 from callboard.core import flows
 from callboard.core.flowplan import At
+from callboard.core.notes import flows as composed
+from callboard.core.notes.values import Heard
 from callboard.core.records import JobState
 from callboard.testing.simulation import Simulation
 
@@ -32,19 +34,15 @@ def rule_1_ends_of_jobs_are_no_news(patch):
 
 
 def rule_2_a_late_copy_of_a_move_counts(patch):
-    patch(stored, "_holds", lambda _table, _move: True)
-    patch(stored, "_note", forgiving(stored._note))
-
-
-def forgiving(note):
-    def noted(table, move, now_ms):
-        note(table, move._replace(heard=tuple(n for n in move.heard if n in table.news)), now_ms)
-
-    return noted
+    holds, write = stored.holds, stored._write
+    patch(stored, "holds", lambda change, facts: any(one.kind == composed.PLAN for one in change.expects)
+          or holds(change, facts))
+    patch(stored, "_write", lambda table, writes: write(table, writes._replace(
+        puts=[put for put in writes.puts if not isinstance(put.data, Heard) or put.data.n in table.news])))
 
 
 def rule_2_results_are_not_kept(patch):
-    patch(stored, "_keep", lambda *_: None)
+    patch(composed, "Heard", lambda _n: b"")
 
 
 def rule_3_a_failure_counts_though_there_are_news(patch):

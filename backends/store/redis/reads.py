@@ -16,7 +16,7 @@ from .rows import job_record, name_of, shown_text, stored_id
 from .sessions import view
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.records import JobRecord, SessionView
 
@@ -57,6 +57,11 @@ class ReadPart(Part):
         """See the port."""
         found, now_ms = self._call("known", *map(stored_id, dict.fromkeys(job_ids)))
         return tuple(job_record(one, now_ms) for one in found)
+
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """States by id, without the jobs' arguments."""
+        (found,) = self._call("job_states", *job_ids)
+        return {job_id: JobState(state) for job_id, state in zip(job_ids, found, strict=True) if state >= 0}
 
     def await_end(self, job_id: str) -> JobRecord | None:
         """See the port."""

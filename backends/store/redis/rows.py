@@ -336,8 +336,3 @@ def _unpack(data: bytes) -> Any:
         return msgpack.unpackb(data, raw=True, strict_map_key=False)
     except (ValueError, msgpack.UnpackException, msgpack.StackError) as problem:
         raise CodecError(f"not packed by a script of ours: {problem}", cause=problem) from problem
-
-
-def body_of(job: bytes) -> bytes:
-    """The body in a job's bytes; empty where they are none of ours."""
-    return bytes(_or(b"", lambda data: _split(data)[1], job))

@@ -17,7 +17,7 @@ from .changes import Changes, JobRow
 from .columns import new_version
 from .operator import ask_cancel, key_holder
 from .producer import push_in
-from .tx import Part
+from .tx import Part, new_version
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -39,7 +39,7 @@ class NotePart(Part):
     ) -> Found:
         """Read notes, news and the lengths of lines."""
         calls = [self._call_for(ask) for ask in asks]
-        news, lengths = ("flows.news", news_max), ("notes.lengths", lengths_of)
+        news, lengths = ("news.first", news_max), ("notes.lengths", lengths_of)
         reads = dict.fromkeys([*calls, *([news] if news_max else []), *([lengths] if lengths_of else [])])
         with self._look(*reads) as tx:
             if epoch is not None:
@@ -67,7 +67,7 @@ class NotePart(Part):
             held, version = list(compress(changes, done)), new_version()
             _write(tx, held, version)
             if heard := [n for change in held for n in change.hears]:
-                tx.do("flows.drop_news", tx.array(heard))
+                tx.do("news.drop", tx.array(heard))
             tx.news += [(job_id, int(state), data) for change in held for job_id, state, data in change.tells]
             tx.rings.update(topic for change in held for topic in change.rings)
             self._push_for(tx, held)
@@ -98,13 +98,13 @@ def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object
     """News, notes, jobs: each act locks them in this order."""
     reads: list[Call] = []
     if heard := [n for change in changes for n in change.hears]:
-        reads.append(("flows.heard", array(heard)))
+        reads.append(("news.heard", array(heard)))
     expected = _by_kind((one.kind, one.id) for change in changes for one in change.expects)
     reads += [("notes.versions", kind, array(ids)) for kind, ids in expected.items()]
     if jobs := named_jobs(changes):
-        reads.append(("flows.rows", array(jobs)))
+        reads.append(("changes.rows_by_id", array(jobs)))
     if any(change.unless_news_of for change in changes):
-        reads.append(("flows.others", OTHERS_MAX))
+        reads.append(("news.others", OTHERS_MAX))
     return reads
 
 
@@ -117,12 +117,12 @@ def _facts(tx: Tx, reads: Sequence[Call]) -> tuple[Facts, dict[str, JobRow]]:
             notes.update(((call[1], note_id), (version, place)) for note_id, version, place in found)
         else:
             others[call[0]] = found
-    rows = {row.id: row for row in map(JobRow._make, others.get("flows.rows", ()))}
+    rows = {row.id: row for row in map(JobRow._make, others.get("changes.rows_by_id", ()))}
     jobs = {row.id: Standing(seen_state(row.state, row.due_ms), Step(row.step), row.token) for row in rows.values()}
     news_of: dict[str, list[int]] = {}
-    for n, job_id in others.get("flows.others", ()):
+    for n, job_id in others.get("news.others", ()):
         news_of.setdefault(flow_of(job_id), []).append(n)
-    return Facts(tx.now_ms, notes, jobs, {n for (n,) in others.get("flows.heard", ())}, news_of), rows
+    return Facts(tx.now_ms, notes, jobs, {n for (n,) in others.get("news.heard", ())}, news_of), rows
 
 
 def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:

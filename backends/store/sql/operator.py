@@ -56,7 +56,7 @@ class OperatorPart(Part):
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
         """See the port."""
         with self._act() as tx:
-            rows = [JobRow(*row) for row in tx.run("flows.rows", tx.array(sorted(jobs)))]
+            rows = [JobRow(*row) for row in tx.run("changes.rows_by_id", tx.array(sorted(jobs)))]
             free = [row for row in rows if row.state == JobState.FAILED and jobs[row.id] in {None, row.token}
                     and key_holder(tx, row) is None]
             done = _change(tx, free, Event.OPERATOR_RETRY)

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from callboard.core.notes.flows import RESULT
 from callboard.core.records import JobState
 from callboard.core.waits import flow_of, is_member, step_of
 
@@ -115,9 +116,9 @@ class FlowChecks:
         else:
             early = [one for before in step.after for one in self._undone(steps, before)]
             need(not early, "{} begins before {} are done", ids, early)
-        kept = self._store._table.results
+        kept = self._store._table.notes.of_kind(RESULT)
         lost = [one for before in step.after for one in steps[before].ids if self._state(one) is S.COMPLETED
-                and kept.get(step_of(one)[0], {}).get(step_of(one)[1]) != one.encode()]
+                and (one not in kept or kept[one].data != one.encode())]
         need(not lost, "{} begins without what {} returned", ids, lost)
 
     def _ended(self, flow: str, state: JobState) -> None:

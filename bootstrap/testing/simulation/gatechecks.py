@@ -8,6 +8,7 @@ from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
 from callboard.core.gatewords import unpack_about
+from callboard.core.notes.gates import GATED
 from callboard.core.records import OUTSIDE, JobState
 from callboard.core.waits import is_member
 
@@ -92,7 +93,7 @@ class GateChecks:
     def unsettled(self) -> Iterator[str]:
         """Who still waits, and keys that are held by what is over."""
         besieged = self.besieged()
-        for job_id, row in self._store._table.gated.items():
+        for job_id, row in self._store._table.notes.of_kind(GATED).items():
             state = self._rows[job_id].state
             if state is S.WAITING and not is_member(job_id) and job_id not in besieged:
                 yield f"{job_id} waits in {row.line!r}"

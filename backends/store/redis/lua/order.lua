@@ -14,7 +14,7 @@ end
 -- Whether the row is to be in the page: of a workflow that waits there may be no plan yet, but what else waits is a step.
 local function wanted(r)
   if seen_state(r) ~= STATE then return false end
-  if FLOWS and (has(r.flags, MEMBER) or STATE ~= WAITING and CALL('HEXISTS', P .. 'plans', r.id) == 0) then return false end
+  if FLOWS and (has(r.flags, MEMBER) or STATE ~= WAITING and CALL('HEXISTS', P .. 'notes:plan', r.id) == 0) then return false end
   return QUEUE == '' or r.queue == QUEUE
 end
 
@@ -94,7 +94,7 @@ end
 -- Workflows that have ended, where there are few of them.
 local function ended_flows()
   local found = {}
-  for _, flow in ipairs(CALL('HKEYS', P .. 'plans')) do
+  for _, flow in ipairs(CALL('HKEYS', P .. 'notes:plan')) do
     local r = row_of_id(flow)
     local one = r and r.state == STATE and {r.finished, r.ref, r}
     if one and (not FROM or before(FROM, one)) then found[#found + 1] = one end
@@ -104,7 +104,7 @@ local function ended_flows()
 end
 
 local found, stop
-if FLOWS and STATE ~= WAITING and CALL('HLEN', P .. 'plans') <= FLOWS then
+if FLOWS and STATE ~= WAITING and CALL('HLEN', P .. 'notes:plan') <= FLOWS then
   found, stop = ended_flows()
 elseif STATE == READY then
   found, stop = together({P .. 'alone:' .. QUEUE, P .. 'ready:' .. QUEUE})

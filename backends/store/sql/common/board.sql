@@ -25,7 +25,7 @@ SELECT queue, count(*) FROM (
 GROUP BY queue ORDER BY queue
 
 -- name: flows
-SELECT id FROM callboard_plans LIMIT ?
+SELECT id FROM callboard_notes {by callboard_notes_line} WHERE kind = 'plan' LIMIT ?
 
 -- name: ended_flows
 SELECT finished_ms, n FROM callboard_jobs WHERE id {texts ?1} AND state = ?2 ORDER BY finished_ms DESC, n DESC

@@ -1,0 +1,16 @@
+-- What the leader has to hear of workflows and limits.
+-- name: tell
+INSERT INTO callboard_news (id, state, data) VALUES (?, ?, ?)
+
+-- With their data as `shows_data` in core/notes/rules.py says.
+-- name: first
+SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data END FROM callboard_news ORDER BY n LIMIT ?
+
+-- name: heard
+SELECT n FROM callboard_news WHERE n {ints ?} {lock n}
+
+-- name: others
+SELECT n, id FROM callboard_news ORDER BY n LIMIT ?
+
+-- name: drop
+DELETE FROM callboard_news WHERE n {ints ?}

@@ -1,0 +1,150 @@
+"""What is kept of workflows; `core/flows.py` decides what becomes of them.
+
+Whatever changes whether a workflow's job is over writes news of it, in the same act, and rings the topic "flows". So
+does the push of a workflow. A push writes a workflow's jobs only where it writes the workflow itself, or where that is
+not among the jobs pushed.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Protocol
+
+from callboard.core.errors import Conflict
+from callboard.core.lifecycle import Event
+from callboard.core.notes.store import NoteStore
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
+from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
+from callboard.core.waits import MEMBER, flows_in, step_of
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.notes.values import Note
+    from callboard.core.records import Epoch, FlowMove, JobRecord, NewJob, Token
+
+PLAN: Final = "plan"
+"""A workflow's plan; its place is when it is to be looked at."""
+RESULT: Final = "result"
+"""What a workflow's job returned; its line is the step, `FLOW~step`, and its place the job's in it."""
+LOOKS_MAX: Final = 10
+"""Workflows that one read names because they are to be looked at."""
+_RECORDS_MAX: Final = 1_000
+_ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN}
+
+
+class FlowStore(NoteStore, Protocol):
+    """Plans and results of workflows, and the moves of their jobs."""
+
+    def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
+        """The store's own: `OperatorStore.records`."""
+        ...
+
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """The store's own: `OperatorStore.job_states`."""
+        ...
+
+    def flow_news(self, epoch: Epoch, limit: int, also: Sequence[str] = ()) -> FlowNews:
+        """Read up to `limit` news, the workflows that they are about, and `also` these.
+
+        With them come up to `LOOKS_MAX` workflows whose time to be looked at has come.
+        """
+        found = self.notes([InLine(PLAN, limit=LOOKS_MAX, last=None)], epoch, news_max=limit + 1)
+        news, (due,) = found.news[:limit], found.notes
+        flows = list(dict.fromkeys([*flows_in(news), *also, *(note.id for note in due)]))
+        return FlowNews(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due))
+
+    def flow(self, flow_id: str) -> FlowRow | None:
+        """A workflow as the leader last wrote it, or as it was pushed; None: there is none."""
+        return next(iter(self.flows([flow_id])), None)
+
+    def flows(self, flow_ids: Sequence[str]) -> tuple[FlowRow, ...]:
+        """The same of many; those that are gone are left out."""
+        return tuple(row for row in _rows(self, flow_ids) if row.version != ABSENT or row.body is not None)
+
+    def advance_flows(self, epoch: Epoch, moves: Sequence[FlowMove]) -> FlowReceipt:
+        """Carry out each move whose workflow has the version that it was decided by, whole; leave out the others.
+
+        A job that is not in the state that a move takes it to be in is left as it is.
+        """
+        found = _records(self, [job_id for move in moves for job_id in move.found])
+        noted = self.note([_change(move, found) for move in moves], epoch)
+        return FlowReceipt(sum(noted.done), noted.ready)
+
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
+                  fresh: bool = False) -> bool:
+        """Push jobs that wait for the run of a workflow's job, and write them into the news. Durable.
+
+        Args:
+            job_id: the job that runs.
+            token: its run's.
+            jobs: what to push.
+            data: of `core.flows.pack_addition`.
+            fresh: all of it, or nothing: else jobs whose ids are known are left as they are.
+
+        Returns:
+            False where the token is not the job's any more, or it does not run: nothing was written.
+
+        Raises:
+            QueueFull: Raised when a bound is reached; nothing was written.
+            Conflict: Raised when it is to be fresh, and the store knows one of the ids; nothing was written.
+        """
+        change = Change(jobs=jobs, fresh=fresh, run=(job_id, token), tells=[(job_id, JobState.RUNNING, data)])
+        try:
+            return self.note([change], durable=True).done[0]
+        except Conflict as error:
+            raise Conflict(f"a job of those that {job_id} adds is there already", job=job_id) from error
+
+    def step_results(self, step_id: str) -> Mapping[int, bytes]:
+        """What the jobs of a step, `FLOW~step`, returned, as far as they completed; empty bytes: nothing.
+
+        They are by their place; that of an only job is `core.waits.LONE`.
+        """
+        (results,) = self.notes([InLine(RESULT, step_id)]).notes
+        return {note.place: note.data for note in results}
+
+
+def put_plan(flow: str, plan: bytes, look_ms: int) -> Put:
+    """The note of a plan that is to be looked at then."""
+    return Put(PLAN, flow, plan, place=look_ms)
+
+
+def put_result(job_id: str, result: bytes | Heard) -> Put:
+    """The note of what a workflow's job returned."""
+    return Put(RESULT, job_id, result, *step_of(job_id))
+
+
+def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[Note] = ()) -> tuple[FlowRow, ...]:
+    """A workflow that has no plan yet has one in the body of its own job."""
+    plans = {note.id: note for note in known}
+    if unread := [flow for flow in flows if flow not in plans]:
+        plans.update((note.id, note) for note in store.notes([These(PLAN, unread)]).notes[0])
+    own = _records(store, [flow for flow in flows if flow not in plans])
+    return tuple(FlowRow(flow, plans[flow].version, plans[flow].data, None) if flow in plans
+                 else FlowRow(flow, ABSENT, b"", own[flow].body if flow in own else None) for flow in flows)
+
+
+def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
+    return {record.id: record for start in range(0, len(job_ids), _RECORDS_MAX)
+            for record in store.records(job_ids[start : start + _RECORDS_MAX])}
+
+
+def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
+    moves = [
+        *(Move(job_id, Event.BEGIN, delay_s) for job_id, delay_s in move.begin),
+        *(Move(job_id, Event.OPERATOR_RETRY) for job_id in move.retry),
+        *(Move(job_id, Event.CANCEL, stops=move.stop) for job_id in move.cancel),
+        *([] if move.end is None else [Move(move.flow, _ENDS[move.end], error=move.error)]),
+    ]
+    return Change(_writes(move, found), [Expect(PLAN, move.flow, move.version)], move.heard, moves,
+                  unless_news_of=move.flow if move.rests else "")
+
+
+def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop | Sweep]:
+    if move.plan is None:
+        return [Drop(PLAN, move.flow), Sweep(RESULT, move.flow + MEMBER, prefix=True)]
+    records = [found[job_id] for job_id in move.found if job_id in found]
+    return [
+        put_plan(move.flow, move.plan, round(move.look_s * 1000))._replace(from_now=True),
+        *(put_result(job_id, Heard(n)) for n, job_id in move.keep),
+        *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
+    ]
