@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
+from callboard.core.notes.clock import StoreTime
 from callboard.core.notes.cron import CronEntries
 from callboard.core.notes.flows import FlowStore
 from callboard.core.notes.gates import GateStore
@@ -20,6 +21,7 @@ class Composed(
     Slots,
     FlowStore,
     GateStore,
+    StoreTime,
     NoteStore,
     Protocol,
 ):

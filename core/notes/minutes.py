@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, Protocol
 
 from callboard.core.minutes import DAY_MINUTES, minute_of
-from callboard.core.notes.store import NoteStore
+from callboard.core.notes.clock import StoreTime
 from callboard.core.notes.values import Change, InLine, Put, Sweep
 from callboard.core.records import MinuteNote
 
@@ -17,7 +17,7 @@ def minute_put(said: MinuteNote) -> Put:
     return Put(MINUTE, f"{said.minute}:{said.part}", said.data, place=said.minute)
 
 
-class Minutes(NoteStore, Protocol):
+class Minutes(StoreTime, Protocol):
     """The history of a day; `core/minutes.py` says what is in it."""
 
     def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
@@ -26,7 +26,7 @@ class Minutes(NoteStore, Protocol):
         Nothing is decided by it, so it is not fenced. Kept for a day: the leader's note (`part` is empty) removes
         older ones.
         """
-        minute = minute_of(self.notes(()).now_ms, ago_ms)
+        minute = minute_of(self.store_now_ms(), ago_ms)
         put = minute_put(MinuteNote(minute, part, data))
         self.note([Change((put,) if part else (put, Sweep(MINUTE, last=minute - DAY_MINUTES)))])
 

@@ -53,10 +53,6 @@ class Producer(Protocol):
         """
         ...
 
-    def store_now_ms(self) -> int:
-        """The store's clock: milliseconds since 1970; on one machine it does not follow jumps of the wall clock."""
-        ...
-
 
 class LeaderStore(Protocol):
     """The leader's acts: each is one round trip that compares epoch and owner with the fence for equality.

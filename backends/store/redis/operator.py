@@ -9,8 +9,8 @@ from callboard.core.notes.slots import DRAINING, draining_put
 from callboard.core.notes.values import Change, Drop
 from callboard.core.records import CancelResult, Retried, Token
 
-from .notes import pack_change
-from .part import Part, Refusal
+from .notes import NotePart, pack_change
+from .part import Refusal
 from .rows import shown_text, stored_id
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ _AT_ONCE: Final = 2_000
 """Rows that one script forgets: more go in several, so that none keeps the server for long."""
 
 
-class OperatorPart(Part):
+class OperatorPart(NotePart):
     """Orders of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
@@ -77,7 +77,7 @@ class OperatorPart(Part):
 
     def prune_finished(self, *, until_ms: int | None = None, told: Told | None = None) -> int:
         """See the port. More than 2,000 go in several acts."""
-        last_ms = self._call("now")[0] if until_ms is None else until_ms
+        last_ms = self.notes(()).now_ms if until_ms is None else until_ms
         gone, went = 0, _AT_ONCE
         while went == _AT_ONCE:
             (went,) = self._call("prune", 0, "", _AT_ONCE, 0, 0, 0, 0, 0, 0, last_ms)
