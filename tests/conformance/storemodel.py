@@ -24,6 +24,8 @@ from callboard.core.records import (
 from callboard.core.shelves import shelf_ms
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from storekit import FakeClock
 
 QUEUES = ("q", "r")
@@ -202,12 +204,14 @@ class Model:
                                      JobState.DELAYED if one.delay_s > 0 else JobState.READY, expires_ms)
         self.hold(one)
 
-    def promote(self, limit: int) -> int:
-        """How many become ready."""
+    def promote(self, limit: int, moved: Callable[[str], bool]) -> int:
+        """How many become ready. The store chooses among the queues, and takes the earliest of each."""
         due = [job for job in self.of(JobState.DELAYED) if job.due_ms <= self.now_ms]
         due.sort(key=lambda job: (job.due_ms, job.order))
-        for job in due[:limit]:
-            job.state = JobState.READY
+        for queue in {job.new.queue for job in due}:
+            line = [job for job in due if job.new.queue == queue]
+            for job in line[: sum(moved(job.new.id) for job in line)]:
+                job.state = JobState.READY
         return len(due[:limit])
 
     def may_get(self, session: int, queue: str) -> bool:

@@ -143,7 +143,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         limit, late = draw(st.integers(1, 3)), [one for one in self.model.jobs.values() if self.model.expired(one)]
         done = self.store.promote_due(self.epochs[-1], limit)
         assert self.expire(late) == done.expired == min(limit, len(late))
-        assert done.moved == self.model.promote(limit)
+        assert done.moved == self.model.promote(limit, lambda one: self.rig.state(one) is JobState.READY)
 
     def expire(self, late: list[ModelJob]) -> int:
         """Of jobs that may have expired in the act just now, see which have; how many."""

@@ -74,9 +74,19 @@ def redis_database() -> Iterator[str]:
         try:
             yield address
         finally:
+            _close_queue(address)
             with redis.Redis.from_url(address, protocol=2) as own:
                 own.flushdb()
             first.delete(f"{_LOCK}{number}")
+
+
+def _close_queue(address: str) -> None:
+    """One that a test has left open would tell the next test with this database that its store was emptied."""
+    from callboard import connections  # noqa: PLC0415 - as above
+
+    for (_, opened), queue in tuple(connections._open.items()):
+        if opened == address:
+            queue.close()
 
 
 def _count(first) -> int:
