@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.enderrors import CLOSED
 from callboard.core.notes.composed import Composed
+from callboard.core.notes.queues import QueueStore
+from callboard.core.notes.store import NoteStore
 from callboard.core.ports.board import BoardStore
 from callboard.core.ports.life import LifeStore
 from callboard.core.ports.operators import OperatorStore
@@ -195,10 +197,10 @@ class NodeStore(Protocol):
         ...
 
 
-class JobStore(
-    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, Composed, Protocol,
+class StoreActs(
+    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, NoteStore, Protocol,
 ):
-    """Where jobs live and survive. It is the truth, also about who runs what."""
+    """What each store has to write itself. It gets no further operation: what is new is a note."""
 
     @property
     def characteristics(self) -> Characteristics:
@@ -227,3 +229,7 @@ class JobStore(
     def close(self) -> None:
         """Close connections; harmless when repeated."""
         ...
+
+
+class JobStore(StoreActs, Composed, Protocol):
+    """Where jobs live and survive. It is the truth, also about who runs what."""

@@ -17,7 +17,7 @@ from .changes import Changes, JobRow
 from .columns import new_version
 from .operator import ask_cancel, key_holder
 from .producer import push_in
-from .tx import Part, new_version
+from .tx import Part
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,0 +1,49 @@
+"""A feature lives in one place: stores get no further operation, and write none of what is composed of notes."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from callboard.backends.store.memory import MemoryStore
+from callboard.backends.store.redis.store import RedisStore
+from callboard.backends.store.sql.mariadb.store import MariadbStore
+from callboard.backends.store.sql.postgresql.store import PostgresqlStore
+from callboard.backends.store.sql.sqlite.store import SqliteStore
+from callboard.core.ports import JobStore, StoreActs
+
+ACTS = {
+    "push", "store_now_ms", "notes", "note",
+    "begin_term", "adopt", "survey", "look", "assign", "promote_due", "end_session", "prune",
+    "open_session", "beat", "report", "close_session", "take", "hear", "mark_started", "finish", "report_progress",
+    "remember", "remembered",
+    "job", "jobs", "records", "job_states", "await_end", "counts", "sessions", "fence", "shelves", "in_order",
+    "workflows", "waiting", "due_times", "first_in_line",
+    "retry_failed", "retry_these", "retry_all_failed", "forget_failed", "prune_finished", "cancel", "purge",
+    "set_queue", "set_draining",
+    "characteristics", "listen", "rings_surely", "ring", "close",
+}
+
+
+def operations(contract) -> set[str]:
+    return {name for name in dir(contract) if not name.startswith("_")}
+
+
+def test_the_contract_does_not_grow():
+    assert operations(StoreActs) - ACTS == set(), "what is new is a note: see docs/internals/notes.md"
+
+
+@pytest.mark.parametrize("store", [MemoryStore, SqliteStore, PostgresqlStore, MariadbStore, RedisStore])
+def test_a_store_writes_each_act_itself_and_nothing_that_is_composed(store):
+    homes = {name: next(kind for kind in store.__mro__ if name in vars(kind)).__module__
+             for name in operations(JobStore)}
+    assert {name for name, home in homes.items() if home.startswith("callboard.backends.")} == operations(StoreActs)
+
+
+def test_each_file_of_a_feature_is_on_the_page_of_notes():
+    root = Path(__file__).parents[2]
+    named = set(re.findall(r"(\w+)\.py`", (root / "docs/internals/notes.md").read_text()))
+    assert {file.stem for file in (root / "core/notes").glob("*.py")} - named == {
+        "__init__", "composed", "queues", "store"}
