@@ -34,10 +34,12 @@ from callboard.core.messages import (
     RunSchedule,
     Scale,
     SendNudge,
+    SetHours,
     SetKeyLimit,
     SetLimits,
     SetPaused,
 )
+from callboard.core.notes import hours
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.schedule import pushed_job
 
@@ -120,6 +122,8 @@ def _set(store: JobStore, message: Message) -> Done:
             store.set_limits(queue, QueueLimits(max_depth, aging_s))
         case SetKeyLimit(key, running, rate, per_s):
             store.set_key(key, None if running is rate is None else KeyLimit(running, rate, per_s))
+        case SetHours(queue, windows, zone):
+            hours.set_hours(store, queue, None if windows is None else hours.parse(windows, zone))
         case RetryFailed(job_id, token):
             store.retry_failed(job_id, token)
             return Done(1)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.gates import Gates
 from callboard.core.lifecycle import LIVE
 from callboard.core.lines import unpack_joined
+from callboard.core.notes.hours import closed_of, openings
 from callboard.core.records import GONE, LET_IN, OUTSIDE, GatedRow, GateStep, JobState
 from callboard.core.waits import GATE
 
@@ -152,7 +153,7 @@ class Gating:
                     yield row, state
 
     def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
-        """Slots by queue, of all nodes; 0 of a paused one."""
+        """Slots by queue, of all nodes; 0 of a paused or closed one."""
         if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
             self._slots_ms = now_ms
             slots: Counter[str] = Counter()
@@ -161,7 +162,7 @@ class Gating:
                     for share in pool.report.queues:
                         slots[share.queue] += pool.report.slots
             paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
-            self._slots = dict(slots) | dict.fromkeys(paused, 0)
+            self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
         return self._slots
 
 

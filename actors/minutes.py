@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
 from callboard.core.minutes import QUEUES_MAX, Tally, leaders_note
+from callboard.core.notes.hours import openings, waiting_since
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts
@@ -31,6 +32,7 @@ def note_waiting(store: JobStore) -> None:
     """As leader: keep what waited at the end of the minute that is over. Raises as the store does."""
     counts = sorted(store.counts(), key=lambda one: one.ready, reverse=True)
     first_ms = store.first_in_line([one.queue for one in counts[:QUEUES_MAX] if one.ready])
+    first_ms = waiting_since(first_ms, openings(store)) if first_ms else first_ms
     store.note_minute("", round(MINUTE_S * 1000), leaders_note(counts, first_ms, store.store_now_ms()))
 
 

@@ -59,7 +59,7 @@ class Shelving:
         return now_s >= self._look_at_s
 
     def assign(self, epoch: Epoch, survey: Survey, trusted: Survey, emptying: frozenset[SessionId], now_s: float,
-               ) -> tuple[AssignReceipt | None, float | None]:
+               closed: frozenset[str] = frozenset()) -> tuple[AssignReceipt | None, float | None]:
         """Look, and give what can be given; what was given, and in how many seconds to look again, if it is soon.
 
         Costs one read where nothing waits. Raises as `LeaderStore.assign`.
@@ -70,9 +70,11 @@ class Shelving:
             trusted: those of them that may be given something.
             emptying: sessions that are kept free for a job that must run alone.
             now_s: on CLOCK_BOOTTIME.
+            closed: queues outside their opening hours.
         """
         found = with_needs(self._parts.store, self._parts.store.shelves(), survey.sessions, self._needs)
         self._tell(found, survey)
+        found = found._replace(shelves=tuple(shelf for shelf in found.shelves if shelf.queue not in closed))
         plan, more = shelves.unshelve(found, trusted.sessions, emptying, max_batch=self._assigner.most,
                                       offered=self._offers(found, now_s))
         again_s = self._again_s(found, plan) if more or not plan.empty else None

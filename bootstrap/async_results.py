@@ -64,7 +64,7 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
         while (record := await run(partial(look, store, job_id))).state in LIVE:
             left_s = deadline_s - time.monotonic()
             if left_s <= 0:
-                raise too_late(record, timeout)
+                raise await run(partial(too_late, store, record, timeout))
             try:
                 await asyncio.wait_for(rung.wait(), min(LOOK_S, left_s))
             except TimeoutError:

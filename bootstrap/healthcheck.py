@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING, Final, Self, cast
 
 from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
-from callboard.core.health import DEFAULT_THRESHOLDS, Alert, Thresholds, alerts
+from callboard.core.health import DEFAULT_THRESHOLDS, Alert, QueueStats, Thresholds, alerts, stats_of
+from callboard.core.notes.hours import excused_of, openings
 from callboard.core.shelves import unknown
 from callboard.queue import Queue
 
@@ -74,7 +75,7 @@ class HealthChecker:
         found: list[tuple[str, Alert]] = []
         for name, queue in self._queues.items():
             try:
-                found += [(name, alert) for alert in (*alerts(queue.stats(), self._thresholds), *_unknown(queue))]
+                found += [(name, alert) for alert in (*alerts(_stats(queue), self._thresholds), *_unknown(queue))]
             except QueueError as error:
                 _LOG.warning("queue %s can't be checked: %s", name, error)
         for name, alert in found:
@@ -98,6 +99,15 @@ class HealthChecker:
         while not stop.is_set():
             self.check_now()
             stop.wait(self._interval_s)
+
+
+def _stats(queue: Queue) -> QueueStats:
+    """What waits for a queue's opening hours is no backlog."""
+    excused = excused_of(openings(queue.store, queue.only))
+    if not excused:
+        return queue.stats()
+    return stats_of(one._replace(ready=0, delayed=0) if one.queue in excused else one
+                    for one in queue.store.counts(queue.only))
 
 
 def _unknown(queue: Queue) -> list[Alert]:

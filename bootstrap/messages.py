@@ -22,6 +22,7 @@ from callboard.core.messages import (
     RetryFailed,
     RunSchedule,
     Scale,
+    SetHours,
     SetKeyLimit,
     SetLimits,
     SetPaused,
@@ -31,5 +32,5 @@ from callboard.core.records import NewJob
 __all__ = [
     "AdoptCluster", "AskStatus", "CancelJob", "Done", "DrainNode", "ForgetFailed", "Message", "NewJob",
     "NodeStatus", "PauseSchedule", "PruneFinished", "PurgeQueue", "PushJobs", "Pushed", "Refused", "RemoveSchedule",
-    "RetryAllFailed", "RetryFailed", "RunSchedule", "Scale", "SetKeyLimit", "SetLimits", "SetPaused",
+    "RetryAllFailed", "RetryFailed", "RunSchedule", "Scale", "SetHours", "SetKeyLimit", "SetLimits", "SetPaused",
 ]

@@ -11,6 +11,7 @@ from callboard.core.errors import QueueError
 from callboard.core.flows import plan_of
 from callboard.core.gates import BATCH
 from callboard.core.gatewhy import InLine
+from callboard.core.notes.hours import openings
 from callboard.core.records import OUTSIDE, JobState, Shelves
 from callboard.core.shelves import shelved
 from callboard.core.waits import flow_of, is_member
@@ -34,7 +35,8 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
     around = Surroundings(now_ms, store.fence(), counts, client.living(), shelves,
                           ends_ms=None if ends_s is None else ends_s * 1000,
-                          plan=None if flow is None else plan_of(flow), line=_line_of(store, row))
+                          plan=None if flow is None else plan_of(flow), line=_line_of(store, row),
+                          hours=openings(store, [row.queue]).get(row.queue))
     reason = why(row, around)
     if reason.code == "no_leader" and around.sessions:
         with suppress(QueueError):  # the backend is away: the nodes tell of that

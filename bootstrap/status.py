@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.core.health import judge, stats_of, unserved
 from callboard.core.needs import A_FUNCTION, in_words
+from callboard.core.notes.hours import Opening, excused_of
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.shelves import missing, serves, takes
 from callboard.core.waits import plain_name
@@ -112,6 +113,7 @@ class QueueView:
         empty_in_s: how long its ready jobs last at the pace of the last minutes; None where nobody can tell, or none
             are ready.
         ordered: slots that operators ordered, by the node's name; "*" for all others. They hold until they are lifted.
+        hours: its opening hours, and whether it is closed; None: it has none.
     """
 
     queue: str
@@ -129,6 +131,12 @@ class QueueView:
     empty_in_s: float | None = None
     waiting: int = 0
     in_line: int = 0
+    hours: Opening | None = None
+
+    @property
+    def closed(self) -> bool:
+        """It is outside its opening hours."""
+        return self.hours is not None and self.hours.closed
 
     @property
     def timed(self) -> int:
@@ -171,12 +179,14 @@ class Status:
         leader: the node that assigns; None between two terms.
         epoch: the store's number of the leader's term; only grows.
         health: healthy, warning or critical, by the number of failed jobs; a warning also where jobs wait that no live
-            node can run, or that wait for one that runs alone, and where nodes live and none leads.
+            node can run, or that wait for one that runs alone, where nodes live and none leads, and where a
+            queue's opening hours can't be read.
         slots: of all live nodes.
         paused: queues from which nothing is assigned.
         jobs: all queues together.
         unknown: jobs that wait for a node that knows them and can open them, or for room on it.
-        unserved: queues in which jobs wait and that no live node serves, and how many wait there.
+        unserved: queues in which jobs wait and that no live node serves, and how many wait there; not those that
+            are closed, or have just opened.
         trouble: why none of the nodes leads, if a person has to see to that: another store has the cluster backend.
     """
 
@@ -199,9 +209,11 @@ class Status:
         return dataclasses.asdict(self)
 
 
-def status_of(store: str, fence: FenceView, sessions: Sequence[SessionView], counts: Sequence[QueueCounts],
-              running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: Shelves,
-              waiting: Sequence[WaitingCount] = ()) -> Status:
+def status_of(  # noqa: PLR0913 - one for each read
+    store: str, fence: FenceView, sessions: Sequence[SessionView], counts: Sequence[QueueCounts],
+    running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: Shelves,
+    waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None,
+) -> Status:
     """Put together what the store says, and what those nodes told that could be asked (by boot id)."""
     nodes = tuple(_node(view, fence, told.get(view.info.boot_id))
                   for view in sorted(sessions, key=lambda view: view.info.node))
@@ -209,7 +221,9 @@ def status_of(store: str, fence: FenceView, sessions: Sequence[SessionView], cou
     ahead = _ahead(running, told)
     by_queue = {count.queue: count for count in counts}
     served = {queue for node in nodes for pool in node.pools for queue in pool.queues}
-    alone = unserved(counts, served, waiting)
+    hours = hours or {}
+    excused = excused_of(hours)
+    alone = unserved(counts, served | excused, waiting)
     apart = {one.queue: one for one in waiting}
     unknown = tuple(_unknown(shelf, shelves, sessions) for shelf in shelves.shelves)
     leader = next((node.node for node in nodes if node.leader), None)
@@ -218,15 +232,16 @@ def status_of(store: str, fence: FenceView, sessions: Sequence[SessionView], cou
         leader=leader,
         epoch=fence.epoch,
         health=judge(stats, stuck=bool(alone) or any(not row.nodes for row in unknown)
-                     or _held_up(counts, nodes) or (bool(nodes) and leader is None)),
+                     or _held_up([one for one in counts if one.queue not in excused], nodes)
+                     or (bool(nodes) and leader is None) or any(one.unreadable for one in hours.values())),
         slots=sum(node.slots for node in nodes),
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
         jobs=stats,
         nodes=nodes,
         queues=tuple(replace(_queue(name, by_queue.get(name), nodes, ahead, whole=len(running) < RUNNING_MAX),
                              waiting=apart[name].others if name in apart else 0,
-                             in_line=apart[name].lines if name in apart else 0)
-                     for name in sorted({*by_queue, *served})),
+                             in_line=apart[name].lines if name in apart else 0, hours=hours.get(name))
+                     for name in sorted({*by_queue, *served, *hours})),
         running=_running([row for row in running if row.id not in ahead], told),
         unserved=alone,
         unknown=unknown,
@@ -280,7 +295,7 @@ def _node(view: SessionView, fence: FenceView, told: NodeStatus | None) -> NodeV
 def with_more(status: Status, backlogs_s: Mapping[str, float], desired: Sequence[Desired]) -> Status:
     """The same, with how long each queue's ready jobs last, and what was ordered for it."""
     return replace(status, queues=tuple(
-        replace(queue, empty_in_s=backlogs_s.get(queue.queue),
+        replace(queue, empty_in_s=None if queue.closed else backlogs_s.get(queue.queue),
                 ordered={order.node: order.slots for order in desired if order.queue == queue.queue})
         for queue in status.queues))
 

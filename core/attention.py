@@ -19,6 +19,7 @@ REMEDIES: Final = {
     "no_key": "no node has the payload key that they are sealed with",
     "not_sealed": "all nodes take only sealed jobs, and these are not",
     "unserved": "no node serves this queue: start one that does",
+    "hours": "it is closed, as its opening hours can't be read: set them anew with `callboard limit`",
 }
 
 
@@ -26,8 +27,8 @@ class Stuck(NamedTuple):
     """Jobs that wait until a person does something.
 
     Attributes:
-        kind: paused, unserved, or what is missing on the nodes: unknown_job, no_key, not_sealed,
-            or in words the function that their arguments would fit.
+        kind: paused, unserved, hours (they can't be read), or what is missing on the nodes: unknown_job, no_key,
+            not_sealed, or in words the function that their arguments would fit.
         name: of the jobs, where it is theirs alone; else empty.
     """
 

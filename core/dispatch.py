@@ -1,14 +1,14 @@
 """What a leader is about between two rounds: a state machine. `actors/dispatcher.py` carries it out.
 
 A round reads what is ready and gives it away. After an assign that gave nothing, the store rings the leader when that
-may have changed (`LeaderStore.assign`): the leader waits.
+may have changed (`LeaderStore.assign`): the leader waits. Jobs of closed queues don't count as ready.
 
 | event | from | to |
 |---|---|---|
 | an assign gave jobs | any | BUSY |
 | an assign gave none, and jobs are ready | any | BLOCKED |
 | an assign gave none, and none is ready | any | IDLE |
-| woken: a ring, a poll, jobs that came due, a session that ended, a new term | BLOCKED | BUSY |
+| woken: a ring, a poll, jobs that came due, a session that ended, a new term, a queue that opens | BLOCKED | BUSY |
 | the same | IDLE | WOKEN |
 """
 
@@ -21,6 +21,8 @@ from callboard.core.headstart import head_start
 from callboard.core.records import Plan, Survey
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from callboard.core.records import AssignReceipt, SessionId
 
 _NOTHING: Final = Plan()
@@ -77,7 +79,7 @@ class Dispatch(NamedTuple):
     # Transitions
 
     def begun(self) -> Dispatch:
-        """A new term: the store rings for nothing, and the head start is void."""
+        """A new term, or other opening hours: the store rings for nothing, and the head start is void."""
         return self.woken().with_ahead(_NOTHING)
 
     def woken(self) -> Dispatch:
@@ -95,9 +97,9 @@ class Dispatch(NamedTuple):
         phase = Phase.BUSY if any(receipt.assigned.values()) else Phase.IDLE if receipt.idle else Phase.BLOCKED
         return self if phase is self.phase else Dispatch(phase, self.seen, self.lone, self.ahead)
 
-    def prepared(self, own: SessionId | None) -> Dispatch:
-        """An idle leader decides now what it gives at the next ring."""
-        return self.with_ahead(head_start(self.seen, own)) if self.idle else self
+    def prepared(self, own: SessionId | None, but: Collection[str] = ()) -> Dispatch:
+        """An idle leader decides now what it gives at the next ring, of all queues but these."""
+        return self.with_ahead(head_start(self.seen, own, but=but)) if self.idle else self
 
     def with_ahead(self, plan: Plan) -> Dispatch:
         """This is the head start."""

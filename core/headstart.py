@@ -12,13 +12,15 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.records import Assignment, Plan
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from callboard.core.records import SessionId, Survey
 
 ORDERS_MAX: Final = 50
 """The store carries out each order, though one queue at most has a job: with more queues a look is quicker."""
 
 
-def head_start(survey: Survey, own: SessionId | None, most: int = ORDERS_MAX) -> Plan:
+def head_start(survey: Survey, own: SessionId | None, most: int = ORDERS_MAX, but: Collection[str] = ()) -> Plan:
     """For each queue the first jobs, to the pool that was the emptiest.
 
     Nothing where a job waits to run alone, or for too many queues.
@@ -27,6 +29,7 @@ def head_start(survey: Survey, own: SessionId | None, most: int = ORDERS_MAX) ->
         survey: what the leader saw last; its sessions that may get something.
         own: the session of the leader's node, which is first among equals: it starts jobs without another call.
         most: of queues.
+        but: queues that are left out: with opening hours, they may be closed by the time that this is carried out.
     """
     if survey.isolated:
         return Plan()
@@ -41,7 +44,7 @@ def head_start(survey: Survey, own: SessionId | None, most: int = ORDERS_MAX) ->
                 continue
             level = min(pool.held, report.capacity - 1) / report.slots  # what it held may have ended since
             for queue, _ in report.queues:
-                if queue not in best or level < best[queue][0]:
+                if (queue not in best or level < best[queue][0]) and queue not in but:
                     count = report.slots if lone else 1
                     best[queue] = level, Assignment(view.session, report.name, queue, count)
     return Plan(tuple(order for _, order in best.values())) if len(best) <= most else Plan()

@@ -15,7 +15,7 @@ from callboard.core.suspicion import SUSPECT_SHARE
 from callboard.core.waits import is_member, pushed_delay_s
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from callboard.core.records import NewJob, SessionId, Survey
 
@@ -27,16 +27,17 @@ QUEUES_MAX: Final = 1_000
 """With more queues the leader gives each job away: it says all orders anew whenever it begins to wait."""
 
 
-def standing_orders(survey: Survey, own: SessionId | None) -> tuple[StandingOrder, ...]:
+def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[StandingOrder, ...]:
     """What a leader leaves that found nothing to do: for each queue, the slots that `head_start` would fill first.
 
     Args:
         survey: what it saw last; its sessions that may get something.
         own: the session of the leader's node.
+        but: queues that get none: an order would hold past the end of their opening hours.
     """
     pools = {(view.session, pool.report.name): pool for view in survey.sessions for pool in view.pools}
     orders: list[StandingOrder] = []
-    for first in head_start(survey, own, QUEUES_MAX).assignments:
+    for first in head_start(survey, own, QUEUES_MAX, but).assignments:
         pool = pools[first.session, first.pool]
         most = min(pool.report.slots, pool.held + first.jobs)
         orders.append(StandingOrder(first.session, first.pool, first.queue, most))

@@ -22,6 +22,7 @@ from callboard.core.spans import span
 if TYPE_CHECKING:
     from callboard.core.flowplan import FlowPlan
     from callboard.core.gatewhy import InLine
+    from callboard.core.notes.hours import Opening
     from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
     from callboard.core.shelves import Missing
 
@@ -47,6 +48,7 @@ class Surroundings:
         plan: of the workflow, where the job waits for other jobs; None: it is gone.
         line: where the job waits to be let in, if it does.
         ends_ms: how long it takes until what is ready in the queue now has ended, at its pace; None: nobody knows.
+        hours: of the queue, if it has opening hours.
     """
 
     now_ms: int
@@ -58,6 +60,7 @@ class Surroundings:
     ends_ms: float | None = None
     plan: FlowPlan | None = None
     line: InLine | None = None
+    hours: Opening | None = None
 
 
 class Reason(NamedTuple):
@@ -75,6 +78,9 @@ class Reason(NamedTuple):
 def why(job: JobRecord, around: Surroundings) -> Reason:
     """What the job waits for, or that it does not wait."""
     reason = _BY_STATE[job.state](job, around)
+    closed = _outside_hours(job, around) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
+    if closed is not None and reason.code != closed.code:
+        reason = reason._replace(sentence=f"{reason.sentence}. Besides, {closed.sentence}")
     stops = _cut_off(job) if job.state in LIVE else 0
     if stops < _STOPS:
         return reason
@@ -143,7 +149,7 @@ def _shelved(job: JobRecord, around: Surroundings) -> Reason:
     knowing = [view for view in serving if takes(around.shelves, view.session, shelf)]
     if not knowing:
         return _missing(job, missing(around.shelves, serving, shelf), _nodes(serving), need)
-    for look in (_paused, _no_leader):
+    for look in (_paused, _outside_hours, _no_leader):
         reason = look(job, around)
         if reason is not None:
             return reason
@@ -175,7 +181,7 @@ def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
 
 
 def _ready(job: JobRecord, around: Surroundings) -> Reason:
-    for look in (_paused, _unserved, _no_leader, _closed):
+    for look in (_paused, _outside_hours, _unserved, _no_leader, _closed):
         reason = look(job, around)
         if reason is not None:
             return reason
@@ -187,6 +193,12 @@ def _paused(job: JobRecord, around: Surroundings) -> Reason | None:
     if not around.counts.paused:
         return None
     return Reason("paused", f"queue {job.queue} is paused; `callboard resume {job.queue}` lets it go on")
+
+
+def _outside_hours(job: JobRecord, around: Surroundings) -> Reason | None:
+    if around.hours is None or not around.hours.closed:
+        return None
+    return Reason("closed", f"queue {job.queue} is {around.hours.told(job.queue)}")
 
 
 def _unserved(job: JobRecord, around: Surroundings) -> Reason | None:

@@ -47,6 +47,12 @@ def require(condition: object, reason: str) -> None:
     pytest.skip(reason)
 
 
+def hours_from(begin_h: int, end_h: int) -> str:
+    """Opening hours in UTC, from and to so many hours from now."""
+    now = time.gmtime()
+    return "-".join(f"{(now.tm_hour + hours) % 24:02}:{now.tm_min:02}" for hours in (begin_h, end_h))
+
+
 def eventually(predicate: Callable[[], T], deadline_s: float, what: str) -> T:
     """Call predicate until it returns something true, and return that.
 

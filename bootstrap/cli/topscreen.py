@@ -78,6 +78,8 @@ def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place)
     minutes = None if held else empties(snapshot, queue)
     coming = held.kind if held else f"empty at {_at(snapshot, minutes)}" if minutes is not None and minutes >= 1 else (
         f"{queue.timed:,} delayed" if queue.timed else "; ".join(queue.apart))
+    if queue.hours and queue.closed and not queue.paused:
+        coming = queue.hours.brief
     if queue.failed:
         coming = f"{coming}, {queue.failed:,} failed".removeprefix(", ")
     text = _line(printable(queue.queue), f"{queue.ready:,}" if queue.ready else "",

@@ -12,6 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 
 from callboard.backends.extras import install
 from callboard.core.errors import InvalidArgument, QueueError, UsageError
+from callboard.core.notes.hours import closed_of, openings
 from callboard.core.scaling import wanted
 
 if TYPE_CHECKING:
@@ -114,7 +115,8 @@ class Listener:
                 case "/metrics":
                     return self._metrics(accept)
                 case "/scale":
-                    number = wanted(self.store().counts(parse_qs(path.query).get("queue") or None))
+                    store, queues = self.store(), parse_qs(path.query).get("queue") or None
+                    number = wanted(store.counts(queues), closed_of(openings(store)))
                     return Answer(HTTPStatus.OK, "application/json", json.dumps({"jobs": number}).encode())
                 case _:
                     return said(HTTPStatus.NOT_FOUND, "there are /live, /ready, /metrics and /scale?queue=NAME")

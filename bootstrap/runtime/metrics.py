@@ -11,6 +11,7 @@ from prometheus_client.registry import Collector
 
 from callboard.core.meter import BUCKETS_S, Histogram
 from callboard.core.minutes import QUEUES_MAX
+from callboard.core.notes.hours import openings, waiting_since
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -104,16 +105,19 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
     counts, sessions, now_ms = store.counts(), store.sessions(), store.store_now_ms()
     jobs = GaugeMetricFamily("callboard_jobs", "Jobs by queue and state", labels=["queue", "state"])
     paused = GaugeMetricFamily("callboard_queue_paused", "1 while nothing of the queue is started", labels=["queue"])
+    closed = GaugeMetricFamily("callboard_queue_closed", "1 outside the queue's opening hours", labels=["queue"])
     waits = GaugeMetricFamily("callboard_queue_wait_seconds", "How long the next job in line has waited",
                               labels=["queue"])
     slots = GaugeMetricFamily("callboard_slots", "Slots of live nodes by queue; a pool's queues share them",
                               labels=["queue"])
     busiest = sorted((one for one in counts if one.ready), key=lambda one: one.ready, reverse=True)[:QUEUES_MAX]
-    first_ms = store.first_in_line([one.queue for one in busiest])
+    hours = openings(store)
+    first_ms = waiting_since(store.first_in_line([one.queue for one in busiest]), hours)
     for one in counts:
         for state in _STATES:
             jobs.add_metric([one.queue, state], getattr(one, state))
         paused.add_metric([one.queue], one.paused)
+        closed.add_metric([one.queue], one.queue in hours and hours[one.queue].closed)
         waits.add_metric([one.queue], max(0, now_ms - first_ms.get(one.queue, now_ms)) / 1000)
     by_queue: dict[str, int] = {}
     for pool in (pool for view in sessions if not view.draining for pool in view.pools):
@@ -121,7 +125,7 @@ def of_cluster(store: JobStore) -> Iterator[Metric]:
             by_queue[share.queue] = by_queue.get(share.queue, 0) + pool.report.slots
     for queue, number in by_queue.items():
         slots.add_metric([queue], number)
-    yield from (jobs, paused, waits, slots)
+    yield from (jobs, paused, closed, waits, slots)
     yield GaugeMetricFamily("callboard_nodes", "Live nodes", value=len(sessions))
 
 

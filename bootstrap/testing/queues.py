@@ -64,7 +64,7 @@ def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False) -
     Args:
         queue: of `memory_queue`; after `named`, the jobs of that name alone.
         max_jobs: stop after so many runs.
-        delayed: run also what is due later; the queue's clock is moved on to it.
+        delayed: run also what is due later, or waits for opening hours; the queue's clock is moved on to it.
 
     Returns:
         What ran, and what became of it.

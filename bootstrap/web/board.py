@@ -131,6 +131,8 @@ def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
 def _coming(look: Look, queue: QueueView, reason: Stuck | None, minutes: float | None, due: Sequence[float],
             fires: Sequence[tuple[float, str]]) -> str:
     """In a few words what comes next in a queue."""
+    if queue.hours and queue.closed and not queue.paused:
+        return queue.hours.brief
     if reason:
         return "paused" if reason.kind == "paused" else f"no node knows {reason.name}" if reason.name else (
             "no node serves it")
@@ -141,4 +143,4 @@ def _coming(look: Look, queue: QueueView, reason: Stuck | None, minutes: float |
     if due:
         several = len(due) > 1
         return f"{len(due):,} delayed job{'s' * several} {'from' if several else 'at'} {empty_at(look, due[0])}"
-    return "; ".join(queue.apart)
+    return "; ".join(queue.apart) or (queue.hours.brief if queue.hours else "")

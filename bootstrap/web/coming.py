@@ -28,7 +28,9 @@ def pace_of(snapshot: Snapshot, queue: str) -> Pace | None:
 
 def empties(snapshot: Snapshot, queue: QueueView, factor: float = 1.0) -> float | None:
     """In how many minutes a queue is empty, with `factor` times as many slots; None where that can't be known."""
-    return None if queue.paused else minutes_left(queue.ready, pace_of(snapshot, queue.queue), factor)
+    if queue.paused or queue.closed:
+        return None
+    return minutes_left(queue.ready, pace_of(snapshot, queue.queue), factor)
 
 
 def empty_at(look: Look, minutes: float | None) -> str:
@@ -41,7 +43,9 @@ def stuck_of(snapshot: Snapshot) -> list[Stuck]:
     """What waits for a person."""
     status = snapshot.status
     unknown = [Stuck(row.missing, row.queue, row.jobs, row.name) for row in status.unknown if row.missing]
-    return stuck(status.queues, status.unserved, unknown)
+    shut = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
+            if one.hours and one.hours.unreadable]
+    return stuck(status.queues, status.unserved, [*unknown, *shut])
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:

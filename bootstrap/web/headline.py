@@ -8,9 +8,9 @@ from callboard.core.forecast import Backlog, headline
 from callboard.web.coming import empties, pace_of, stuck_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
-    from callboard.status import Status
+    from callboard.status import QueueView, Status
     from callboard.web.snapshot import Snapshot
 
 BEHIND_MS: Final = 60_000
@@ -31,11 +31,20 @@ def sentence(snapshot: Snapshot, empty_at: Callable[[float | None], str]) -> str
     behind: list[Backlog] = []
     for queue in status.queues:
         since_ms = snapshot.first_ms.get(queue.queue, snapshot.now_ms)
-        if queue.queue not in held and queue.ready and snapshot.now_ms - since_ms > BEHIND_MS:
+        excused = queue.queue in held or (queue.hours is not None and queue.hours.excused)
+        if not excused and queue.ready and snapshot.now_ms - since_ms > BEHIND_MS:
             fast = pace_of(snapshot, queue.queue)
             behind.append(Backlog(queue.queue, queue.ready, empty_at(empties(snapshot, queue)),
                                   grows=fast is not None and fast.came > fast.ended))
-    return headline(behind, len(status.queues), sorted(held))
+    closed = [queue for queue in status.queues if queue.closed and queue.ready and queue.queue not in held]
+    return headline(behind, len(status.queues), sorted(held)) + _closed(closed)
+
+
+def _closed(queues: Sequence[QueueView]) -> str:
+    """Of closed queues in which jobs wait."""
+    if len(queues) > 1:
+        return f" {len(queues):,} queues are closed for now."
+    return "".join(f" {one.queue} is {one.hours.brief}." for one in queues if one.hours)
 
 
 def under(status: Status) -> str:

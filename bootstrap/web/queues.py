@@ -84,7 +84,7 @@ def page(look: Look) -> dict[str, Any]:
     return {
         "title": name, "queue": name, "names": _names(queues, name),
         "sentence": _sentence(look, queue, reason, minutes),
-        "under": _under(look, line, pools), "rows": _rows(look, queue, line, fast, minutes, pools),
+        "under": _under(look, line, pools) + _hours(queue), "rows": _rows(look, queue, line, fast, minutes, pools),
         "choices": _choices(look, queue, fast, [pool.slots for _, pool in pools]), "depth": details.counts.max_depth,
         "aging": details.counts.aging_s, "acts": _acts(look, queue),
         "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
@@ -119,12 +119,13 @@ def _said(event: Mapping[str, Any]) -> str:
         case {"command": "SetPaused", "paused": paused}:
             return "paused it" if paused else "resumed it"
         case {"command": "Scale", "slots": slots}:
-            if slots is None:
-                return "lifted the order to scale it"
-            return f"set it to {slots} slots on {event.get('of_node') or 'each node'}"
+            return "lifted the order to scale it" if slots is None else (
+                f"set it to {slots} slots on {event.get('of_node') or 'each node'}")
         case {"command": "SetLimits"}:
             most = event.get("max_depth")
             return "lifted its limit" if most is None else f"let at most {most:,} jobs wait"
+        case {"command": "SetHours", "open": windows, "zone": zone}:
+            return "lifted its opening hours" if windows is None else f"set its opening hours to {windows} {zone}"
         case {"command": "PurgeQueue"}:
             return f"forgot the {event.get('count', 0):,} jobs that waited"
         case _:
@@ -147,6 +148,9 @@ def _sentence(look: Look, queue: QueueView, reason: Stuck | None, minutes: float
         return f"{reason.what}; {reason.text}."
     if queue.paused:
         return f"{queue.queue} is paused, and nothing waits in it."
+    if queue.hours and queue.closed:
+        wait = f"{queue.ready:,} job{'s' * (queue.ready != 1)} wait{'s' * (queue.ready == 1)}"
+        return f"{queue.queue} is {queue.hours.brief}{f'; {wait}' if queue.ready else ''}."
     if not queue.ready:
         runs = f"; {queue.running:,} job{'s' * (queue.running != 1)} run{'s' * (queue.running == 1)}"
         waits = f"In {queue.queue}, {' and '.join(queue.apart)}" if queue.apart else f"Nothing waits in {queue.queue}"
@@ -167,6 +171,14 @@ def _under(look: Look, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]])
         busy = sum(_busy(look, pools))
         text += f"; a job takes {span(busy * MINUTE_MS / done)}"
     return f"{text}."
+
+
+def _hours(queue: QueueView) -> str:
+    hours = queue.hours
+    if hours is None or hours.until_ms is None:
+        return ""
+    left = span(hours.until_ms - hours.at_ms)
+    return f" Open {hours.open} {hours.zone}: it {'opens' if hours.closed else 'closes'} in {left}."
 
 
 def _busy(look: Look, pools: Iterable[tuple[str, PoolStatus]]) -> list[float]:
@@ -210,7 +222,7 @@ def _choices(look: Look, queue: QueueView, fast: Pace | None, slots: Sequence[in
     for number in sorted({now // 2, now, max(1, now * 2), max(2, now * 4)}):
         minutes = empties(look.now, queue, number / now) if now else None
         text = "nothing starts" if not number else f"empty at {empty_at(look, minutes)}" if minutes is not None else (
-            "falls behind" if fast and queue.ready and fast.ended else "")
+            "falls behind" if fast and queue.ready and fast.ended and not queue.closed else "")
         found.append(Choice(number, text, number == now))
     return found
 

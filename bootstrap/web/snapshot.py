@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.minutes import History
+from callboard.core.notes.hours import waiting_since
 from callboard.web.failed import PAST_MINUTES, Failures
 
 if TYPE_CHECKING:
@@ -34,7 +35,7 @@ class Snapshot:
         now_ms: the store's clock.
         took_ms: what the reading took.
         history: the last hour's whole minutes.
-        first_ms: since when the job waits that is next in its queue.
+        first_ms: since when the job waits that is next in its queue, counted within its opening hours.
         due: the next delayed jobs.
     """
 
@@ -97,9 +98,10 @@ def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     history = kept.past.read(store, now_ms)
     status = client.status(history)
     waiting = [queue.queue for queue in status.queues if queue.ready]
+    hours = {queue.queue: queue.hours for queue in status.queues if queue.hours}
     return Snapshot(
         now_ms=now_ms, status=status, history=history, schedules=store.schedules(),
-        first_ms=store.first_in_line(waiting), due=store.due_times(DUE_MAX),
+        first_ms=waiting_since(store.first_in_line(waiting), hours), due=store.due_times(DUE_MAX),
         failed=kept.failures.read(store, now_ms),
         took_ms=(time.perf_counter() - began_s) * 1_000,
     )

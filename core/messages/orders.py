@@ -1,4 +1,4 @@
-"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 119. See docs/internals/orders.md."""
+"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 121. See docs/internals/orders.md."""
 
 from __future__ import annotations
 
@@ -183,8 +183,17 @@ class RetryJobs(Message, frozen=True):
     tokens: tuple[Token | None, ...] = ()
 
 
+@message(121)
+class SetHours(Message, frozen=True):
+    """Give out a queue's jobs only within opening hours, such as `22:00-06:00`; None lifts them. Answered with Done."""
+
+    queue: str
+    open: str | None = None
+    zone: str = "UTC"
+
+
 ORDERS: Final = (Scale, SetPaused, CancelJob, PurgeQueue, DrainNode, SetLimits, RetryFailed, ForgetFailed,
                  RemoveSchedule, AdoptCluster, RetryAllFailed, PruneFinished, RunSchedule, PauseSchedule, SetKeyLimit,
-                 RetryJobs)
+                 RetryJobs, SetHours)
 LONG_ORDERS: Final = (PurgeQueue, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
 """They may concern many jobs, up to millions."""

@@ -166,6 +166,13 @@ class FlowsDue(Message, frozen=True):
     coalesced: ClassVar[bool] = True
 
 
+@message(99)
+class HoursDue(Message, frozen=True):
+    """The store's bell and a timer to Dispatcher: a queue's opening hours have changed, or it opens or closes."""
+
+    coalesced: ClassVar[bool] = True
+
+
 @message(79)
 class MinuteDue(Message, frozen=True):
     """Timer to Worker and Dispatcher: a minute is over, for the history."""

@@ -16,7 +16,7 @@ groups:
           summary: "The next job of queue {{ $labels.queue }} has waited for {{ $value | humanizeDuration }}."
           remedy: "callboard scale {{ $labels.queue }} SLOTS, or start another node"
       - alert: CallboardNoNodeServes
-        expr: callboard_jobs{state="ready"} > 0 unless on (queue) callboard_slots > 0
+        expr: callboard_jobs{state="ready"} > 0 unless on (queue) (callboard_slots > 0 or callboard_queue_closed == 1)
         for: 5m
         labels: {severity: warning}
         annotations:

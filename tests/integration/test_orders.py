@@ -28,6 +28,8 @@ COMMANDS = {
     "SetLimits": ("limit later --max-depth 9 --aging 60", {"queue": "later", "max_depth": 9, "aging_s": 60.0}),
     "SetKeyLimit": ("limit --key stripe --running 2 --rate 9 --per 60",
                     {"key": "stripe", "running": 2, "rate": 9, "per_s": 60.0}),
+    "SetHours": ("limit later --open 22-6 --zone europe/berlin",
+                 {"queue": "later", "open": "22:00-06:00", "zone": "Europe/Berlin"}),
     "RetryFailed": ("failed retry to-retry", {"job": "to-retry"}),
     "ForgetFailed": ("failed forget to-forget", {"jobs": ["to-forget"], "count": 1}),
     "RetryAllFailed": ("failed retry --all --queue emails", {"queue": "emails", "count": 1}),
@@ -47,6 +49,7 @@ SEEN = {
     "DrainNode": lambda client: all(node.draining for node in client.status().nodes),
     "SetLimits": lambda client: client.store.counts(["later"])[0].max_depth == 9,
     "SetKeyLimit": lambda client: [row.key for row in client.store.key_limits() if row.limit] == ["stripe"],
+    "SetHours": lambda client: client.hours("later").open == "22:00-06:00",
     "RetryFailed": lambda client: "operator's retry" in [run.end for run in client.store.job("to-retry").history],
     "ForgetFailed": lambda client: client.store.job("to-forget") is None,
     "RetryAllFailed": lambda client: "operator's retry" in [
