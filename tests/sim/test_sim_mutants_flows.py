@@ -16,13 +16,13 @@ from callboard.testing.simulation import Simulation
 
 
 def nobody_looks(patch):
-    """Which would make up for it; nor is there a node of an earlier version, for whom the leader looks."""
+    """Which would make up for it; nor are news lost, for which the leader looks."""
     rule_5_the_leader_never_looks(patch)
     begin = Simulation.__init__
 
     def begun(self, *args):
         begin(self, *args)
-        self.nodes[0].old = False
+        self.loses_news = False
 
     patch(Simulation, "__init__", begun)
 

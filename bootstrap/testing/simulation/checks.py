@@ -66,7 +66,6 @@ class Checks:
         self.beats: dict[SessionId, float] = {}
         self.over: set[SessionId] = set()
         self.completed: set[Token] = set()
-        self.unnoted = False  # a node of a version that notes no changes was there
         self.late_requests = bool(world.network.doubled or world.network.late)
         self._isolating_s = math.inf  # when a job first had to run alone
         self.acknowledged: set[str] = set()
@@ -149,7 +148,7 @@ class Checks:
 
     def keeps(self, node: str, kept: Sequence[SessionView], real: Sequence[SessionView]) -> None:
         """A leader has read what changed of the sessions: now it knows all of them as they are, but for their beats."""
-        if kept != real and not self.unnoted:
+        if kept != real:
             known, now = ({view.session: view._replace(counter=0) for view in views} for views in (kept, real))
             self.need(known == now, "{} keeps views {}, and they are {}", node, known, now)
 

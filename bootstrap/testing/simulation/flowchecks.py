@@ -15,7 +15,7 @@ from callboard.core.records import JobState
 from callboard.core.waits import flow_of, is_member, step_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.flowplan import StepPlan
@@ -67,12 +67,6 @@ class FlowChecks:
         """An act has changed a job."""
         if is_member(job_id) or job_id in self.offered:
             self._changed.append((job_id, old, new))
-
-    def untold(self, news: Collection[int]) -> None:
-        """These were never written: an earlier version did what they tell of."""
-        for n in news:
-            del self._store._table.news[n]
-        self._off = {flow: n for flow, n in self._off.items() if n not in news}
 
     # What must hold
 

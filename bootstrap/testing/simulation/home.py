@@ -20,7 +20,6 @@ class Home(Protocol):
 
     name: str
     info: NodeInfo
-    old: bool
     skew_s: float
     world: World
     store: MemoryStore

@@ -44,7 +44,7 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
         return None
     fine = True
     if job.name == flows.ADDS:
-        fine = node.old or (yield from _add_steps(node, job))
+        fine = yield from _add_steps(node, job)
         yield Sleep(rng.choice((0.0, 0.3, 3.0)))
     if not alive():
         return None
@@ -54,7 +54,7 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
 def left_behind(node: Home, job: TakenJob) -> Activity:
     """A thread that a job has left running adds steps when the run is over."""
     rng = node.world.random
-    if job.name == flows.ADDS and not node.old and rng.random() < 0.5:
+    if job.name == flows.ADDS and rng.random() < 0.5:
         yield Sleep(rng.choice((0.1, 1.0)))
         yield from _add_steps(node, job)
 

@@ -30,7 +30,7 @@ class RemoteStore:
     def __init__(self, node: Home) -> None:
         self._node, self._store, self._process, self._boot_id = node, node.store, node.main, node.info.boot_id
         self._sure = node.world.chance(0.5)  # actors poll less where they trust the bells
-        self.characteristics = node.store.characteristics._replace(orders=not node.old)
+        self.characteristics = node.store.characteristics._replace(orders=node.world.seed % 8 != 1)  # SQLite has none
         self.before: Callable[[str], None] | None = None
         self.surveyed: tuple[SessionView, ...] = ()
 

@@ -10,7 +10,6 @@ from callboard.actors.base import DISPATCHER
 from callboard.actors.directory import Directory
 from callboard.actors.surveys import Surveys
 from callboard.core.messages import Lead, LeaseExtended, Trust
-from callboard.core.surveys import KEEP_FROM
 
 if TYPE_CHECKING:
     from callboard.actors.leading import Leading
@@ -43,7 +42,7 @@ class WatchedSurveys(Surveys):
     """Reads only what changed, as the leader of a large cluster does, and shows the checks what comes of it."""
 
     def __init__(self, node: Home, store: RemoteStore) -> None:
-        super().__init__(cast("JobStore", store), KEEP_FROM if node.old else 0)
+        super().__init__(cast("JobStore", store), 0)
         self._node, self._remote = node, store
 
     def read(self, epoch: Epoch, ready_limit: int, *, counters: bool) -> Survey:
