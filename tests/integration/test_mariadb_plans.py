@@ -57,7 +57,7 @@ def explained(name: str) -> list[str]:
 
 
 def test_no_statement_reads_all_jobs(cursor):
-    parts = [(name, part) for name in STATEMENTS if not name.startswith("cluster.") for part in explained(name)]
+    parts = [(name, part) for name in STATEMENTS for part in explained(name)]
     for name, part in parts:
         cursor.execute("EXPLAIN " + part)
         for row in cursor.fetchall():

@@ -23,7 +23,7 @@ NOT_HERE = {"store.set_anchor", "store.wakes", "store.not_idle", "leader.next_jo
             "leader.isolated_job", "leader.draw_tokens", "producer.inserted_since"}
 """Common statements that this dialect has others for."""
 STATEMENTS = {name: text for name, text in postgresql_dialect().statements.items()
-              if name not in NOT_HERE and not name.startswith("cluster.")}
+              if name not in NOT_HERE}
 RARE = {"operator.scan_page", "aging.waiting_after", "aging.last_n", "operator.last_n", "producer.last_n"}
 """Walk over all rows, in order, from one place on: operators' statements."""
 

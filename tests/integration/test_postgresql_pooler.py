@@ -16,7 +16,7 @@ from sqlitekit import job, lead
 
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.core.errors import StoreUnavailable
-from callboard.core.records import JobState
+from callboard.core.records import JobState, NodeInfo
 
 OTHERS = "SELECT name, setting FROM pg_settings WHERE name <> 'application_name' ORDER BY name"
 """The name is PgBouncer's own affair."""
@@ -62,6 +62,21 @@ def test_other_programs_find_the_sessions_as_they_were(server):
             assert other.execute(OTHERS).fetchall() == before
             assert other.execute("SELECT count(*) FROM pg_prepared_statements").fetchall() == prepared
             assert other.execute("SELECT pg_listening_channels()").fetchall() == []
+
+
+def test_each_change_of_a_cluster_is_heard(url):
+    with closing(PostgresqlCluster(url)) as one, closing(PostgresqlCluster(url, poll_s=600.0)) as two:
+        hint, got = threading.Event(), threading.Event()
+        two.watch(hint.set)
+        two.subscribe(lambda _: got.set())
+        assert hint.wait(WAIT_S)
+        for change in (lambda: one.register(NodeInfo("n", "b"), 600.0), lambda: one.unregister("b"),
+                       lambda: one.campaign("A", 600.0), lambda: one.resign(one.leader())):
+            hint.clear()
+            change()
+            assert hint.wait(WAIT_S)
+        one.broadcast(b"hello")
+        assert got.wait(WAIT_S)
 
 
 def test_its_kind_is_known(pooler, url):

@@ -192,13 +192,27 @@ def test_after_a_rewind_no_token_or_session_is_given_again(server: RedisServer):
 def test_an_emptied_cluster_is_noticed(server: RedisServer):
     cluster = open_redis_cluster(server.url)
     try:
-        assert cluster.campaign("A", 30.0) is not None
+        term = cluster.campaign("A", 30.0)
         with client(server) as admin:
             admin.flushall()
-        with pytest.raises(ClusterUnavailable, match="emptied"):
-            cluster.campaign("A", 30.0)
+        for call in (lambda: cluster.renew(term, 30.0), lambda: cluster.campaign("A", 30.0), cluster.nodes):
+            with pytest.raises(ClusterUnavailable, match="emptied"):
+                call()
     finally:
         cluster.close()
+
+
+def test_a_cluster_that_lost_its_last_writes_goes_on(server: RedisServer):
+    with closing(open_redis_cluster(server.url)) as cluster, client(server) as admin:
+        term = cluster.campaign("A", 30.0)
+        old = {key: admin.dump(key) for key in admin.keys("*")}
+        assert cluster.renew(term, 30.0)
+        cluster.broadcast(b"lost")
+        admin.flushall()
+        for key, data in old.items():  # a replica takes over
+            admin.restore(key, 0, data)
+        assert cluster.renew(term, 30.0)
+        assert cluster.leader() == term
 
 
 # Settings of the server -----------------------------------------------------------------------------------------------

@@ -55,7 +55,7 @@ def test_every_statement_that_is_named_exists(dialect):
 @pytest.mark.parametrize("dialect", DIALECTS)
 def test_every_statement_is_used(dialect):
     by_fence = {"store.row", "store.row_share", "store.row_update"}
-    known = {name for name in DIALECTS[dialect]().statements if not name.startswith("cluster.")}
+    known = set(DIALECTS[dialect]().statements)
     assert known - by_fence - NAMED == set()
 
 
