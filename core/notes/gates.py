@@ -70,7 +70,7 @@ class GateStore(NoteStore, Protocol):
 
         `spent` is kept beside the keys.
         """
-        noted = self.note([*map(_change, steps), *(Change(hears=(n,)) for n in heard),
+        noted = self.note([*map(_change, steps), Change(hears=heard),
                            Change([put_spent(key, data) for key, data in spent.items()])], epoch)
         return GateReceipt(frozenset(step.id for step in compress(steps, noted.done)), noted.ready)
 
