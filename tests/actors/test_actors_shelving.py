@@ -5,11 +5,12 @@ from __future__ import annotations
 import threading
 import time
 
-from kit import eventually
+from kit import eventually, hours_from
 
 from callboard.actors import shelving
 from callboard.core.codec import SEALED
 from callboard.core.needs import mark
+from callboard.core.notes.hours import parse, set_hours
 from callboard.core.records import JobState, NewJob, Outcome, OutcomeKind, Plan
 from callboard.core.runs import EndKind, RunEnd
 
@@ -42,6 +43,22 @@ def shelved(bench, count):
     """Jobs wait on their shelf."""
     eventually(lambda: sum(shelf.jobs for shelf in bench.store.shelves().shelves) == count, 10.0,
                f"{count} on shelves: {bench.store.shelves()}")
+
+
+def test_a_shelf_of_a_closed_queue_waits_until_it_opens(bench):
+    told = Finishes(bench.store)
+    node = bench.node(names=("work",))
+    bench.push(1, name="new")
+    shelved(bench, 1)
+    set_hours(bench.store, "default", parse(hours_from(2, 3)))
+    node.events.wait("dispatcher.queue_closed")
+    bench.node("n2", names=("new",))
+    looks, read = [], bench.store.shelves
+    bench.store.shelves = lambda: looks.append(1) or read()
+    eventually(lambda: told.plans or len(looks) > 5, 20.0, "the leader looks at the shelves")
+    assert told.plans == []
+    set_hours(bench.store, "default", None)
+    bench.wait_completed(1)
 
 
 def test_a_job_that_no_node_knows_is_tried_once_and_waits_and_is_named(bench):

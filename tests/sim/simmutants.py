@@ -12,6 +12,7 @@ CAUGHT_BY = {
     "a_job_overtakes_one_that_is_ready": 3,
     "a_late_ring_starts_a_job_again": 111,
     "a_leader_never_looks_at_its_trust": 3,
+    "a_queue_with_hours_has_a_standing_order": 68,
     "a_rate_counts_nothing": 18,
     "a_session_that_ended_is_not_replaced": 44,
     "a_silent_node_is_given_jobs": 153,

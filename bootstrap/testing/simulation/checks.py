@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.records import SessionView, Term
+    from callboard.core.records import Plan, SessionView, Term
 
     from .lease import Lease
     from .world import Call, Process, World
@@ -68,6 +68,7 @@ class Checks:
         self.completed: set[Token] = set()
         self.late_requests = bool(world.network.doubled or world.network.late)
         self._isolating_s = math.inf  # when a job first had to run alone
+        self.closed = (0.0, 0.0)  # from when to when queue `a` is outside its opening hours
         self.acknowledged: set[str] = set()
         self.lives: dict[str, Process] = {}
         self._nodes: dict[SessionId, str] = {}
@@ -88,6 +89,13 @@ class Checks:
     def leads(self, node: str, term: Term, lease: Lease) -> None:
         """A node is about to act as leader."""
         self.need(lease.keeps(term), "{} acts in term {}, which the lease has ended", node, term.number)
+
+    def gives(self, node: str, plan: Plan) -> None:
+        """A leader sends a plan. The store's clock counts whole milliseconds."""
+        closes_s, opens_s = self.closed
+        queues = {one.queue for one in plan.assignments} | {one.job.queue for one in plan.isolated}
+        self.need("a" not in queues or not closes_s + 0.002 < self.world.now < opens_s - 0.002,
+                  "{} gives out jobs of a closed queue", node)
 
     def trusts(self, node: str, term: Term, until_s: float, lease: Lease) -> None:
         """A node will act as leader until then (world's time), whatever it hears or does not hear meanwhile."""
@@ -332,6 +340,8 @@ def _pushed(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: To
     checks.need(not before, "{} overtakes {}", job_id, before)
     checks.need(new.token > newest and new.token.epoch == checks.store.fence().epoch, "{} has an old token", job_id)
     checks.need(not table.queues[queue].paused, "{} is given from a paused queue", job_id)
+    closes_s, opens_s = checks.closed
+    checks.need(queue != "a" or not closes_s <= checks.world.now < opens_s, "{} is given from a closed queue", job_id)
     drains = table.drains(table.sessions[new.session].info.node)
     checks.need(not drains, "{} is given to a node that drains", job_id)
     silent_s = checks.world.now - checks.beats[new.session]

@@ -54,6 +54,8 @@ class RemoteStore:
 
     def _about(self, name: str, args: list[Any]) -> Any:
         """What the checks need to know of an act."""
+        if name == "assign":
+            self._node.checks.gives(self._boot_id, args[1])
         if name in FENCED:
             return self._boot_id, tuple(args[:2]) if name == "end_session" else args[0]
         if name == "close_session":

@@ -1,0 +1,37 @@
+"""The simulator notices when a leader does not keep a queue's opening hours."""
+
+from __future__ import annotations
+
+import math
+
+from simmutants import each, expect_caught
+
+from callboard.actors import dispatcher, hours
+from callboard.core import dispatch
+
+
+def the_leader_sees_jobs_of_closed_queues(patch):
+    patch(dispatcher, "without_closed", lambda survey, _closed: survey)
+
+
+def a_closing_is_noticed_only_by_the_next_read(patch):
+    patch(hours, "next_change_s", lambda found: 1e6 if list(found) else math.inf)
+
+
+def a_queue_with_hours_has_a_standing_order(patch):
+    orders = dispatcher.standing_orders
+    patch(dispatcher, "standing_orders", lambda survey, own, _but: orders(survey, own))
+
+
+def a_queue_with_hours_has_a_head_start(patch):
+    head_start = dispatch.head_start
+    patch(dispatch, "head_start", lambda survey, own, **_: head_start(survey, own))
+
+
+MUTANTS = (the_leader_sees_jobs_of_closed_queues, a_closing_is_noticed_only_by_the_next_read,
+           a_queue_with_hours_has_a_standing_order, a_queue_with_hours_has_a_head_start)
+
+
+@each(MUTANTS)
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch)
