@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, GateReceipt, News
 
 LOOK_S: Final = 60.0
-"""Between two looks for jobs that hold keys and are over: what an older version ended is no news."""
+"""Between two looks for jobs that hold keys and are over or gone: pruning is no news, and a migrated store may hold
+ends that were never told."""
 SLOTS_S: Final = 5.0
 """For so long it goes by what was read of the nodes' slots; for a second while jobs wait for somebody to serve them."""
 _PART: Final = 1_000

@@ -31,16 +31,16 @@ LIMITS: Final = (
 - **Tried:** threads that take turns ten times as often, which keeps the cores busier, and makes each job dearer by as
   much. Children that [hold more jobs]({_SPEED}#a-drain) work off a little more.
 - **What would have to change:** the three may take 35 µs together. The leader could see the sessions in the answer to
-  its last assign, which saves one act of three, and Redis could keep a job's row and arguments in one place, once no
-  [older nodes]({_SPEED}#what-older-nodes-keep-as-it-is) read them.
+  its last assign, which saves one act of three, and Redis could keep a job's row and arguments in one place, which
+  takes [another layout]({_SPEED}#what-takes-another-layout).
 """),
     Limit(("drain on SQLite",), "Empty jobs on SQLite", f"""\
 - **The profile:** most of the node's time is [SQL in batches]({_SPEED}#a-drain): two updates of a row with its indexes
   for each job. The bare pipeline, in the table below, keeps no tokens, sessions or counters.
 - **Tried:** `finish` reads 6 columns instead of 25 and completes usual jobs by one statement, which made a drain 1.24
   times as fast.
-- **What would have to change:** fewer indexes, which [older nodes]({_SPEED}#what-older-nodes-keep-as-it-is) name in
-  their statements, and the state of a job apart from its row.
+- **What would have to change:** fewer indexes, and the state of a job apart from its row: that is
+  [another layout]({_SPEED}#what-takes-another-layout).
 """),
     Limit(("drain on PostgreSQL",), "Empty jobs on PostgreSQL", f"""\
 - **The profile:** [the server takes half of the CPU]({_SPEED}#a-drain), and two fifths of that are entries in indexes:
@@ -48,7 +48,7 @@ LIMITS: Final = (
 - **Tried:** a statement that completes jobs without a look before it, rows found by place, tokens computed, fewer
   constraints, no indexes that a usual job is never in, other fill factors. Only the first helped.
 - **What would have to change:** a job's row is written once, and small rows say that it waits, runs or has ended. That
-  halves the server's part, but [nodes of 0.1.0]({_SPEED}#what-older-nodes-keep-as-it-is) can't work beside it. For 1.5
+  halves the server's part, but takes [another layout]({_SPEED}#what-takes-another-layout). For 1.5
   times graphile-worker, the node has to save as much again.
 """),
     Limit(("bulk push",), "Bulk pushes", f"""\

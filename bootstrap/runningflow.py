@@ -160,7 +160,7 @@ class RunningWorkflow:
         return True
 
     def _known(self, jobs: Sequence[NewJob]) -> list[NewJob]:
-        """Those that this job has added and not noted: it died in between, ran on an older node, or had no answer."""
+        """Those that this job has added and not noted: it died in between, or had no answer."""
         if self._context.attempt == 1 and not self._context.losses and not self._unsure:
             return []
         ids = [job.id for job in jobs]

@@ -1,8 +1,8 @@
 """Jobs that a running job adds to its workflow: under which step they go, and which of them an earlier attempt added.
 
-A step of a plan never grows: leaders of earlier versions leave one that exists as it is. What is added to a step
-becomes one of its own, whose name begins with that of the step. Who waits for the job that adds it waits for it, too,
-as for all that this adds; so it may only be added where everybody who waits for the step waits for that job.
+A step of a plan never grows: the leader leaves one that exists as it is. What is added to a step becomes one of its
+own, whose name begins with that of the step. Who waits for the job that adds it waits for it, too, as for all that this
+adds; so it may only be added where everybody who waits for the step waits for that job.
 """
 
 from __future__ import annotations

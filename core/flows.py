@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
 LOOK_S: Final = 60.0
-"""Seconds until a workflow of which nothing is heard is compared with its jobs: what an older version ended of them is
-no news."""
+"""Seconds until a workflow of which nothing is heard is compared with its jobs: pruning is no news, and a
+migrated store may hold ends that were never told."""
 LOOK_ENDED_S: Final = 600.0
 """The same once it has ended: it is kept for as long as its own job is."""
 AGAIN_S: Final = 1.0
@@ -209,7 +209,7 @@ def _add(plan: FlowPlan, by: StepPlan, data: bytes) -> None:
 
 
 def _compare(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tuple[str, ...]:
-    """Hear what nobody told: of ends and retries by an older version, and of what was pruned. Which jobs completed."""
+    """Hear what nobody told: what was pruned, and ends and retries from before a migration. Which jobs completed."""
     plan.root = _root(plan, states.get(row.flow))
     found: list[str] = []
     for step in plan.steps:

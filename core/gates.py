@@ -187,7 +187,7 @@ class Gates:
         return self._line_up(row, RESTS + about_of(row.about).queue, 0, GateAct.BACK)
 
     def asks_again(self, row: GatedRow, now_ms: int) -> GateStep:
-        """A job that was let in waits once more: it had ended and was retried, and an earlier version told nobody."""
+        """A job that was let in waits once more: it had ended and was retried, and no news of that came."""
         self._leave(row)
         return self._look(row._replace(line=OUTSIDE), now_ms)
 

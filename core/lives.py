@@ -33,7 +33,7 @@ class Life(NamedTuple):
 
 
 def boot_id_of(unique: str, life: Life | None) -> str:
-    """Return a node's boot id. Others compare it as a whole, older nodes too, so they don't mind what it tells.
+    """Return a node's boot id. Others compare it as a whole, so they don't mind what it tells.
 
     Args:
         unique: random digits; no dot.

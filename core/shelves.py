@@ -1,10 +1,10 @@
 """Shelves: where jobs wait that a node was given and does not know, for one that does.
 
 A job whose name its node's app does not define is handed back, uncharged, and put on the shelf of its queue and name:
-it is a delayed job that is due in the year 8307. So an older leader leaves it alone, counters, cancelling, expiry and
-purging go on as for each delayed job, and what is ready costs no more than before. A shelf is one instant: its jobs
-are found by it. The leader gives them to sessions whose nodes know the name (by its digest, which they registered),
-and to nobody else: rolling deploys burn no attempts, and nothing goes round in circles.
+it is a delayed job that is due in the year 8307. So counters, cancelling, expiry and purging go on as for each delayed
+job, and what is ready costs no more than before. A shelf is one instant: its jobs are found by it. The leader gives
+them to sessions whose nodes know the name (by its digest, which they registered), and to nobody else: rolling deploys
+burn no attempts, and nothing goes round in circles.
 
 A job that a node can't open for want of its payload key waits in the same way, on a shelf of its queue, its name and
 the key's mark (`core/seals.py`): for a session that knows the name and has registered the mark. So does a job whose

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from callboard.core.jobspec import JobSpec, SpecRow
+from callboard.core.jobspec import JobSpec
 from callboard.core.messages import Message, message
 
 JOBS_PAGE_MAX: Final = 100
@@ -18,12 +18,10 @@ class AskJobs(Message, frozen=True):
     Attributes:
         name: one job only; empty means all, by name.
         after: all that come behind this name: pages on.
-        specs: answer with `specs`; older clients read `jobs`.
     """
 
     name: str = ""
     after: str = ""
-    specs: bool = False
 
 
 @message(95)
@@ -35,7 +33,6 @@ class KnownJobs(Message, frozen=True):
         near: " (did you mean ...)" for a name that is not known.
     """
 
-    jobs: tuple[SpecRow, ...]
+    specs: tuple[JobSpec, ...]
     more: bool = False
     near: str = ""
-    specs: tuple[JobSpec, ...] = ()

@@ -44,7 +44,7 @@ def merge(kept: Kept, survey: Survey) -> Kept | None:
     if survey.live is None:
         return keep(survey.number, survey.sessions)
     views = {**kept.views, **{view.session: view for view in sorted(survey.sessions, key=_session)}}
-    if len(views) != survey.live:  # some have ended, or a node that notes no changes has come
+    if len(views) != survey.live:  # some have ended
         return None
     return Kept(survey.number, views)
 

@@ -1,9 +1,9 @@
 """Jobs that wait for others, and whom their ends are told to.
 
 A step of a workflow waits for the steps before it, and the workflow itself for all of them. The lifecycle has a state
-for that, WAITING. Stores have none: their tables and rows of earlier versions know eight states. They keep such a job
-as one that is delayed until an instant that no delay reaches, and translate here, in both directions. So a leader of
-an earlier version leaves it alone, while cancelling, expiry, purging and counters go on as for each delayed job.
+for that, WAITING. Stores have none: the jobs' table knows eight states. They keep such a job as one that is delayed
+until an instant that no delay reaches, and translate here, in both directions. So cancelling, expiry, purging and
+counters go on as for each delayed job.
 
 What becomes of these jobs only the leader decides (`core/flows.py`). It learns by news, which the store writes in the
 act that changes a job: `tells` says of which.
@@ -37,8 +37,8 @@ MEMBER: Final = "~"
 LONE: Final = -1
 """The place of a step's job that has no place in its id: it is the only one."""
 NEWER: Final = "~"
-"""Stands in the store in front of the names of jobs that nodes of version 0.1.0 must not run: they would lose what a
-workflow's job returns, and tell nobody that one with keys has ended. They know no such name, and put it on a shelf."""
+"""Stands in the store in front of the names of workflows' jobs and of jobs with keys. Stored jobs have it, and their
+shelves and sealed arguments are made from the name with it."""
 FLOW_NAME: Final = "~workflow"
 """The name of the job that a workflow is."""
 
@@ -51,7 +51,7 @@ def plain_name(stored: str) -> str:
 
 
 def for_newer(name: str) -> str:
-    """The same as it is stored of a job that nodes of version 0.1.0 must not run."""
+    """The same as it is stored of a workflow's job, or of one with keys."""
     return name if name.startswith(NEWER) else NEWER + name
 
 

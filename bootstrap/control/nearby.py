@@ -11,15 +11,13 @@ from __future__ import annotations
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from callboard.backends.processes import Processes
 from callboard.control.socket_client import ask, is_ours
-from callboard.control.socket_file import socket_name
 from callboard.core.errors import QueueError, Unavailable
-from callboard.core.messages import AskStatus, Done, NodeStatus
+from callboard.core.messages import AskStatus, Done
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -73,13 +71,13 @@ def living(store: JobStore) -> tuple[SessionView, ...]:
     return tuple(view for view in store.sessions() if not has_ended(view.info.boot_id))
 
 
-def live_nodes(store: JobStore, address: str, broadcasts: BroadcastClient) -> tuple[list[SessionView], Nearby]:
+def live_nodes(store: JobStore, broadcasts: BroadcastClient) -> tuple[list[SessionView], Nearby]:
     """Live nodes: those whose sockets can be reached before others, the leader's first; and what is known of them.
 
     Arguments and errors as for `nearby`.
     """
     found = list(living(store))
-    near = nearby(store, found, address, broadcasts)
+    near = nearby(store, found, broadcasts)
     found = [view for view in found if view.info.boot_id not in near.strangers]
     if len(found) > 1:
         owner = store.fence().owner
@@ -92,14 +90,12 @@ def is_near(view: SessionView) -> bool:
     return view.info.host == socket.gethostname()[:255] and bool(view.info.socket) and is_ours(view.info.socket)
 
 
-def nearby(store: JobStore, views: Sequence[SessionView], address: str, broadcasts: BroadcastClient) -> Nearby:
+def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient) -> Nearby:
     """Whom of these nodes a client can tell something, and how. Each is asked once while the store is open.
 
     Args:
         store: whose nodes they should be.
         views: as read from it just now.
-        address: the store's, by `canonical_url`: by that alone nodes of earlier versions are known, which can't be
-            asked. Empty: those are silent.
         broadcasts: the way to nodes elsewhere.
 
     Raises:
@@ -113,7 +109,7 @@ def nearby(store: JobStore, views: Sequence[SessionView], address: str, broadcas
     here = {view.info.boot_id for view in near}
     asked = [view for view in near if view.info.boot_id not in seen]
     for _ in range(BEATS):
-        asked = _beat(store, asked, address, seen, silent)
+        asked = _beat(store, asked, seen, silent)
     if broadcasts.apart:
         far = [view for view in views if view.info.boot_id not in here | seen.keys()]
         _beat_far(store, far, broadcasts, seen, silent)
@@ -141,7 +137,7 @@ def _beat_far(store: JobStore, views: Sequence[SessionView], broadcasts: Broadca
     silent.update(left)
 
 
-def _beat(store: JobStore, views: Sequence[SessionView], address: str, seen: dict[str, int | None],
+def _beat(store: JobStore, views: Sequence[SessionView], seen: dict[str, int | None],
           silent: set[str]) -> list[SessionView]:
     """Have these nodes beat, and note what is seen of it, or who is silent; those whose counters stand still."""
     if not views:
@@ -152,10 +148,7 @@ def _beat(store: JobStore, views: Sequence[SessionView], address: str, seen: dic
     still: list[SessionView] = []
     for view, answer in zip(views, answers, strict=True):
         boot_id = view.info.boot_id
-        if isinstance(answer, NodeStatus):  # of an earlier version
-            if _is_named(view, address):
-                seen[boot_id] = None
-        elif isinstance(answer, QueueError):
+        if isinstance(answer, QueueError):
             silent.add(boot_id)
         elif answer == Done() and boot_id in counters:
             seen[boot_id] = None if counters[boot_id] != view.counter else view.counter
@@ -169,8 +162,3 @@ def _answer(view: SessionView) -> Message | QueueError:
         return ask(view.info.socket, AskStatus(beat=True), BEAT_S)
     except QueueError as error:
         return error
-
-
-def _is_named(view: SessionView, address: str) -> bool:
-    """Whether the socket's name is made from this store's address."""
-    return bool(address) and Path(view.info.socket).name.startswith(socket_name(address, view.info.node))

@@ -29,7 +29,7 @@ class AskStatus(Message, frozen=True):
 
     Attributes:
         beat: instead, the node beats, and answers with Done once its session's counter has moved in its store. So a
-            client sees whether that is the store which it has open itself. Nodes of earlier versions know no such wish.
+            client sees whether that is the store which it has open itself.
     """
 
     beat: bool = False
@@ -114,7 +114,7 @@ class EventsEnd(Message, frozen=True):
 
 @message(97)
 class KeptSent(Message, frozen=True):
-    """What was kept has been sent, what comes happens now. Only for who asked for it: older clients don't know it."""
+    """What was kept has been sent, what comes happens now. Only for who asked for it (`parted`)."""
 
 
 CLIENT_MESSAGES: Final = (PushJobs, *(order for order in ORDERS if order is not AdoptCluster), AskStatus)

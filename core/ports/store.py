@@ -76,7 +76,7 @@ class LeaderStore(Protocol):
 
         A leader that keeps the views (`core/surveys.py`) tells the number of the last survey or look, or 0. Then a
         store may answer with the sessions alone whose view changed since, but for the counter, which each beat moves.
-        It answers with all of them to a number that it can't go on from, and where a node lives that notes no changes.
+        It answers with all of them to a number that it can't go on from.
         """
         ...
 

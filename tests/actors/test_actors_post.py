@@ -105,7 +105,7 @@ def test_what_a_client_asks_is_carried_out_and_answered(bench, listening):
     assert refused.error == "InvalidArgument"
     known = caller.ask(node, AskJobs())
     assert isinstance(known, KnownJobs)
-    assert [job.name for job in known.jobs] == ["work"]
+    assert [job.name for job in known.specs] == ["work"]
     page = caller.ask(node, AskEvents(FollowEvents(event="worker.scaled")))
     assert isinstance(page, EventPage)
     assert [line for came in page.lines if "worker.scaled" in (line := came.line)]

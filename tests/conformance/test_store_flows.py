@@ -175,7 +175,7 @@ def test_forgetting_it_takes_along_what_waits_and_the_results(rig: Rig):
 
 
 def test_a_look_finds_what_no_news_told(rig: Rig):
-    """As when a node of an earlier version ended a job: here the leader forgets its news."""
+    """As in a migrated store, where an end was never told: here the leader forgets its news."""
     rig.store.push(jobs_of("f", step("a"), step("b", "a")))
     session = rig.node()
     settle(rig)

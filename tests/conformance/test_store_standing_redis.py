@@ -1,4 +1,4 @@
-"""Standing orders on Redis: beside older leaders, and with each rule left out of the scripts, which fails its test."""
+"""Standing orders on Redis: in a new epoch, and with each rule left out of the scripts, which fails its test."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from storekit import Rig
 
 
-def check_an_older_leaders_wait_revives_no_order(rig: Rig) -> None:
-    """Version 0.1.0 knows no orders: its leader waits, and leaves those of the epoch before as they are."""
+def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
+    """The epoch alone ends an order: here the next leader waits, and leaves those of the epoch before as they are."""
     session = rig.node()
     with standing.hearing(rig, session):
         standing.leave(rig, session)
@@ -43,7 +43,7 @@ def asks_no_leader(patch: pytest.MonkeyPatch) -> None:
 MUTANTS = {
     "an epoch that is over": (
         in_lua("standing", "if epoch ~= tonumber(STORE[3]) then return nil end", ""),
-        check_an_older_leaders_wait_revives_no_order),
+        check_a_new_leaders_wait_revives_no_order),
     "a leader that was rung": (asks_no_leader, ends("ring")),
     "orders stay behind": (in_lua("assign", "if q.order and not order then", "if false then"), ends("wait_without")),
     "a paused queue": (in_lua("lone", " and q[4] ~= '1'", ""), ends("pause")),
@@ -64,9 +64,9 @@ MUTANTS = {
 }
 
 
-def test_an_older_leaders_wait_revives_no_order(tmp_path: Path):
+def test_a_new_leaders_wait_revives_no_order(tmp_path: Path):
     with ExitStack() as cleanup:
-        check_an_older_leaders_wait_revives_no_order(rigs(redis_place, tmp_path, cleanup))
+        check_a_new_leaders_wait_revives_no_order(rigs(redis_place, tmp_path, cleanup))
 
 
 @pytest.mark.parametrize("name", MUTANTS)

@@ -1,4 +1,4 @@
-"""Standing orders on SQL stores: beside older leaders, and with each rule left out, which fails its test."""
+"""Standing orders on SQL stores: in a new epoch, and with each rule left out, which fails its test."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 DIALECTS = {"postgresql": postgresql_dialect, "mariadb": mariadb_dialect}
 
 
-def check_an_older_leaders_wait_revives_no_order(rig: Rig) -> None:
-    """Version 0.1.0 knows no orders: its leader waits, and leaves those of the epoch before as they are."""
+def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
+    """The epoch alone ends an order: here the next leader waits, and leaves those of the epoch before as they are."""
     session = rig.node()
     with standing.hearing(rig, session), pytest.MonkeyPatch.context() as patch:
         standing.leave(rig, session)
@@ -67,7 +67,7 @@ def ends(how: str):
 
 
 MUTANTS = {
-    "an epoch that is over": (in_sql("lock", "t.epoch = ", "0 <> "), check_an_older_leaders_wait_revives_no_order),
+    "an epoch that is over": (in_sql("lock", "t.epoch = ", "0 <> "), check_a_new_leaders_wait_revives_no_order),
     "orders stay behind": (in_sql("clear", "standing IS NOT NULL", "1 = 0"), ends("wait_without")),
     "a paused queue": (in_sql("lock", "q.paused = 0", "1 = 1"), ends("pause")),
     "a node that drains": (in_sql("room", "d.id = s.node", "d.id <> s.node"), ends("drain")),
@@ -81,9 +81,9 @@ MUTANTS = {
 
 
 @pytest.mark.parametrize("kind", DIALECTS)
-def test_an_older_leaders_wait_revives_no_order(kind: str, tmp_path: Path):
+def test_a_new_leaders_wait_revives_no_order(kind: str, tmp_path: Path):
     with ExitStack() as cleanup:
-        check_an_older_leaders_wait_revives_no_order(rigs(PLACES[kind], tmp_path, cleanup))
+        check_a_new_leaders_wait_revives_no_order(rigs(PLACES[kind], tmp_path, cleanup))
 
 
 @pytest.mark.parametrize("name", MUTANTS)

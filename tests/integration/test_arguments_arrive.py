@@ -157,7 +157,7 @@ def test_what_can_not_arrive_as_it_is_is_named(job, says):
 
 
 def test_plain_arguments_are_encoded_as_ever():
-    """Older nodes read them."""
+    """Stored jobs have these bytes, and neighbouring versions read them."""
     prepare = memory_queue().prepare
     assert prepare(app.plain.bind(1, name="a"), {}).body == b"\x81\xa1a\x82\xa1n\x01\xa4name\xa1a"
     assert prepare(app.same_day.bind({"a": [1, (2,)]}), {}).body == b"\x81\xa1a\x81\xa3day\x81\xa1a\x92\x01\x91\x02"

@@ -1,4 +1,4 @@
-"""What changed of the sessions, on Redis: beside nodes that note nothing, and where the notes are spoiled."""
+"""What changed of the sessions, on Redis: when it is noted, and where the notes are spoiled."""
 
 from __future__ import annotations
 
@@ -36,15 +36,6 @@ def scene():
     yield made
     made.store.close()
     made.redis.close()
-
-
-def test_all_are_read_while_a_node_of_0_1_0_is_there(scene):
-    assert scene.survey(0).number > 0
-    scene.redis.hdel(f"{scene.prefix}s:{scene.sessions[1]}", "notes")  # as open_session of 0.1.0 leaves it
-    assert scene.survey(0)[3:] == (0, None)
-    assert scene.store.look(scene.epoch).number == 0
-    scene.store.close_session(scene.sessions[1])
-    assert scene.survey(scene.survey(0).number).live == 1
 
 
 def test_nothing_is_noted_for_a_leader_that_does_not_ask(scene):

@@ -165,7 +165,7 @@ def test_cleaning_up_waits_for_all_before_it_also_when_the_step_between_was_canc
 
 
 def test_it_is_looked_at_as_often_when_it_is_cancelled_and_a_part_still_runs():
-    """A node of an earlier version may end that part, and tells nobody; the cleaning up would wait for long."""
+    """Should the end of that part be no news, the cleaning up would wait for long."""
     flow = Flow(step("a"), step("clean", "a", always=True))
     assert flow.tell(("", S.CANCELLED)).look_s == LOOK_S
     assert flow.tell(("a", S.CANCELLED)).look_s == LOOK_S
@@ -174,7 +174,7 @@ def test_it_is_looked_at_as_often_when_it_is_cancelled_and_a_part_still_runs():
 
 
 def test_one_that_failed_is_looked_at_soon_for_it_may_have_been_cancelled_and_nobody_told():
-    """By a leader of an earlier version, when its time was up: what waits for the failed step would wait for long."""
+    """Before a migration, when its time was up: what waits for the failed step would wait for long."""
     flow = Flow(step("a"), step("b", "a"))
     assert flow.tell(("a", S.FAILED)).look_s == LOOK_S
     move = flow.tell(states={"f": S.CANCELLED, "f~a": S.FAILED})

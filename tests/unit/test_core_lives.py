@@ -30,7 +30,7 @@ def test_an_end_is_proven_where_the_process_would_be_seen(space, started, ended)
     f"ab12..{HERE}.5", f"ab12.{HERE}.99999999999.5", f"ab12.{HERE}.٣.5",
 ])
 def test_a_boot_id_that_tells_no_process_proves_nothing(boot_id):
-    """Such as an older node's, or a spoiled one; pid 0 and below would stand for groups of processes."""
+    """Some systems tell none, and one may be spoiled; pid 0 and below would stand for groups of processes."""
     assert life_of(boot_id) is None
     assert not has_ended(boot_id, HERE, lambda _: GONE)
     assert not is_seen(boot_id, HERE)

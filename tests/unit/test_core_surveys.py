@@ -25,12 +25,11 @@ class Sessions:
         for _ in range(count):
             self.open()
 
-    def open(self, *, noted: bool = True) -> None:
+    def open(self) -> None:
         self.last += 1
         session = SessionId(self.last)
         self.views[session] = SessionView(session, NodeInfo(f"n{session}", f"b{session}"), 0, 5.0, ())
-        if noted:
-            self.note(session)
+        self.note(session)
 
     def note(self, session: SessionId) -> None:
         self.number += 1
@@ -74,13 +73,6 @@ def test_what_is_kept_is_what_a_full_survey_shows(acts):
             store.end(at)
         else:
             store.open()
-
-
-def test_a_session_that_came_without_a_note_is_noticed():
-    store = Sessions(3)
-    kept = merge(Kept(), store.survey(known=0))
-    store.open(noted=False)
-    assert merge(kept, store.survey(known=kept.number)) is None
 
 
 def read(store, surveys, *, counters=False):

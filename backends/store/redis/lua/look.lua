@@ -21,5 +21,4 @@ comes(P .. 'expiring')
 
 local guard = note_row(CALL('HGET', P .. 'notes:guard', 'cron'))
 local entries = guard and exactly(guard[1]) or ''
-local all, all_note = views()
-return answer(all, ready, due and math.max(0, due - NOW) or -1, shelved, entries, STORE[8] and all_note and WRITES or 0)
+return answer(views(), ready, due and math.max(0, due - NOW) or -1, shelved, entries, STORE[8] and WRITES or 0)

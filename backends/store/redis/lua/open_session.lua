@@ -9,7 +9,7 @@ if held then
     local more = raised(key, A[5])
     wrote()
     CALL('HINCRBY', key, 'counter', 1)
-    CALL('HSET', key, 'ttl', A[4], 'info', A[3], 'known', A[8], 'heard', NOW, 'notes', 1)
+    CALL('HSET', key, 'ttl', A[4], 'info', A[3], 'known', A[8], 'heard', NOW)
     note(held)
     replace_pools(held, A[5])
     if more then wake(true) end
@@ -24,7 +24,7 @@ SET.session = session
 wrote()
 CALL('DEL', key, key .. ':a', key .. ':r', key .. ':q', key .. ':c')
 CALL('HSET', key, 'node', A[1], 'boot', A[2], 'info', A[3], 'ttl', A[4], 'counter', 0, 'alone', 0, 'host', A[6],
-  'pid', A[7], 'known', A[8], 'heard', NOW, 'notes', 1)
+  'pid', A[7], 'known', A[8], 'heard', NOW)
 CALL('HSET', P .. 'sessions', A[1], session)
 CALL('HSET', P .. 'nodes', session, A[1])
 replace_pools(session, A[5])

@@ -2,7 +2,7 @@
 -- A: {bytes to free, jobs to look at, at most}. Takes their arguments from completed and cancelled jobs, which nobody runs
 -- again, the oldest first; state, result and history stay. How many bytes that freed, and whether there may be more.
 local size, from = CALL('LLEN', P .. 'finished'), tonumber(CALL('HGET', KEYS[1], 'spared') or '') or 0
-if from > size then from = 0 end  -- an older leader has pruned since, and did not count
+if from > size then from = 0 end  -- a migrated store may have been pruned without this count
 local refs = CALL('LRANGE', P .. 'finished', from, from + A[2] - 1)
 local freed, seen, bare = 0, 0, {}
 for _, ref in ipairs(refs) do

@@ -20,5 +20,4 @@ if known and noted and known >= noted then
   return answer(changed_views(known), ready, shown, WRITES, CALL('HLEN', P .. 'sessions'))
 end
 if not known ~= not noted then have_noted(known) end
-local all, all_note = views()
-return answer(all, ready, shown, known and all_note and WRITES or 0, false)
+return answer(views(), ready, shown, known and WRITES or 0, false)

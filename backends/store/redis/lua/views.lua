@@ -7,20 +7,18 @@ local function live_sessions()
   return list
 end
 
--- Of these sessions; and whether all their nodes note what they change.
 local function views_of(sessions)
-  local list, drained, all_note = {}, {}, true
+  local list, drained = {}, {}
   for _, node in ipairs(CALL('HKEYS', P .. 'notes:draining')) do drained[node] = 1 end
   for _, session in ipairs(sessions) do
     local key = P .. 's:' .. session
-    local s = CALL('HMGET', key, 'node', 'info', 'counter', 'ttl', 'pools', 'alone', 'notes')
+    local s = CALL('HMGET', key, 'node', 'info', 'counter', 'ttl', 'pools', 'alone')
     if s[1] then
       list[#list + 1] = {session, s[2] or '', tonumber(s[3] or '') or 0, tonumber(s[4] or '') or 0, s[5] or '',
         tonumber(s[6] or '') or 0, drained[s[1]] or 0, CALL('HGETALL', key .. ':q')}
-      all_note = all_note and s[7]
     end
   end
-  return list, all_note
+  return list
 end
 
 local function views()
@@ -28,7 +26,7 @@ local function views()
 end
 
 -- For a leader that keeps the views, each act notes whose it changes: `changed` has these sessions by the write that did
--- so, since the write `noted` of the store's row. Nodes of 0.1.0 note nothing. This begins or ends that.
+-- so, since the write `noted` of the store's row. This begins or ends that.
 local function have_noted(begins)
   even_when_full()
   CALL('DEL', P .. 'changed')
@@ -46,5 +44,5 @@ local function changed_views(known)
   for i, one in ipairs(CALL('ZRANGEBYSCORE', P .. 'changed', string.format('(%.0f', known), '+inf')) do
     list[i] = tonumber(one)
   end
-  return (views_of(list))
+  return views_of(list)
 end
