@@ -131,6 +131,10 @@ class SchemaTooNew(StoreError):
     """Raised when the database was migrated by a newer callboard; upgrade this one."""
 
 
+class SchemaTooOld(StoreError):
+    """Raised when the store has an older format, or is half migrated; run `callboard migrate`."""
+
+
 class StoreReset(StoreError):
     """Raised when the store is not the one that this node opened: it was emptied or replaced."""
 

@@ -1,4 +1,4 @@
-"""Makes the files that are drawn from the code: pages of docs/, two examples, and the tables of a new SQLite file.
+"""Makes the files that are drawn from the code: pages of docs/, and two examples.
 
 A test of each says when it is out of date.
 """
@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from callboard.backends.store.sql.migrate import first_script
-from callboard.backends.store.sql.statements import FIRST
 from callboard.cli.reference import OPTIONS_HEAD, options_table, reference_page
 from callboard.cli.starters import example_container, example_unit
 from callboard.core.lifecyclepage import document
@@ -25,8 +23,7 @@ def jobs_page() -> str:
 
 PAGES = {"jobs.md": jobs_page, "reference.md": reference_page, "internals/lifecycle.md": document,
          "../examples/deployment/callboard.service": example_unit,
-         "../examples/deployment/Containerfile": example_container,
-         f"../backends/store/sql/{FIRST}": first_script}
+         "../examples/deployment/Containerfile": example_container}
 
 
 def main() -> None:

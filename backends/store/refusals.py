@@ -5,7 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import seconds
-from callboard.core.errors import Conflict, InvalidArgument, NotFound, SessionEnded, StaleEpoch, StoreError, TermRefused
+from callboard.core.errors import (
+    Conflict,
+    InvalidArgument,
+    NotFound,
+    SchemaTooNew,
+    SchemaTooOld,
+    SessionEnded,
+    StaleEpoch,
+    StoreError,
+    TermRefused,
+)
 from callboard.core.rank import AGING_STRICT_S
 from callboard.core.records import JobState, PoolView, QueueLimits
 
@@ -124,3 +134,28 @@ def spoiled(what: str) -> StoreError:
     """The store's own record, on which all acts depend, can't be ours."""
     return StoreError(f"the job store's own record says {what}, which callboard never writes: another program changed "
                       "it, or the disk is failing; restore the store from a copy")
+
+
+def too_old(name: str, *, begun: bool) -> SchemaTooOld:
+    """The store has the format of an older version; begun: a migration of it has not ended."""
+    if begun:
+        return SchemaTooOld(f"job store {name}: it is half migrated; wait for `callboard migrate`, or run it again")
+    return SchemaTooOld(f"job store {name}: it has the format of an older version; stop all nodes, take a backup, and "
+                        "run `callboard migrate`")
+
+
+def too_new(name: str, has: int, known: int) -> SchemaTooNew:
+    """A newer version has changed what this one needs."""
+    return SchemaTooNew(f"job store {name}: has schema version {has}, this callboard knows {known}; upgrade callboard "
+                        "on this machine")
+
+
+def unreadable_version(name: str) -> StoreError:
+    """Where its version should be stands no number."""
+    return StoreError(f"job store {name}: its schema version can't be read; restore it from a copy")
+
+
+def may_not_create(name: str, cause: BaseException) -> StoreError:
+    """The database has no tables, and its user no right to make them."""
+    return StoreError(f"job store {name}: its tables are missing, and this user may not make them; run `callboard "
+                      "migrate` as a user who may", cause=cause)

@@ -9,10 +9,12 @@ from importlib import import_module
 from typing import Any
 
 from django.apps import AppConfig
+from django.core.management.base import CommandError
 from django.db.models import Model
 from django.db.models.signals import post_migrate
 
 from callboard.connections import default_from
+from callboard.core.errors import SchemaTooOld
 from callboard.core.registry import registry
 
 registry.refuse_rows(Model)  # here, for jobs may be defined before the app is ready
@@ -41,9 +43,15 @@ def make_tables(using: str | None = None, **_: Any) -> None:
     """Make the store's tables where it is in one of Django's databases; after `manage.py migrate` if it is in that one.
 
     A first push within a transaction could not, nor does a store take a SQLite file of others without being told.
+
+    Raises:
+        CommandError: Raised for a store of an older version: nodes have to be stopped for that, so it is not done here.
     """
     from callboard.django import conf  # noqa: PLC0415 - as above
-    from callboard.stores import migrate_store  # noqa: PLC0415 - loads SQLAlchemy
+    from callboard.stores import migrate_store  # noqa: PLC0415 - as above
 
     if not conf.in_tests() and (store := conf.store()).alias is not None and using in (None, store.alias):
-        migrate_store(store.url)
+        try:
+            migrate_store(store.url)
+        except SchemaTooOld as error:
+            raise CommandError(error.message.replace("`callboard ", "`manage.py callboard ")) from error

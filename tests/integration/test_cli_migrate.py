@@ -7,7 +7,8 @@ import sqlite3
 import pytest
 from clikit import Place
 from servers import shared
-from test_migrations import as_it_is, asked, upgrade_to
+from stored_data import load
+from test_migrations import as_it_is, asked
 
 
 @pytest.fixture
@@ -40,8 +41,9 @@ def tables(path):
 
 
 def test_a_store_without_tables_is_refused_in_one_line(place):
-    done = place.run("migrate", "--store", "redis://localhost:1/0")
-    assert (done.code, len(done.err.splitlines())) == (2, 1)
+    for args in (("--sql", "--store", "redis://localhost:1/0"), ("--store", "memory://")):
+        done = place.run("migrate", *args)
+        assert (done.code, len(done.err.splitlines())) == (2, 1)
 
 
 def test_another_applications_file_is_shared_when_it_is_migrated(place):
@@ -96,12 +98,15 @@ def test_a_drain_is_taken_back_where_there_was_never_a_node(place):
     assert place.run("drain", "n1").code == 3, "that order would be lost"
 
 
-def test_who_only_looks_changes_no_tables_that_older_nodes_work_with(place, store):
-    upgrade_to(store, "0003")
-    assert "has tables of an older version" in place.ok("doctor")
-    for command in LOOKS:
+def test_only_migrate_changes_the_tables_of_an_older_version(place, store):
+    load(store.partition(":")[0], store)
+    done = place.run("doctor")
+    assert (done.code, "has tables of an older version" in done.out) == (1, True), done
+    for command in (*LOOKS, ("push", "send_email", "--arg", "to=x")):
         done = place.run(*command)
-        assert (done.code, "run `callboard migrate` first" in done.err) == (1, True), done
-    assert asked(store, "SELECT version_num FROM callboard_schema") == [("0003",)]
+        assert (done.code, "run `callboard migrate`" in done.err, len(done.err.splitlines())) == (1, True, 1), done
+    assert asked(store, "SELECT version_num FROM callboard_schema") == [("0005",)]
+    said = place.ok("migrate")
+    assert "it is current now" in said
+    assert "not carried over" in said
     place.push("send_email", "--arg", "to=x")
-    place.ok("status")

@@ -7,7 +7,6 @@ import sys
 from importlib.metadata import version
 
 HEAVY = {
-    "alembic",
     "aiohttp",
     "click",
     "consul",

@@ -11,11 +11,8 @@ from mariadbkit import asked, at, connect, database, job, prepare_nothing
 
 from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.store.sql import open_mariadb
+from callboard.backends.store.sql.creation import schema_statements
 from callboard.backends.store.sql.mariadb import schema
-from callboard.backends.store.sql.mariadb.address import parse_address
-from callboard.backends.store.sql.mariadb.connection import connect as connect_ours
-from callboard.backends.store.sql.mariadb.migrating import migrate
-from callboard.backends.store.sql.migrations import mariadb as ddl
 from callboard.backends.store.sql.options import SqlStoreOptions
 from callboard.backends.store.sql.versions import SCHEMA_VERSION
 from callboard.core.errors import SchemaTooNew, StoreError, StoreReset, StoreUnavailable
@@ -74,57 +71,17 @@ def test_a_prefix_keeps_installations_apart():
         assert {name.partition("_")[0] for name in tables(url)} == {"callboard", "other"}
 
 
-@pytest.mark.parametrize("done", range(1, len(ddl.FIRST), 3))
-def test_a_migration_that_ended_in_its_middle_is_run_again(done: int):
+@pytest.mark.parametrize("done", [1, 2, 9, -1])
+def test_tables_that_were_made_in_part_are_made_to_the_end(done: int):
     with database(prepare_nothing) as url:
         connection = connect(url)
         with connection.cursor() as cursor:
-            for statement in ddl.FIRST[:done]:
+            for statement in schema_statements("mariadb")[:done]:
                 cursor.execute(statement)
         connection.close()
         store = open_mariadb(url)
         assert store.push([job("a")]).new == 1
         store.close()
-
-
-def test_a_version_that_ended_in_its_middle_keeps_what_the_one_before_had():
-    with database(prepare_nothing) as url:
-        where = parse_address(url)
-        raw = connect_ours(where)
-        migrate(raw, where, "callboard_", "0002")
-        with raw.cursor() as cursor:
-            cursor.execute("INSERT INTO callboard_jobs (id, queue, state, has_failed_hook, priority, rank, due_ms, "
-                           "pushed_ms, name, body) VALUES ('old', 'q', 1, 0, 0, 1, 1, 1, 'app.work', x'81a16180')")
-            cursor.execute("INSERT INTO callboard_queues (queue) VALUES ('q')")
-            cursor.execute("INSERT INTO callboard_counts VALUES ('q', 0, 0, 1, 0, 0, 0, 0, 0, 0)")
-            for statement in ddl.LIFE[:1]:
-                cursor.execute(statement)
-        raw.close()
-        store = open_mariadb(url)
-        assert store.job("old") is not None
-        assert store.counts(["q"])[0].ready == 1
-        store.close()
-
-
-def test_processes_that_open_it_at_once_migrate_it_once():
-    with database(prepare_nothing) as url:
-        errors: list[BaseException] = []
-        barrier = threading.Barrier(4, timeout=WAIT_S)
-
-        def run() -> None:
-            barrier.wait()
-            try:
-                open_mariadb(url).close()
-            except BaseException as error:  # noqa: BLE001 - told below
-                errors.append(error)
-
-        threads = [threading.Thread(target=run) for _ in range(4)]
-        for thread in threads:
-            thread.start()
-        for thread in threads:
-            thread.join(WAIT_S)
-        assert errors == []
-        assert len(asked(url, "SELECT * FROM callboard_schema")) == 1
 
 
 def test_a_newer_schema_is_refused():

@@ -14,13 +14,14 @@ from kit import ROOT, eventually
 from postgresqlkit import WAIT_S, edit, opened
 from servers import shared
 from sqlitekit import job, lead, node, outcome, run
+from stored_data import load
 
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
-from callboard.backends.store.sql.postgresql.migrating import migrate
 from callboard.core.errors import InvalidArgument
 from callboard.core.records import JobState
-from callboard.stores import migrate_store, migration_sql, tables_of
+from callboard.migration import migrate_all
+from callboard.stores import migration_sql, tables_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -79,10 +80,10 @@ def test_the_manuals_rights_cover_the_tables_of_later_migrations(url: str):
     """Its SQL is run by the tables' owner, on those of an older version."""
     manual = re.search(r"```sql\n(CREATE ROLE .*?)```", (ROOT / "docs" / "stores.md").read_text(), re.DOTALL)
     at, role = urlsplit(url), f"worker_{urlsplit(url).path[-12:]}"
-    migrate(PostgresqlAddress(url, 5.0), "callboard_", "0002")
+    load("postgresql", url)
     edit(url, *manual[1].replace("worker", role).replace("'...'", "'few-rights'").split(";\n")[:-1])
     try:
-        migrate_store(url)
+        migrate_all(url, None, print)
         few = urlunsplit(at._replace(netloc=f"{role}:few-rights@{at.hostname}:{at.port}"))
         with closing(opened(few)) as store, closing(PostgresqlCluster(few)) as cluster:
             assert store.push([job("a", unique="k")]).new == 1
@@ -97,39 +98,15 @@ def waiting(url: str) -> int:
                      "(SELECT oid FROM pg_database WHERE datname = current_database())")[0][0]
 
 
-def test_a_migration_and_a_nodes_transaction_never_wait_for_each_other(url: str):
-    """The node's has read a table that the migration changes late, and then wants one that is changed early."""
-    migrate(PostgresqlAddress(url, 5.0), "callboard_", "0009")
+def test_a_migration_and_a_programs_transaction_never_wait_for_each_other(url: str):
+    """The program's has read a table that the migration changes late, and then wants one that is changed early."""
+    load("postgresql", url)
     with ThreadPoolExecutor(1) as aside, psycopg.connect(url) as of_node:
         of_node.execute("SELECT * FROM callboard_store")
         of_node.execute("SELECT * FROM callboard_sessions")
-        migrated = aside.submit(migrate_store, url)
+        migrated = aside.submit(migrate_all, url, None, print)
         eventually(lambda: waiting(url) == 1, WAIT_S, "a lock that is waited for")
-        assert of_node.execute("SELECT * FROM callboard_queues").fetchall() == []
+        assert of_node.execute("SELECT * FROM callboard_queues").fetchall()
         of_node.commit()
         migrated.result(WAIT_S)
     assert tables_of(url) == "current"
-
-
-def test_nodes_go_on_while_a_migration_waits_for_a_long_transaction(url: str):
-    migrate(PostgresqlAddress(url, 5.0), "callboard_", "0009")
-    with ThreadPoolExecutor(1) as aside, psycopg.connect(url) as callers, psycopg.connect(url) as of_node:
-        callers.execute("SELECT * FROM callboard_store")
-        migrated = aside.submit(migrate_store, url)
-        eventually(lambda: waiting(url) == 1, WAIT_S, "a lock that is waited for")
-        assert len(of_node.execute("SELECT * FROM callboard_store").fetchall()) == 1, "after a short try"
-        of_node.commit()
-        assert not migrated.done()
-        callers.commit()
-        migrated.result(WAIT_S)
-
-
-def test_a_migration_waits_for_other_tables_as_long_as_for_its_first(url: str):
-    migrate(PostgresqlAddress(url, 5.0), "callboard_", "0004")
-    with ThreadPoolExecutor(1) as aside, psycopg.connect(url) as other:
-        other.execute("SELECT * FROM callboard_desired")
-        migrated = aside.submit(migrate_store, url)
-        with pytest.raises(TimeoutError):
-            migrated.result(1.5)
-        other.commit()
-        migrated.result(WAIT_S)

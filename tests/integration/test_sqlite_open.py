@@ -1,7 +1,6 @@
 """Opening a SQLite store: what is created, and a clear error for each file that can't be one."""
 
 import os
-import re
 import sqlite3
 import stat
 import sys
@@ -12,10 +11,9 @@ import pytest
 from kit import require
 from sqlitekit import QUICK, edit, job, opened, output_of, program
 
-from callboard.backends.store.sql import tables_of, versions
-from callboard.backends.store.sql.migrate import upgrade
+from callboard.backends.store.sql import tables_of
+from callboard.backends.store.sql.creation import schema_statements
 from callboard.backends.store.sql.sqlite import schema
-from callboard.backends.store.sql.statements import first_statements
 from callboard.core.errors import InvalidArgument, SchemaTooNew, StoreError, StoreReset, StoreUnavailable
 from callboard.core.records import JobState
 
@@ -46,7 +44,7 @@ import sys
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import open_sqlite
 open_sqlite(sys.argv[1], clock=SystemClock()).close()
-print([name for name in ("sqlalchemy", "alembic") if name in sys.modules])
+print([name for name in ("sqlalchemy", "callboard.backends.store.migration") if name in sys.modules])
 """
     with program(code, path) as process:
         assert output_of(process).strip() == "[]"
@@ -72,7 +70,6 @@ def test_many_processes_open_a_fresh_file_at_the_same_moment(path):
 import sys
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import open_sqlite
-import callboard.backends.store.sql.migrate
 print("ready", flush=True)
 sys.stdin.readline()
 store = open_sqlite(sys.argv[1], clock=SystemClock())
@@ -173,57 +170,16 @@ def test_a_migration_under_a_running_node_is_noticed(path):
     store.close()
 
 
-def make(path, revision):
-    """A file as an older callboard left it."""
-    with closing(sqlite3.connect(path, isolation_level=None)) as connection:
-        connection.execute("BEGIN IMMEDIATE")
-        upgrade(connection, revision)
-        connection.execute("COMMIT")
-
-
-def test_an_older_schema_is_migrated(path):
-    make(path, "0001")
-    store = opened(path)
-    store.push([job("a")])
-    store.close()
-    with closing(sqlite3.connect(path)) as connection:
-        assert connection.execute("SELECT version_num FROM callboard_schema").fetchall() == [
-            (f"{versions.SCHEMA_VERSION:04}",)]
-        assert connection.execute("SELECT schema_version FROM callboard_store").fetchone() == (versions.NEEDS_VERSION,)
-
-
-def test_a_new_file_has_what_the_oldest_has_when_migrated(path, tmp_path):
-    def content(file):
-        schema.prepare(str(file), QUICK.busy_s)
-        with closing(sqlite3.connect(file)) as connection:
-            return [" ".join(re.sub("'[0-9a-f]{32}'", "an id", line).split()) for line in connection.iterdump()]
-
-    make(path, "0001")
-    assert content(tmp_path / "new.db") == content(path)
-
-
-@pytest.mark.parametrize("begun", [None, "0001"])
-def test_a_migration_that_fails_leaves_what_was_there(path, monkeypatch, begun):
-    def tables():
-        with closing(sqlite3.connect(path)) as connection:
-            return connection.execute("SELECT sql FROM sqlite_schema").fetchall()
-
-    def fail_first():
-        yield from first_statements()
+def test_tables_are_made_all_or_not_at_all(path, monkeypatch):
+    def fail_at_the_end(*arguments):
+        yield from schema_statements(*arguments)
         raise RuntimeError("planted")
 
-    def fail_later(connection, **options):
-        upgrade(connection, **options)
-        raise RuntimeError("planted")
-
-    if begun:
-        make(path, begun)
-    before = tables()
-    monkeypatch.setattr("callboard.backends.store.sql.sqlite.schema.first_statements", fail_first)
-    monkeypatch.setattr("callboard.backends.store.sql.migrate.upgrade", fail_later)
+    monkeypatch.setattr(schema, "schema_statements", fail_at_the_end)
     with pytest.raises(RuntimeError, match="planted"):
         opened(path)
-    assert tables() == before
+    with closing(sqlite3.connect(path)) as connection:
+        assert connection.execute("SELECT sql FROM sqlite_schema").fetchall() == []
     monkeypatch.undo()
     opened(path).close()
 

@@ -21,7 +21,6 @@ from servers.packages import Missing, Recipe, find
 FOLDERS = {"bootstrap": "callboard"} | {name: f"callboard/{name}" for name in ("core", "backends", "actors")}
 NEWER = {"3.13": "trixie", "3.14": "forky"}
 """Pythons that Debian has in later releases."""
-# Migrations are scripts that Alembic runs, not modules to import.
 IMPORT_ALL = """
 import django, importlib, pkgutil, callboard
 from django.conf import settings
@@ -29,7 +28,7 @@ settings.configure(SECRET_KEY="x", INSTALLED_APPS=["django.contrib.admin", "djan
                                    "django.contrib.contenttypes", "django.contrib.messages"])
 django.setup()
 assert not callboard.__file__.startswith({tree!r}), callboard.__file__
-names = [m.name for m in pkgutil.walk_packages(callboard.__path__, "callboard.") if ".migrations" not in m.name]
+names = [m.name for m in pkgutil.walk_packages(callboard.__path__, "callboard.")]
 elsewhere = ("callboard.backends.system.macos", "callboard.backends.system.windows")  # tests/systems loads these
 for name in [name for name in names if not name.startswith(elsewhere)]:
     importlib.import_module(name)

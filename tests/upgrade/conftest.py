@@ -66,8 +66,7 @@ def old_url(kind, release, empty_url):
 @pytest.fixture
 def url(old_url):
     """The same after `callboard migrate`."""
-    if not old_url.startswith("redis"):
-        say("migrate")
+    say("migrate")
     return old_url
 
 

@@ -30,8 +30,10 @@ if TYPE_CHECKING:
 ROOM_BYTES: Final = 8 << 20
 """What is freed at once, at least, where a push finds the server's memory full: the next ones need not ask again."""
 _LOOK_AT: Final = 2_000
-SCHEMA: Final = 1
-"""The layout of the keys; a store with a higher one belongs to a newer callboard."""
+SCHEMA: Final = 2
+"""The layout of the keys. A version that only adds leaves it as it is: no other number may work on a store."""
+UNDER_WAY: Final = 1002
+"""Stands for it while `callboard migrate` carries a store over."""
 
 
 class Refusal(Exception):

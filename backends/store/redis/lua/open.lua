@@ -3,6 +3,10 @@ local A = cmsgpack.unpack(ARGV[1])
 if redis.replicate_commands then redis.replicate_commands() end
 local id = redis.call('HGET', KEYS[1], 'id')
 if not id then
+  -- The cluster of schema 1 had this hash and read no schema. A key of another type keeps it from making a second one.
+  local cluster = string.sub(KEYS[1], 1, -6) .. 'cluster'
+  if redis.call('TYPE', cluster).ok == 'hash' then return cmsgpack.pack({0, 0, '', 1}) end
+  redis.call('SET', cluster, 'in notes')
   id = A[1]
   redis.call('HSET', KEYS[1], 'id', id, 'schema', A[2], 'writes', 1)
 end

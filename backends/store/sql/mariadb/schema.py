@@ -1,22 +1,25 @@
-"""Opening a database: look whether the server does, bring the schema up to date."""
+"""Opening a database: look whether the server does, make its tables where it has none."""
 
 from __future__ import annotations
 
 import re
-from contextlib import closing
+from contextlib import closing, contextmanager
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pymysql.constants import ER
 from pymysql.err import MySQLError
 
+from callboard.backends.store import refusals
+from callboard.backends.store.sql.creation import schema_statements
 from callboard.backends.store.sql.mariadb.connection import connect
 from callboard.backends.store.sql.mariadb.errors import code_of, translate
 from callboard.backends.store.sql.statements import PREFIX
-from callboard.backends.store.sql.versions import SCHEMA_VERSION, VERSION_TABLE
-from callboard.core.errors import SchemaTooNew, StoreError, StoreUnavailable
+from callboard.backends.store.sql.versions import Versions, has_tables, readable_versions
+from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
     from typing import Any
 
     from callboard.backends.store.sql.mariadb.address import MariadbAddress
@@ -28,6 +31,8 @@ PACKET_MIN_BYTES: Final = 8 << 20
 """The server takes messages of at least this size: a job's body of 1 MiB is twice as long in a statement."""
 MIGRATION_TIMEOUT_S: Final = 3_600
 """Large tables take their time."""
+DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
+                           ER.SPECIFIC_ACCESS_DENIED_ERROR})
 _VERSION: Final = re.compile(r"(\d+)\.(\d+)\.\d+.*MariaDB", re.IGNORECASE)
 _SERVER: Final = "SELECT @@version, @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@binlog_format"
 
@@ -48,33 +53,34 @@ class Server(NamedTuple):
 
 
 def prepare(address: MariadbAddress, wait_s: float, prefix: str = PREFIX) -> Server:
-    """Make the database a store of this version; another process may be doing the same.
+    """Make the database a store, unless it is one; another process may be doing the same.
 
     Args:
         address: the database, which exists.
-        wait_s: how long to wait for another process's migration at most.
+        wait_s: how long to wait for another process that makes the tables.
         prefix: what the tables' names begin with.
 
     Raises:
         StoreUnavailable: Raised when the server can't be reached, or does not do; the message says why.
+        SchemaTooOld: Raised when `callboard migrate` has to carry it over.
         SchemaTooNew: Raised when a newer callboard migrated it.
         StoreError: Raised when the tables are none of ours, or this user may not make them.
     """
     try:
         with closing(connect(address)) as raw:
             server = _look(raw, address.name)
-            if _version(raw, address.name, prefix) < SCHEMA_VERSION:
-                _migrate(address, wait_s, prefix)
+            if not has_tables(address.name, versions_at(raw, address.name, prefix)):
+                _create(address, wait_s, prefix)
             return server
     except (MySQLError, OSError) as error:
         raise translate(error, address.name) from error
 
 
-def version(address: MariadbAddress, prefix: str = PREFIX) -> int:
-    """Of the schema; 0: there is none. Raises as `prepare`."""
+def version(address: MariadbAddress, prefix: str = PREFIX) -> Versions:
+    """What the database says of itself. Arguments as for `prepare`."""
     try:
         with closing(connect(address)) as raw:
-            return _version(raw, address.name, prefix)
+            return versions_at(raw, address.name, prefix)
     except (MySQLError, OSError) as error:
         raise translate(error, address.name) from error
 
@@ -101,37 +107,54 @@ def _look(raw: Raw, name: str) -> Server:
     return Server(version, packet_max_bytes, flush == 1, galera)
 
 
-def _version(raw: Raw, name: str, prefix: str) -> int:
-    """0: there is none of ours yet."""
+def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
+    """As `version`, on this connection. Raises what the driver raises."""
     try:
-        found = _ask(raw, f"SELECT version_num FROM {VERSION_TABLE.replace(PREFIX, prefix)}")  # noqa: S608 - a checked name
+        has = _ask(raw, f"SELECT version_num FROM {prefix}schema")  # noqa: S608 - a checked name
     except MySQLError as error:
         if code_of(error) == ER.NO_SUCH_TABLE:
-            return 0
+            return Versions()
         raise
-    if not found:
-        return 0  # a first migration that ended in its middle
-    if len(found) != 1 or not str(found[0][0]).isdecimal():
-        raise StoreError(f"job store {name}: its schema version can't be read; restore the database from a copy")
-    version = int(found[0][0])
-    if version > SCHEMA_VERSION:
-        needs = _ask(raw, f"SELECT schema_version FROM {prefix}store")  # noqa: S608 - a checked name
-        if not needs or needs[0][0] > SCHEMA_VERSION:
-            raise SchemaTooNew(f"job store {name}: has schema version {version}, this callboard knows {SCHEMA_VERSION};"
-                               " upgrade callboard on this machine")
-    return version
+    if not has:
+        return Versions()  # who made the tables has not come to the end
+    needs = _ask(raw, f"SELECT schema_version FROM {prefix}store")  # noqa: S608 - as above
+    return readable_versions(name, [row[0] for row in has], [row[0] for row in needs])
 
 
-def _migrate(address: MariadbAddress, wait_s: float, prefix: str) -> None:
-    """Run what is missing: one process does, the others wait. Each step can be run again, for none is undone."""
+def connect_patiently(address: MariadbAddress, wait_s: float) -> Raw:
+    """A connection for work on tables: its statements take as long as they need, and wait so long for others."""
+    raw = connect(address, MIGRATION_TIMEOUT_S)
+    lock_s = round(wait_s) + 30
+    try:
+        _ask(raw, f"SET SESSION max_statement_time = 0, lock_wait_timeout = {lock_s}, innodb_lock_wait_timeout = "
+                  f"{lock_s}, idle_transaction_timeout = {lock_s}, idle_write_transaction_timeout = {lock_s}, "
+                  f"idle_readonly_transaction_timeout = {lock_s}")
+    except BaseException:
+        raw.close()
+        raise
+    return raw
+
+
+@contextmanager
+def turn(raw: Raw, address: MariadbAddress, wait_s: float, prefix: str) -> Generator[None]:
+    """Be the only one who changes these tables. After an error the turn ends with the connection."""
     lock = f"{prefix}{sha256(address.database.encode()).hexdigest()}"[:64]
-    with closing(connect(address, MIGRATION_TIMEOUT_S)) as raw:
-        ((got,),) = _ask(raw, f"SELECT GET_LOCK('{lock}', {max(1, round(wait_s))})")
-        if got != 1:
-            raise StoreUnavailable(f"job store {address.name}: another process has been migrating it for {wait_s:g} s; "
-                                   "wait, and start again")
-        if _version(raw, address.name, prefix) < SCHEMA_VERSION:
-            from callboard.backends.store.sql.mariadb.migrating import migrate  # noqa: PLC0415 - SQLAlchemy and alembic cost 0.3 s, and are rarely needed
+    if _ask(raw, f"SELECT GET_LOCK('{lock}', {max(1, round(wait_s))})") != ((1,),):
+        raise StoreUnavailable(f"job store {address.name}: another process has been changing its tables for "
+                               f"{wait_s:g} s; wait, and start again")
+    yield
+    _ask(raw, f"DO RELEASE_LOCK('{lock}')")
 
-            _ask(raw, f"SET SESSION max_statement_time = 0, SESSION lock_wait_timeout = {round(wait_s) + 30}")
-            migrate(raw, address, prefix)
+
+def _create(address: MariadbAddress, wait_s: float, prefix: str) -> None:
+    """One process makes the tables, the others wait."""
+    with closing(connect_patiently(address, wait_s)) as raw, turn(raw, address, wait_s, prefix):
+        if has_tables(address.name, versions_at(raw, address.name, prefix)):
+            return
+        try:
+            for statement in schema_statements("mariadb", prefix):
+                _ask(raw, statement)
+        except MySQLError as error:
+            if code_of(error) in DENIED:
+                raise refusals.may_not_create(address.name, error) from error
+            raise

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from django.apps import apps
 from django.conf import settings
-from django.core.management.base import BaseCommand, CommandError, SystemCheckError
+from django.core.management.base import BaseCommand, CommandError
 from django.utils.autoreload import get_child_arguments
 
 from callboard.cli.main import fail, main, run, summary
@@ -48,7 +48,7 @@ class Command(BaseCommand):
             os.environ.update(conf.variables(os.environ))
         except UsageError as error:
             sys.exit(fail("callboard", summary(error), error.exit_code))
-        except SystemCheckError as error:
+        except CommandError as error:
             sys.exit(str(error))
         main(_with_node_app(args))
 

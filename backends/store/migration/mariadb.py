@@ -1,0 +1,97 @@
+"""A migration's connection to MariaDB."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager, nullcontext, suppress
+from typing import TYPE_CHECKING, Any
+
+from pymysql.err import MySQLError
+
+from callboard.backends.store.sql.mariadb import literals
+from callboard.backends.store.sql.mariadb.address import parse_address
+from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS
+from callboard.backends.store.sql.mariadb.errors import code_of, translate
+from callboard.backends.store.sql.mariadb.schema import DENIED, connect_patiently, turn, versions_at
+from callboard.backends.store.sql.statements import PREFIX
+
+from .links import WAIT_S, denied
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Sequence
+
+    from callboard.backends.store.sql.versions import Versions
+
+
+class MariadbLink:
+    """A `links.Link`. After an error it is closed: only that ends its turn for sure."""
+
+    dialect = "mariadb"
+    schema = ""
+    surely = " LOCK IN SHARE MODE"
+    text = "CONVERT(? USING utf8mb4) COLLATE utf8mb4_nopad_bin"
+
+    def __init__(self, url: str, prefix: str) -> None:
+        """Connect."""
+        self._address = parse_address(url)
+        self.name, self.prefix = self._address.name, prefix
+        try:
+            self._raw = connect_patiently(self._address, WAIT_S)
+        except (MySQLError, OSError) as error:
+            raise translate(error, self.name) from error
+
+    @contextmanager
+    def turn(self, *, writes: bool = True) -> Generator[None]:
+        """A transaction; the turn outlasts the commits that changes of tables bring."""
+        try:
+            with turn(self._raw, self._address, WAIT_S, self.prefix) if writes else nullcontext():
+                self._send("START TRANSACTION")
+                yield
+                self._send("COMMIT")
+        except (MySQLError, OSError) as error:
+            self.close()
+            if code_of(error) in DENIED:
+                raise denied(self.name, str(error.args[-1]), error) from error
+            raise translate(error, self.name) from error
+
+    def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
+        """Run a statement; its rows."""
+        return self._send(literals.statement(statement.replace(PREFIX, self.prefix)).filled(values))
+
+    def many(self, statement: str, rows: Sequence[tuple[object, ...]]) -> None:
+        """Run a statement for each row, many in one message."""
+        for text in literals.statement(statement.replace(PREFIX, self.prefix)).for_rows(rows, MESSAGE_CHARS):
+            self._send(text)
+
+    def alter(self, statements: Sequence[str]) -> None:
+        """Change tables, and begin a new transaction."""
+        for statement in (*statements, "START TRANSACTION"):
+            self._send(statement.replace(PREFIX, self.prefix))
+
+    def outwait(self) -> None:
+        """The lock is granted when all who have read the table are done. Who may not lock has `surely` instead."""
+        try:
+            self.alter(["LOCK TABLES callboard_store WRITE", "UNLOCK TABLES"])
+        except MySQLError as error:
+            if code_of(error) not in DENIED:
+                raise
+            self.alter([])
+
+    def columns(self, table: str) -> set[str]:
+        """Of a table; none where it is not there."""
+        return {name for (name,) in self.ask(
+            "SELECT column_name FROM information_schema.columns WHERE table_schema = database() AND table_name = ?",
+            self.prefix + table)}
+
+    def versions(self) -> Versions:
+        """What the database says of itself."""
+        return versions_at(self._raw, self.name, self.prefix)
+
+    def close(self) -> None:
+        """Close the connection."""
+        with suppress(MySQLError):  # it is closed already
+            self._raw.close()
+
+    def _send(self, text: str) -> list[tuple[Any, ...]]:
+        with self._raw.cursor() as cursor:
+            cursor.execute(text)
+            return list(cursor.fetchall())

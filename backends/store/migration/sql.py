@@ -1,0 +1,178 @@
+"""A SQL store on its way. Each batch is one transaction, which also writes the ledger."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.store.sql.columns import new_version
+from callboard.backends.store.sql.creation import script
+from callboard.backends.store.sql.statements import PREFIX
+from callboard.backends.store.sql.versions import NEEDS_VERSION, SCHEMA_VERSION, UNDER_WAY
+from callboard.core.errors import StoreError
+from callboard.core.notes.values import Put
+
+from .additions import additions
+from .ledger import Ledger
+from .links import Denied
+from .run import Pulse, Report, Stage
+from .sql_parts import NOT_CARRIED, PARTS
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from .links import Link
+
+FIRST_RELEASE: Final = 5
+KIND: Final = "migration"
+ID: Final = "ledger"
+"""The note that holds the ledger."""
+_NOTE_COLUMNS: Final = frozenset({"kind", "id", "version", "line", "place", "data"})
+_FORGET: Final = f"DELETE FROM callboard_notes WHERE kind = '{KIND}' AND id = '{ID}'"  # noqa: S608 - our own words
+_THEN: Final = ("-- This is not the whole migration. With all nodes stopped and a backup taken, run it, and then\n"
+                "-- `callboard migrate`, which carries the data over: for that, rights to rows are enough.\n")
+
+
+class OldSql:
+    """A `run.OldStore` in a SQL database."""
+
+    def __init__(self, link: Link) -> None:
+        """Work through this connection."""
+        self._link = link
+        self.name = link.name
+
+    def stage(self) -> Stage:
+        """Look.
+
+        Raises:
+            StoreError: Raised when the tables are older than those of any release.
+        """
+        with self._link.turn(writes=False):
+            return self._stage()
+
+    def pulses(self) -> Mapping[str, Pulse]:
+        """Of sessions, of the cluster's members, and of its lease."""
+        link = self._link
+        try:
+            with link.turn(writes=False):
+                return self._pulses() if self._stage() is Stage.OLD else {}
+        except StoreError:
+            if self.stage() is Stage.OLD:
+                raise
+            return {}  # another migration has dropped the tables meanwhile
+
+    def begin(self) -> None:
+        """Add what is missing, and write the numbers at which every version stops."""
+        link = self._link
+        with link.turn():
+            if self._stage() is Stage.OLD:
+                link.outwait()  # first: who holds a table that is changed later must not wait for one that is changed
+                if (found := link.columns("notes")) and not found >= _NOTE_COLUMNS:
+                    raise StoreError(f"job store {self.name}: it needs a table {link.prefix}notes, and another "
+                                     "application has one of that name; rename that one. Nothing was changed")
+                link.alter(additions(link))
+                counts = {what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - our own words
+                          for what, table in NOT_CARRIED.items()}
+                self._keep(Ledger(link.versions().has, counts))
+                link.ask("UPDATE callboard_schema SET version_num = ?", f"{SCHEMA_VERSION:04}")
+                link.ask("UPDATE callboard_store SET schema_version = ?", UNDER_WAY)
+        with link.turn():
+            if self._stage() is Stage.UNDER_WAY:
+                link.outwait()
+
+    def copy_batch(self) -> Ledger | None:
+        """Copy the next entries; None when all are copied."""
+        with self._link.turn():
+            if self._stage() is not Stage.UNDER_WAY:
+                return None
+            ledger = self._ledger()
+            if ledger is None:
+                raise StoreError(f"job store {self.name}: it is half migrated, and the record of how far is gone; "
+                                 "restore the backup, and run `callboard migrate` again")
+            name = ledger.next_of([name for name, part in PARTS.items() if part.since <= ledger.source])
+            if name is None:
+                return None
+            ledger = ledger.copy(name, PARTS[name].read(self._link, ledger.cursor), self._write)
+            self._keep(ledger)
+            return ledger
+
+    def finish(self) -> None:
+        """Let this version in."""
+        with self._link.turn():
+            self._link.ask("UPDATE callboard_store SET schema_version = ? WHERE schema_version = ?", NEEDS_VERSION,
+                           UNDER_WAY)
+
+    def remove_old(self) -> Report | None:
+        """Drop the old tables; where this user may not, they stay, and the report names them."""
+        link = self._link
+        with link.turn(writes=False):
+            ledger = self._ledger()
+        if ledger is None:
+            return None
+        with suppress(Denied):
+            with link.turn():
+                if self._ledger() is not None:
+                    link.alter(_removal(ledger))
+            return Report(ledger)
+        return Report(ledger, [link.prefix + table for table in _old_tables(ledger)])
+
+    def administrators_sql(self) -> str:
+        """What is left to do to the tables themselves, for an owner who does not run the migration; "" for nothing."""
+        link = self._link
+        with link.turn(writes=False):
+            stage = self._stage()
+            if stage in {Stage.OLD, Stage.UNDER_WAY}:
+                head, statements = _THEN, additions(link)
+            elif stage is Stage.CARRIED and (ledger := self._ledger()) is not None:
+                head, statements = "-- What these tables had is carried over.\n", _removal(ledger)
+            else:
+                return ""
+        text = "".join(f"{statement};\n" for statement in statements).replace(PREFIX, link.prefix)
+        return head + (text and script(link.dialect, text, link.schema))
+
+    def close(self) -> None:
+        """Close its connection."""
+        self._link.close()
+
+    def _stage(self) -> Stage:
+        found = self._link.versions()
+        if not found.has:
+            return Stage.EMPTY
+        if found.has < FIRST_RELEASE:
+            raise StoreError(f"job store {self.name}: has schema version {found.has}, which no release wrote; have "
+                             "callboard 0.1.0 open it first")
+        if found.old:
+            return Stage.UNDER_WAY if found.needs == UNDER_WAY else Stage.OLD
+        return Stage.CURRENT if self._ledger() is None else Stage.CARRIED
+
+    def _pulses(self) -> dict[str, Pulse]:
+        ask = self._link.ask
+        pulses = {f"session {session}": Pulse(f"node {node}", counter, ttl_s) for session, node, counter, ttl_s in ask(
+            "SELECT session, node, counter, ttl_s FROM callboard_sessions WHERE ended_ms IS NULL")}
+        members = {boot_id: Pulse(f"node {node}", start_s, ttl_s) for boot_id, node, start_s, ttl_s in ask(
+            "SELECT boot_id, node, start_s, ttl_s FROM callboard_cluster_nodes")}
+        for owner, start_s, ttl_s in ask("SELECT owner, start_s, ttl_s FROM callboard_cluster WHERE owner <> ''"):
+            pulses["lease"] = Pulse(members[owner].holder if owner in members else f"leader {owner}", start_s, ttl_s)
+        return pulses | {f"member {boot_id}": pulse for boot_id, pulse in members.items()}
+
+    def _ledger(self) -> Ledger | None:
+        found = self._link.ask("SELECT data FROM callboard_notes WHERE kind = ? AND id = ?", KIND, ID)
+        return Ledger.read(self.name, found[0][0]) if found else None
+
+    def _keep(self, ledger: Ledger) -> None:
+        self._link.ask(_FORGET)
+        self._write([Put(KIND, ID, ledger.packed())])
+
+    def _write(self, puts: Sequence[Put]) -> None:
+        version = new_version()
+        self._link.many("INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)",
+                        [(put.kind, put.id, version, put.line, put.place, put.data) for put in puts])
+
+
+def _old_tables(ledger: Ledger) -> list[str]:
+    """Only those that the store's version had: a table of another such name is another application's."""
+    return [table for part in PARTS.values() if part.since <= ledger.source for table in part.tables]
+
+
+def _removal(ledger: Ledger) -> list[str]:
+    return [*(f"DROP TABLE IF EXISTS callboard_{table}" for table in _old_tables(ledger)), _FORGET]

@@ -1,0 +1,28 @@
+"""What makes a store's tables: one file for each database, in schemas/."""
+
+from __future__ import annotations
+
+from callboard.backends.ownfiles import files
+
+from .statements import PREFIX
+from .versions import NEEDS_VERSION, SCHEMA_VERSION
+
+
+def schema_text(dialect: str, prefix: str = PREFIX) -> str:
+    """A dialect's file with its comments, for tables whose names begin with a checked prefix."""
+    text = files(__package__ or "").joinpath("schemas", f"{dialect}.sql").read_text(encoding="utf-8")
+    return text.format(version=f"{SCHEMA_VERSION:04}", needs=NEEDS_VERSION).replace(PREFIX, prefix)
+
+
+def schema_statements(dialect: str, prefix: str = PREFIX) -> list[str]:
+    """The statements of `schema_text`, one by one."""
+    lines = [line for line in schema_text(dialect, prefix).splitlines() if line and not line.lstrip().startswith("--")]
+    return "\n".join(lines).removesuffix(";").split(";\n")
+
+
+def script(dialect: str, text: str, schema: str = "") -> str:
+    """Statements for an administrator: in one transaction where the database can, and in a checked schema if given."""
+    if dialect == "mariadb":
+        return text
+    enter = f"CREATE SCHEMA IF NOT EXISTS {schema};\nSET LOCAL search_path TO {schema};\n" if schema else ""
+    return f"BEGIN;\n{enter}\n{text}\nCOMMIT;\n"

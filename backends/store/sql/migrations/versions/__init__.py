@@ -1,1 +1,0 @@
-"""One module a version of the schema; a released one never changes."""
