@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import sqlite3
+import subprocess
+import sys
 
 import pytest
 from clikit import Place
@@ -110,3 +112,31 @@ def test_only_migrate_changes_the_tables_of_an_older_version(place, store):
     assert "it is current now" in said
     assert "not carried over" in said
     place.push("send_email", "--arg", "to=x")
+
+
+def test_what_was_left_out_is_said_in_words_and_as_json(place):
+    for name in ("words", "json"):
+        load("sqlite", f"sqlite:///{place.folder}/{name}.db")
+        asked(f"sqlite:///{place.folder}/{name}.db", "INSERT INTO callboard_desired VALUES ('q', 'far', -1, 99)")
+    assert "unreadable, and left out: orders for slots: 'q on far'" in place.ok("migrate", "--store=sqlite:///words.db")
+    told = place.run("migrate", "--json", "--store=sqlite:///json.db").json
+    assert (told["from_version"], told["carried"]["cron entries"], told["not_carried"]["members"],
+            told["unreadable_count"]) == (5, 2, 2, 1)
+
+
+def test_djangos_migrate_names_the_command_that_carries_an_old_store_over(place):
+    load("sqlite", f"sqlite:///{place.folder}/shop.db")
+    (place.folder / "site_settings.py").write_text(
+        "SECRET_KEY = 'x'\nINSTALLED_APPS = ['callboard.django']\n"
+        f"DATABASES = {{'default': {{'ENGINE': 'django.db.backends.sqlite3', 'NAME': '{place.folder}/shop.db'}}}}\n")
+
+    def manage(*args):
+        return subprocess.run([sys.executable, "-m", "django", *args], cwd=place.folder, text=True, capture_output=True,
+                              env=place.env | {"DJANGO_SETTINGS_MODULE": "site_settings"}, timeout=100, check=False)
+
+    for args in (("migrate",), ("callboard", "node")):
+        done = manage(*args)
+        assert (done.returncode, "Traceback" in done.stderr) == (1, False), done
+        assert done.stderr.endswith("run `manage.py callboard migrate`\n")
+    assert "it is current now" in manage("callboard", "migrate").stdout
+    assert manage("migrate").returncode == 0

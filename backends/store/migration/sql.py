@@ -52,14 +52,8 @@ class OldSql:
 
     def pulses(self) -> Mapping[str, Pulse]:
         """Of sessions, of the cluster's members, and of its lease."""
-        link = self._link
-        try:
-            with link.turn(writes=False):
-                return self._pulses() if self._stage() is Stage.OLD else {}
-        except StoreError:
-            if self.stage() is Stage.OLD:
-                raise
-            return {}  # another migration has dropped the tables meanwhile
+        with self._link.turn(writes=False):
+            return self._pulses() if self._stage() is Stage.OLD else {}
 
     def begin(self) -> None:
         """Add what is missing, and write the numbers at which every version stops."""

@@ -1,0 +1,371 @@
+"""`callboard migrate` step by step: interrupted anywhere, twice at once, with few rights, and on what is damaged.
+
+Whether all that the releases stored goes on working afterwards is tests/upgrade.
+"""
+
+from __future__ import annotations
+
+import itertools
+import os
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, nullcontext, suppress
+from urllib.parse import urlsplit, urlunsplit
+
+import pytest
+import redis
+from old_version import FIRST, SECOND, unpack
+from servers import shared
+from stored_data import STORES, load, text_file
+from test_migrations import RIGHTS, as_it_is, asked, execute
+
+from callboard.backends.clock import SystemClock
+from callboard.backends.store.migration import ledger, redis_parts, run, sql_parts
+from callboard.backends.store.migration.redis import OldRedis
+from callboard.backends.store.migration.sql import OldSql
+from callboard.config.addresses import with_table
+from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
+from callboard.core.notes.values import InLine
+from callboard.core.records import NewJob
+from callboard.migration import administrators_sql, migrate_all
+from callboard.stores import migrate_store, open_cluster, open_store
+
+SQL = ("sqlite", "postgresql", "mariadb")
+KINDS = ("cluster", "cron", "desired", "draining", "minute", "limit", "spent", "gated", "plan", "result", "migration")
+
+
+@pytest.fixture(autouse=True)
+def no_watching(monkeypatch):
+    """The stored nodes were killed long ago."""
+    monkeypatch.setattr(run, "WATCH_MAX_S", 0.0)
+
+
+@pytest.fixture
+def empty(kind, tmp_path):
+    """Makes contexts, each with an empty database."""
+    numbers = itertools.count()
+
+    def make():
+        if kind == "sqlite":
+            return nullcontext(f"sqlite:///{tmp_path}/{next(numbers)}.db")
+        return shared.redis_database() if kind == "redis" else shared.database(kind, as_it_is)
+
+    return make
+
+
+@pytest.fixture
+def url(kind, empty):
+    """A store of the last release."""
+    with empty() as address:
+        load(kind, address, SECOND)
+        yield address
+
+
+@pytest.fixture
+def expected(kind, empty):
+    """What a migration that nothing disturbs makes of it."""
+    with empty() as address:
+        load(kind, address, SECOND)
+        carried = migrate(address).ledger.carried
+        return carried, notes_of(address)
+
+
+@pytest.fixture
+def small_batches(monkeypatch):
+    for module, name, value in ((sql_parts, "BATCH_MAX_ROWS", 3), (sql_parts, "BATCH_MAX_BYTES", 300),
+                                (ledger, "WRITE_MAX_NOTES", 2), (redis_parts, "LARGE_MAX_FIELDS", 2)):
+        monkeypatch.setattr(module, name, value)
+
+
+def migrate(url):
+    return migrate_all(url, None, print)[0].report
+
+
+def notes_of(url):
+    with closing(open_store(url, SystemClock())) as store:
+        lines = [(kind, line) for kind in KINDS for line in store.notes([], lengths_of=kind).lengths]
+        found = store.notes([InLine(*line) for line in lines]).notes
+    return {line: [note._replace(version=0) for note in notes] for line, notes in zip(lines, found, strict=True)}
+
+
+def tables(kind, url):
+    """Each table's columns and indexes."""
+    if kind == "sqlite":
+        return set(asked(url, """SELECT t.name, c.name, c.type, c."notnull", c.dflt_value
+            FROM sqlite_schema t, pragma_table_info(t.name) c UNION
+            SELECT tbl_name, name, replace(replace(sql, ' ', ''), char(10), ''), 0, 0 FROM sqlite_schema
+            WHERE type = 'index'"""))
+    if kind == "postgresql":
+        return {*asked(url, """SELECT table_name, column_name, data_type, is_nullable, column_default, collation_name
+            FROM information_schema.columns WHERE table_schema = 'public'"""), *asked(url, """
+            SELECT tablename, indexdef FROM pg_indexes WHERE schemaname = 'public' AND tablename NOT LIKE '%schema'
+            UNION SELECT relname, reloptions::text FROM pg_class WHERE relname LIKE 'callboard%' AND relkind <> 'i'""")}
+    return {*asked(url, """SELECT table_name, column_name, column_type, is_nullable, column_default,
+            generation_expression, IF(table_name LIKE '%schema', '', collation_name)
+        FROM information_schema.columns WHERE table_schema = database()"""), *asked(url, """
+        SELECT table_name, index_name, column_name, seq_in_index, non_unique FROM information_schema.statistics
+        WHERE table_schema = database()""")}
+
+
+def server(url):
+    return redis.Redis.from_url(url)
+
+
+@pytest.mark.parametrize("kind", SQL)
+@pytest.mark.parametrize("release", [FIRST, SECOND])
+def test_a_migrated_store_has_the_tables_of_a_new_one(kind, release, empty):
+    with empty() as old, empty() as new:
+        load(kind, old, release)
+        migrate(old)
+        migrate_store(new)
+        assert tables(kind, old) == tables(kind, new)
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_no_old_key_stays(url):
+    gone = {"schedules", "ticks", "fired", "programs", "desired", "ordered", "draining", "limits", "spent", "gated",
+            "let_in", "lines", "line", "plans", "looks", "steps", "step", "minute", "term", "members", "member_infos",
+            "locks", "lock_holders", "messages"}
+    with server(url) as admin:
+        admin.hset(f"{{callboard}}:minute:{admin.time()[0] // 60 - 1_000}", "", b"\x80")
+        assert len({key.decode().split(":")[1] for key in admin.scan_iter()} & gone) > 15
+        assert migrate(url).ledger.carried["notes of the history"] == 1
+        assert {key.decode().split(":")[1] for key in admin.scan_iter()} & gone == set()
+        assert (admin.keys("*cluster:old"), admin.hget("{callboard}:store", "ledger")) == ([], None)
+
+
+class Killed(BaseException):
+    """Nothing of ours catches it."""
+
+
+@pytest.mark.parametrize("kind", STORES)
+@pytest.mark.usefixtures("small_batches")
+def test_killed_after_each_act_and_within_each_batch_it_goes_on(kind, expected, url, monkeypatch):
+    old, runs = OldRedis if kind == "redis" else OldSql, 0
+    real_batch, real_write, real_finish = old.copy_batch, old._write, old.finish
+
+    def write(self, puts):
+        real_write(self, puts)
+        if runs % 2:
+            raise Killed
+
+    def copy_batch(self):
+        if real_batch(self) is not None:
+            raise Killed
+
+    def finish(self):
+        real_finish(self)
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        for name, killing in (("_write", write), ("copy_batch", copy_batch), ("finish", finish)):
+            patch.setattr(old, name, killing)
+        while not opens(url):
+            runs += 1
+            assert runs < 200, "it begins anew each time"
+            with pytest.raises(Killed):
+                migrate(url)
+    assert runs > 20
+    assert (migrate(url).ledger.carried, notes_of(url)) == expected
+    assert migrate(url) is None
+
+
+def opens(url):
+    with suppress(SchemaTooOld), closing(open_store(url, SystemClock())):
+        return True
+    return False
+
+
+@pytest.mark.parametrize("kind", STORES)
+@pytest.mark.usefixtures("small_batches")
+def test_several_at_once_do_what_one_does(expected, url):
+    with ThreadPoolExecutor(3) as threads:
+        reports = list(threads.map(migrate, [url] * 3))
+    assert (next(filter(None, reports)).ledger.carried, notes_of(url)) == expected
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_a_slow_migration_writes_nothing_once_another_has_ended(url, monkeypatch):
+    real = OldRedis._write
+
+    def write(self, puts):
+        monkeypatch.setattr(OldRedis, "_write", real)
+        migrate(url)
+        with closing(open_store(url, SystemClock())) as store:
+            assert store.remove_schedule(puts[0].id)
+        real(self, puts)
+
+    monkeypatch.setattr(OldRedis, "_write", write)
+    with server(url) as admin:
+        entries = admin.hlen("{callboard}:schedules")
+    assert migrate(url) is None
+    assert sum(map(len, (notes for (kind, _), notes in notes_of(url).items() if kind == "cron"))) == entries - 1
+
+
+# Other places, and few rights -----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("kind", SQL)
+def test_tables_of_another_name_and_in_a_schema_of_their_own(kind, empty):
+    text = text_file(kind, FIRST).read_text().replace("callboard_", "shop_")
+    with empty() as plain:
+        url = with_table(plain, "shop")
+        if kind == "postgresql":
+            text, url = "CREATE SCHEMA own;" + text.replace("public.", "own."), f"{url}&schema=own"
+        execute(plain, text)
+        results = "own.shop_results" if kind == "postgresql" else "shop_results"
+        execute(plain, f"CREATE TABLE {results} (points INTEGER)")
+        try:
+            execute(plain, administrators_sql(url))
+            assert migrate(url).ledger.carried["cron entries"] == 2
+            assert len(notes_of(url)["cron", ""]) == 2
+            assert asked(plain, f"SELECT * FROM {results}") == [], "the application's own"  # noqa: S608 - our words
+        finally:
+            if kind == "postgresql":
+                execute(plain, "DROP SCHEMA own CASCADE")
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+def test_another_applications_table_of_notes_is_in_the_way(url):
+    execute(url, "CREATE TABLE callboard_notes (text TEXT)")
+    with pytest.raises(StoreError, match="another application has one of that name"):
+        migrate(url)
+    assert asked(url, "SELECT version_num FROM callboard_schema") == [("0010",)]
+
+
+@contextmanager
+def only_rows(kind, url):
+    """The address of a user who may read and write rows, also of tables that are made later."""
+    at = urlsplit(url)
+    user = f"u{at.path[-12:]}"
+    if kind == "postgresql":
+        execute(url, RIGHTS.format(role=user) + f"""
+            ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO {user}""")
+    else:
+        execute(url, f"""CREATE USER {user} IDENTIFIED BY 'few-rights';
+            GRANT SELECT, INSERT, UPDATE, DELETE ON `{at.path[1:]}`.* TO {user}""")
+    try:
+        yield urlunsplit(at._replace(netloc=f"{user}:few-rights@{at.hostname}:{at.port}"))
+    finally:
+        execute(url, f"DROP OWNED BY {user}; DROP ROLE {user}" if kind == "postgresql" else f"DROP USER {user}")
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
+def test_an_administrator_changes_the_tables_and_a_user_carries_the_rows_over(kind, expected, url):
+    with only_rows(kind, url) as user:
+        with pytest.raises(StoreError, match="`callboard migrate --sql`"):
+            migrate(user)
+        assert asked(url, "SELECT version_num FROM callboard_schema") == [("0010",)]
+        execute(url, administrators_sql(user))
+        assert "not the whole migration" in administrators_sql(user)
+        assert not opens(user)
+        assert "callboard_plans" in migrate(user).left
+        assert opens(user)
+        execute(url, administrators_sql(user))
+        assert (administrators_sql(user), migrate(user), notes_of(user)) == ("", None, expected[1])
+    assert "callboard_plans" not in {row[0] for row in tables(kind, url)}
+
+
+# A database that is cluster alone -------------------------------------------------------------------------------------
+
+
+@pytest.fixture
+def cluster(kind, url):
+    """Its term's number is 41, and that of its last lock 17."""
+    if kind == "redis":
+        with server(url) as admin:
+            own = {b"cluster", b"members", b"member_infos", b"messages"}
+            admin.delete(*(key for key in admin.scan_iter() if key.split(b":")[1] not in own))
+            admin.hset("{callboard}:cluster", mapping={"id": "the-cluster", "number": 41, "lock_number": 17})
+    else:
+        execute(url, """UPDATE callboard_sessions SET ended_ms = 1; DELETE FROM callboard_cluster_nodes;
+            UPDATE callboard_cluster SET cluster_id = 'the-cluster', number = 41, lock_number = 17, owner = 'busy-7',
+                ttl_s = 600""")
+    return url
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_a_cluster_elsewhere_goes_on_with_its_id_and_numbers(cluster, tmp_path):
+    with pytest.raises(QueueError, match="run `callboard migrate`"):
+        open_cluster(cluster, SystemClock())
+    assert [done.changed for done in migrate_all(f"sqlite:///{tmp_path}/jobs.db", cluster, print)] == [True, True]
+    with closing(open_cluster(cluster, SystemClock())) as found:
+        assert (found.cluster_id, found.nodes()) == ("the-cluster", ())
+        assert (found.campaign("A", 30.0).number, found.acquire_lock("k", "A", 30.0).number) == (42, 18)
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_nothing_is_changed_while_the_clusters_lease_is_renewed(kind, cluster, tmp_path):
+    store = f"sqlite:///{tmp_path}/jobs.db"
+    load("sqlite", store, SECOND)
+
+    def renew(_watching):
+        if kind == "redis":
+            with server(cluster) as admin:
+                admin.hset("{callboard}:term", mapping={"owner": "busy-7", "ttl": 600_000, "ends": time.time_ns()})
+        else:
+            execute(cluster, "UPDATE callboard_cluster SET start_s = start_s + 1")
+
+    with pytest.raises(Conflict, match="still at work: leader busy-7; stop all nodes"):
+        migrate_all(store, cluster, renew)
+    assert asked(store, "SELECT version_num FROM callboard_schema") == [("0010",)]
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster, empty, tmp_path):
+    """Its cluster reads no schema."""
+    code = "import sys; from callboard.stores import open_cluster; open_cluster(sys.argv[1], None)"
+    env = os.environ | unpack(tmp_path, SECOND)
+    migrate(cluster)
+    with empty() as new:
+        open_cluster(new, SystemClock()).close()
+        for url in (cluster, new):
+            done = subprocess.run([sys.executable, "-c", code, url], env=env, text=True, capture_output=True,
+                                  timeout=60, check=False)
+            assert "WRONGTYPE" in done.stderr
+
+
+# What can't be read ---------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("kind", ["sqlite"])
+@pytest.mark.usefixtures("small_batches")
+def test_damaged_rows_are_named_and_stop_no_others(expected, url):
+    execute(url, """
+        INSERT INTO callboard_schedules VALUES ('broken', '* * * * *', 'UTC', 'skip', 1, x'c1', 0, 1);
+        INSERT INTO callboard_desired VALUES ('q', 'far', -1, 99);
+        INSERT INTO callboard_gated VALUES ('far', 0, '', 1 << 62, x'80');
+        INSERT INTO callboard_plans VALUES (CAST(x'00ff' AS TEXT), 1, zeroblob(400), 0)""")
+    report = migrate(url).ledger
+    assert [entry.partition(" (")[0] for entry in report.unreadable] == [
+        "orders for slots: 'q on far'", "jobs with limits: 'far'", r"workflows: '\x00\udcff'"]
+    assert report.carried == expected[0] | {"cron entries": expected[0]["cron entries"] + 1}
+    with closing(open_store(url, SystemClock())) as store:
+        assert "could not be read" in store.schedules(["broken"])[0].unreadable
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_damaged_values_are_named_and_stop_no_others(expected, url):
+    with server(url) as admin:
+        for key in ("schedules", "limits", "gated", "plans"):
+            admin.hset(f"{{callboard}}:{key}", "garbled", b"\xc1")
+        admin.hset("{callboard}:gated", b"\xff", b"\x94\x00\xa0\x00\xa0")
+    report = migrate(url).ledger
+    assert sorted(entry.partition(" (")[0] for entry in report.unreadable) == [
+        r"jobs with limits: '\udcff'", "jobs with limits: 'garbled'", "keys with limits: 'garbled'",
+        "workflows: 'garbled'"]
+    assert report.carried == expected[0] | {"cron entries": expected[0]["cron entries"] + 1}
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_what_a_later_version_adds_to_redis_is_in_nobodys_way(url):
+    """On SQL that is test_migrations.py."""
+    migrate(url)
+    with server(url) as admin:
+        admin.hset("{callboard}:store", "from_later", 7)
+        admin.hset("{callboard}:notes:from_later", "one", b"\x80")
+        with closing(open_store(url, SystemClock())) as store:
+            assert store.push([NewJob("newer", "work", "q", b"\x80")]).new == 1
+        assert (migrate(url), admin.hget("{callboard}:store", "from_later")) == (None, b"7")
