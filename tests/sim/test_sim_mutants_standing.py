@@ -10,9 +10,15 @@ from callboard.backends.store.memory.table import Table
 
 
 def an_order_outlives_its_epoch(patch):
-    leave = standing.leave_orders
-    patch(standing, "_in_force", lambda *_: True)
-    patch(leader, "leave_orders", lambda table, epoch, orders: orders and leave(table, epoch, orders))
+    begin_term = leader.LeaderActs.begin_term
+
+    def still_waiting(self, claim):
+        waiting, epoch = self._table.waiting, begin_term(self, claim)
+        self._table.waiting = waiting
+        return epoch
+
+    patch(standing, "_in_force", lambda table, _epoch: table.waiting)
+    patch(leader.LeaderActs, "begin_term", still_waiting)
 
 
 def a_job_overtakes_one_that_is_ready(patch):
