@@ -136,17 +136,18 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
         tx.do("notes.drop", kind, tx.array(ids))
     # A row that is not there can't be locked: to insert it decides who was first.
     absent = {(one.kind, one.id) for change in changes for one in change.expects if one.version == ABSENT}
-    rows: dict[str, list[tuple[object, ...]]] = {"claim": [], "put": [], "put_heard": [], "move": []}
+    rows: dict[str, list[tuple[object, ...]]] = {
+        "notes.claim": [], "notes.put": [], "notes.put_heard": [], "notes.move": []}
     for kind, note_id, data, line, place, _ in puts:
         row = kind, note_id, version, line, place
         if data is None:
-            rows["move"].append(row)
+            rows["notes.move"].append(row)
         elif isinstance(data, Heard):
-            rows["put_heard"].append((*row, b"", data.n))
+            rows["notes.put_heard"].append((*row, b"", data.n))
         else:
-            rows["claim" if (kind, note_id) in absent else "put"].append((*row, data))
+            rows["notes.claim" if (kind, note_id) in absent else "notes.put"].append((*row, data))
     for name, some in rows.items():
-        tx.many(f"notes.{name}", some)
+        tx.many(name, some)
 
 
 def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, JobRow]) -> int:
