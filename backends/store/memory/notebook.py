@@ -5,10 +5,11 @@ from __future__ import annotations
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
+from callboard.core.notes.gates import GATED
 from callboard.core.notes.values import Note, These
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from callboard.core.notes.values import Ask, Sweep
 
@@ -16,8 +17,9 @@ if TYPE_CHECKING:
 class Notebook:
     """Nothing here locks."""
 
-    def __init__(self) -> None:
-        """No notes."""
+    def __init__(self, ref_of: Callable[[str], int | None]) -> None:
+        """No notes; `ref_of` tells a job's number, which grows with each push."""
+        self._ref_of = ref_of
         self._by_id: dict[str, dict[str, Note]] = {}
         self._by_line: dict[str, dict[str, dict[str, Note]]] = {}
         self._last_version = 0
@@ -42,7 +44,12 @@ class Notebook:
             return tuple(notes[one] for one in dict.fromkeys(ask.ids) if one in notes)
         last = now_ms if ask.last is None else ask.last
         line = self._by_line.get(ask.kind, {}).get(ask.line, {}).values()
-        return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last], key=_order))
+        return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last],
+                               key=self._as_pushed if ask.kind == GATED else _order))
+
+    def _as_pushed(self, note: Note) -> tuple[int, int]:
+        """Where a test's clock stands still, all jobs of a line have one place: they keep the order of their pushes."""
+        return note.place, self._ref_of(note.id) or 0
 
     def put(self, kind: str, note: Note) -> None:
         """Add a note, or replace it."""
