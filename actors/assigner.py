@@ -1,13 +1,13 @@
-"""The leader's assigns, in sizes that its store can do in time; see `core/pace.py`."""
+"""The leader's assigns, in sizes that its store can do in time; see `core/leading/pace.py`."""
 
 from __future__ import annotations
 
 import math
 from typing import TYPE_CHECKING, Final
 
-from callboard.core import pace
-from callboard.core.headstart import ORDERS_MAX
-from callboard.core.prefetch import TAKE_MAX_BYTES
+from callboard.core.leading import pace
+from callboard.core.leading.headstart import ORDERS_MAX
+from callboard.core.running.prefetch import TAKE_MAX_BYTES
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts

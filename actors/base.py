@@ -14,9 +14,9 @@ from pykka._envelope import Envelope  # pykka's own tell() makes the same; it ha
 
 from callboard.actors.io_thread import IoThread
 from callboard.actors.mailbox import Mailbox
-from callboard.core.envelope import ClusterKeys
+from callboard.core.cluster.envelope import ClusterKeys
+from callboard.core.cluster.gate import Replays
 from callboard.core.errors import QueueError, in_words
-from callboard.core.gate import Replays
 from callboard.core.messages import ActorFailed, Begin, Crash, Message
 
 if TYPE_CHECKING:
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from callboard.actors.directory import Directory
     from callboard.actors.ends import Left, PoolState
     from callboard.core.config import NodeConfig, PoolConfig
-    from callboard.core.meter import Meter
     from callboard.core.ports import Clock, ClusterBackend, ExecutorHost, JobStore
     from callboard.core.records import NodeInfo
+    from callboard.core.running.meter import Meter
 
 A = TypeVar("A", bound="Actor")
 
@@ -69,7 +69,7 @@ class Parts:
         keys: what broadcasts are signed and verified with.
         replays: which broadcasts came: outlives the actor that hears them.
         answer: the answer to what the node knows without an actor (its jobs, its events); None to anything else.
-        has_ended: whether the node of a boot id is proven to be dead (`callboard.core.lives`).
+        has_ended: whether the node of a boot id is proven to be dead (`callboard.core.cluster.lives`).
         draw: a random number in [0, 1), for jitter; a simulation has seeded ones.
         epoch: one cell: the epoch this node leads in, for events.
         deposed: one cell: the boot id of the node that led before this one; "" if that was this one itself.
@@ -85,7 +85,7 @@ class Parts:
         scraped_s: one cell: when monitoring read the node's numbers last, by CLOCK_BOOTTIME.
         serving: one cell: the node has a session, and the store answers.
         known_jobs: names of the jobs that the node's app defines, and marks of the payload keys that it has
-            (`core/seals.py`); there before any actor starts.
+            (`core/storing/seals.py`); there before any actor starts.
     """
 
     config: NodeConfig

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.actors.base import DISPATCHER, ELECTOR, Actor, Parts, handles
 from callboard.actors.post import Post
 from callboard.actors.rivalwatch import RivalWatch
-from callboard.core import candidates
-from callboard.core.election import answer_to
+from callboard.core.cluster import candidates
+from callboard.core.cluster.election import answer_to
 from callboard.core.errors import QueueError
 from callboard.core.messages import (
     AskMembers,

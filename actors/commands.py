@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 from callboard.actors.base import CLUSTER, WORKER, Parts
 from callboard.actors.io_thread import IoThread
 from callboard.core.checks import name_of
-from callboard.core.commandcheck import RECONCILED, check_command
-from callboard.core.due import DUE_TOPIC, due_soon
+from callboard.core.cluster.commandcheck import RECONCILED, check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.leading.due import DUE_TOPIC, due_soon
 from callboard.core.messages import (
     LONG_ORDERS,
     AdoptCluster,
@@ -41,7 +41,7 @@ from callboard.core.messages import (
 )
 from callboard.core.notes import hours
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
-from callboard.core.schedule import pushed_job
+from callboard.core.scheduling.schedule import pushed_job
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

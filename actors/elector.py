@@ -1,11 +1,11 @@
-"""The Elector actor: performs what `core/election.py` decides."""
+"""The Elector actor: performs what `core/cluster/election.py` decides."""
 
 from __future__ import annotations
 
 from typing import assert_never
 
 from callboard.actors.base import CLUSTER, DISPATCHER, SCHEDULER, SUPERVISOR, Actor, Parts, handles
-from callboard.core import election
+from callboard.core.cluster import election
 from callboard.core.messages import (
     Begin,
     Campaign,

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.records import Outcome, PoolReport, TakenJob, Token
-    from callboard.core.runs import ChildNote, RunEnd, RunningJob
+    from callboard.core.running.runs import ChildNote, RunEnd, RunningJob
 
 
 class EndsBuffer:

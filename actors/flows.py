@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.gates import Gating
-from callboard.core.flows import AGAIN_S, all_to_look_at, moves_of
 from callboard.core.records import FlowEnd
-from callboard.core.waits import GATE
+from callboard.core.storing.waits import GATE
+from callboard.core.workflows.flows import AGAIN_S, all_to_look_at, moves_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""The leader's part in limits by key and fair shares: it lets jobs in; `core/gates.py` decides whom."""
+"""The leader's part in limits by key and fair shares: it lets jobs in; `core/limits/gates.py` decides whom."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.gates import Gates
 from callboard.core.lifecycle import LIVE
-from callboard.core.lines import unpack_joined
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.lines import unpack_joined
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.records import GONE, LET_IN, OUTSIDE, GatedRow, GateStep, JobState
-from callboard.core.waits import GATE
+from callboard.core.storing.waits import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -6,9 +6,10 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
 from callboard.actors.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor, Parts, handles
-from callboard.core.election import margin_s
-from callboard.core.enderrors import PROCESS_ENDED
+from callboard.core.cluster.election import margin_s
 from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
+from callboard.core.leading.sessions import Namesake, wait_for
+from callboard.core.leading.suspicion import MEMBER_SHARE
 from callboard.core.messages import (
     Abandoned,
     AskStatus,
@@ -33,8 +34,7 @@ from callboard.core.messages import (
     SessionOver,
 )
 from callboard.core.records import Desired, PoolReport, SessionId
-from callboard.core.sessions import Namesake, wait_for
-from callboard.core.suspicion import MEMBER_SHARE
+from callboard.core.storing.enderrors import PROCESS_ENDED
 
 if TYPE_CHECKING:
     from callboard.actors.io_thread import IoThread

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
-from callboard.core.minutes import QUEUES_MAX, Tally, leaders_note
 from callboard.core.notes.hours import openings, waiting_since
+from callboard.core.watching.minutes import QUEUES_MAX, Tally, leaders_note
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts

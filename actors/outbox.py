@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from callboard.core.due import DUE_TOPIC, due_soon
 from callboard.core.errors import QueueError
+from callboard.core.leading.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
 
 if TYPE_CHECKING:

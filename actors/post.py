@@ -10,10 +10,12 @@ import pykka
 
 from callboard.actors.answers import ask_later, message_of
 from callboard.actors.base import DISPATCHER, HEARTBEAT
-from callboard.core.commandcheck import order_event, order_of, told_of
-from callboard.core.envelope import CLIENT, PROGRAM_MARK, Kind, Sealed, Sender, parts_of, unseal
+from callboard.core.cluster.commandcheck import order_event, order_of, told_of
+from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, Kind, Sealed, Sender, parts_of, unseal
+from callboard.core.cluster.gate import Gate
+from callboard.core.cluster.refusals import EVERY_S, Refusals
+from callboard.core.cluster.socketmessages import AskJobs
 from callboard.core.errors import CodecError, PayloadTooLarge, QueueError, QueueFull, Unserialisable
-from callboard.core.gate import Gate
 from callboard.core.messages import (
     CLIENT_MESSAGES,
     ORDERS,
@@ -28,15 +30,13 @@ from callboard.core.messages import (
     decode_message,
     encode_message,
 )
-from callboard.core.refusals import EVERY_S, Refusals
-from callboard.core.socketmessages import AskJobs
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.actors.base import Parts
     from callboard.actors.io_thread import IoThread
-    from callboard.core.envelope import Envelope
+    from callboard.core.cluster.envelope import Envelope
     from callboard.core.ports import Bell
 
 WAITING_MAX: Final = 256

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.actors.base import DISPATCHER
-from callboard.core import pace
+from callboard.core.leading import pace
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts

@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
+from callboard.core.cluster.rivals import Rivalry, looked, remedy, unread
 from callboard.core.errors import QueueError
-from callboard.core.rivals import Rivalry, looked, remedy, unread
 
 if TYPE_CHECKING:
     from collections.abc import Callable

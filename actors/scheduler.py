@@ -9,7 +9,7 @@ from callboard.actors.base import ELECTOR, Parts, handles
 from callboard.actors.leading import Leading
 from callboard.core.errors import Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
-from callboard.core.schedule import Decision, due, ticks_of
+from callboard.core.scheduling.schedule import Decision, due, ticks_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

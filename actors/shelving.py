@@ -1,4 +1,4 @@
-"""The leader's looks at the shelves, where jobs wait for a node that knows them; see `core/shelves.py`."""
+"""The leader's looks at the shelves, where jobs wait for a node that knows them; see `core/leading/shelves.py`."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
-from callboard.core import shelves
-from callboard.core.awaited import awaited
-from callboard.core.needs import A_FUNCTION, in_words
+from callboard.core.defining.needs import A_FUNCTION, in_words
+from callboard.core.leading import shelves
+from callboard.core.leading.awaited import awaited
 from callboard.core.records import JobState, PageMark
 
 if TYPE_CHECKING:

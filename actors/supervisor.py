@@ -36,7 +36,7 @@ from callboard.core.messages import (
     StopDue,
     StopNode,
 )
-from callboard.core.restart import Intensity, Restarts, restart
+from callboard.core.running.restart import Intensity, Restarts, restart
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -1,10 +1,10 @@
-"""The leader's view of the sessions: kept from one round to the next, see `core/surveys.py`."""
+"""The leader's view of the sessions: kept from one round to the next, see `core/leading/surveys.py`."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.surveys import KEEP_FROM, Kept, complete, keep, merge
+from callboard.core.leading.surveys import KEEP_FROM, Kept, complete, keep, merge
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import CLUSTER, DISPATCHER, Parts
-from callboard.core import suspicion
+from callboard.core.leading import suspicion
 from callboard.core.messages import AskMembers
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from callboard.core.leading.sessions import Watch
     from callboard.core.messages import MembersSeen
     from callboard.core.records import SessionId, SessionView, Survey
-    from callboard.core.sessions import Watch
 
 WAIT_S: Final = 0.1
 """How long a new leader's first round waits for the members; a backend that is slower than this is not waited for."""

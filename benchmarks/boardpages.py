@@ -23,10 +23,10 @@ from measure import table
 from callboard.client import Client
 from callboard.core.body import encode_body
 from callboard.core.errorrecord import encode_error
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import pack_body
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind
-from callboard.core.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_body
 
 if TYPE_CHECKING:
     from collections.abc import Callable

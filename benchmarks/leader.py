@@ -22,8 +22,8 @@ from typing import TYPE_CHECKING
 
 from callboard.actors.surveys import Surveys
 from callboard.backends.clock import SystemClock
-from callboard.core.assignment import Credits, plan
 from callboard.core.config import NodeConfig
+from callboard.core.leading.assignment import Credits, plan
 from callboard.core.records import (
     Held,
     NewJob,

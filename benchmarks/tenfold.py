@@ -22,7 +22,7 @@ from callboard.backends.clock import SystemClock
 from callboard.config.settings import NodeSettings
 from callboard.core.config import PoolConfig
 from callboard.core.records import NewJob, QueueShare, ScheduleRow, TermClaim
-from callboard.core.schedule import due, ticks_of
+from callboard.core.scheduling.schedule import due, ticks_of
 from callboard.runtime.handle import ProcessNode
 from callboard.stores import open_store
 

@@ -5,19 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.additions import MORE, all_results, more_of
 from callboard.core.errors import CodecError, NotFound
-from callboard.core.flowplan import At
-from callboard.core.flows import Stage, first_plan, plan_of, stages
-from callboard.core.inputs import Input, read_inputs
-from callboard.core.waits import FLOW_NAME, MEMBER
+from callboard.core.storing.waits import FLOW_NAME, MEMBER
+from callboard.core.workflows.additions import MORE, all_results, more_of
+from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.flows import Stage, first_plan, plan_of, stages
+from callboard.core.workflows.inputs import Input, read_inputs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.flowplan import FlowPlan, StepPlan
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
+    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
 
 
 _TELLING: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage.BLOCKED)

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final, Self, cast
 
 from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
-from callboard.core.health import DEFAULT_THRESHOLDS, Alert, QueueStats, Thresholds, alerts, stats_of
+from callboard.core.leading.shelves import unknown
 from callboard.core.notes.hours import excused_of, openings
-from callboard.core.shelves import unknown
+from callboard.core.watching.health import DEFAULT_THRESHOLDS, Alert, QueueStats, Thresholds, alerts, stats_of
 from callboard.queue import Queue
 
 if TYPE_CHECKING:

@@ -11,9 +11,9 @@ from callboard.core.codec import DEPTH_MAX, is_deep
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, InvalidArgument, Unsealed
 from callboard.core.records import ErrorRecord, JobState
-from callboard.core.result import decode_result, is_lost
-from callboard.core.storeclock import instant
-from callboard.core.waits import timeless
+from callboard.core.running.result import decode_result, is_lost
+from callboard.core.storing.storeclock import instant
+from callboard.core.storing.waits import timeless
 
 if TYPE_CHECKING:
     from datetime import datetime

@@ -6,7 +6,6 @@ import threading
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from callboard.core.additions import MARK_BYTES, check_more, check_room, marks_in, marks_of, name_of_more, not_yet
 from callboard.core.errors import (
     CodecError,
     Conflict,
@@ -16,17 +15,26 @@ from callboard.core.errors import (
     StaleToken,
     StoreUnavailable,
 )
-from callboard.core.flowplan import FlowPlan, StepPlan
-from callboard.core.flows import first_plan, pack_addition, plan_of
 from callboard.core.records import RESULT_TTL_S
-from callboard.core.waits import MEMBER, WAIT_S, flow_of, step_of
+from callboard.core.storing.waits import MEMBER, WAIT_S, flow_of, step_of
+from callboard.core.workflows.additions import (
+    MARK_BYTES,
+    check_more,
+    check_room,
+    marks_in,
+    marks_of,
+    name_of_more,
+    not_yet,
+)
+from callboard.core.workflows.flowplan import FlowPlan, StepPlan
+from callboard.core.workflows.flows import first_plan, pack_addition, plan_of
 from callboard.workflows import Workflow
 
 if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Callable, Iterable, Sequence
 
-    from callboard.core.definition import BoundJob
+    from callboard.core.defining.definition import BoundJob
     from callboard.core.job import Job, JobContext
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob

@@ -6,17 +6,16 @@ import dataclasses
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.health import judge, stats_of, unserved
-from callboard.core.needs import A_FUNCTION, in_words
+from callboard.core.defining.needs import A_FUNCTION, in_words
+from callboard.core.leading.shelves import missing, serves, takes
 from callboard.core.notes.hours import Opening, excused_of
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.shelves import missing, serves, takes
-from callboard.core.waits import plain_name
+from callboard.core.storing.waits import plain_name
+from callboard.core.watching.health import judge, stats_of, unserved
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.health import QueueStats
     from callboard.core.messages import NodeStatus
     from callboard.core.records import (
         Desired,
@@ -28,6 +27,7 @@ if TYPE_CHECKING:
         Shelves,
         WaitingCount,
     )
+    from callboard.core.watching.health import QueueStats
 
 RUNNING_MAX = 1_000
 """Running jobs in one Status."""

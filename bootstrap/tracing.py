@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry import metrics, propagate, trace
 from opentelemetry.trace import Link, SpanKind, Status, StatusCode
 
+from callboard.core.defining.hooks import around_job, around_push, on_child_stop
 from callboard.core.errors import RetryLater, Snooze
-from callboard.core.hooks import around_job, around_push, on_child_stop
 from callboard.core.job import set_log_fields
 from callboard.version import VERSION
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from opentelemetry.metrics import Histogram
     from opentelemetry.trace import Span, Tracer
 
-    from callboard.core.hooks import Push
+    from callboard.core.defining.hooks import Push
     from callboard.core.job import JobContext
 
 FLUSH_MS: Final = 4_000

@@ -8,22 +8,22 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.body import body_packer, carried
 from callboard.core.checks import did_you_mean, name_of, several
-from callboard.core.definition import BoundJob
+from callboard.core.defining.definition import BoundJob
+from callboard.core.defining.options import parse_options
 from callboard.core.errors import InvalidArgument
-from callboard.core.flowplan import JOBS_MAX, STEP_NAME_MAX, STEPS_MAX, At, StepPlan
-from callboard.core.flows import pack_body
-from callboard.core.inputs import StepResult
 from callboard.core.job import Job
-from callboard.core.options import parse_options
 from callboard.core.records import RESULT_TTL_S
-from callboard.core.waits import FLOW_NAME, LONE, MEMBER, WAIT_S, for_newer, id_in_step
-from callboard.pushing import JobTemplate
+from callboard.core.storing.waits import FLOW_NAME, LONE, MEMBER, WAIT_S, for_newer, id_in_step
+from callboard.core.workflows.flowplan import JOBS_MAX, STEP_NAME_MAX, STEPS_MAX, At, StepPlan
+from callboard.core.workflows.flows import pack_body
+from callboard.core.workflows.inputs import StepResult
+from callboard.pushes.pushing import JobTemplate
 from callboard.queue import bound_job, template_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from callboard.core.definition import JobDefinition
+    from callboard.core.defining.definition import JobDefinition
     from callboard.core.records import NewJob
 
 ALL: Final = "*"

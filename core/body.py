@@ -8,9 +8,9 @@ Plain arguments are `{"a": {name: value}}`. Whatever is more than that has keys 
 | `y` | the types that arguments are made of plain data again by, by name |
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | of a Job class: what it was made with, where its `__post_init__` changed it; a body itself |
-| `r` | arguments that are what steps of its workflow returned (`core/inputs.py`) |
+| `r` | arguments that are what steps of its workflow returned (`core/workflows/inputs.py`) |
 
-The rest are options (`core/options.py`).
+The rest are options (`core/defining/options.py`).
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
-from callboard.core.annotations import check_plain
 from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode
+from callboard.core.defining.annotations import check_plain
+from callboard.core.defining.options import CARRIED, JobOptions
+from callboard.core.defining.zoned import ZonedPacker, with_zones
 from callboard.core.errors import CodecError, InvalidArgument, Unserialisable
-from callboard.core.gatewords import Tenant
-from callboard.core.inputs import Input, inputs_of
-from callboard.core.options import CARRIED, JobOptions
-from callboard.core.zoned import ZonedPacker, with_zones
+from callboard.core.limits.gatewords import Tenant
+from callboard.core.workflows.inputs import Input, inputs_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from msgpack import Packer
 
-    from callboard.core.annotations import Annotations
+    from callboard.core.defining.annotations import Annotations
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 """Values of these types can be read back once they are encoded; of a dict, that has to be seen."""
@@ -176,7 +176,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
         return value, ""
     if isinstance(why, Unserialisable):  # it is nested too deeply
         raise Unserialisable(f"job {job!r}: {name}{why.message.removeprefix('it')}", job=job)
-    from callboard.core.typedvalues import as_itself, to_plain  # noqa: PLC0415 - for such values alone
+    from callboard.core.defining.typedvalues import as_itself, to_plain  # noqa: PLC0415 - for such values alone
 
     if annotation is not None:
         try:

@@ -6,8 +6,8 @@ from typing import Final
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, Unsealed
-from callboard.core.printable import storable
 from callboard.core.records import ErrorRecord
+from callboard.core.text.printable import storable
 
 KIND_MAX: Final = 255
 MESSAGE_MAX: Final = 2_000

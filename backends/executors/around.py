@@ -7,8 +7,8 @@ from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.backends.executors.runjob import in_a_line
+from callboard.core.defining.hooks import name_of_hook
 from callboard.core.errors import InvalidArgument, RetryLater, Snooze, TimeLimitExceeded
-from callboard.core.hooks import name_of_hook
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence

@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
-from callboard.core.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
-from callboard.core.waits import LONE, MEMBER
+from callboard.core.running.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
+from callboard.core.storing.waits import LONE, MEMBER
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
     from callboard.core.job import JobContext
-    from callboard.core.steps import FlowOfRun
+    from callboard.core.running.steps import FlowOfRun
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5
@@ -31,7 +31,7 @@ _LAST_S: Final = 1.0
 
 
 class JobSteps:
-    """`callboard.core.steps.Steps` of one run; the store is opened at its first step."""
+    """`callboard.core.running.steps.Steps` of one run; the store is opened at its first step."""
 
     def __init__(self, context: JobContext) -> None:
         """Nothing is read yet."""
@@ -238,8 +238,8 @@ def results_of(step_id: str) -> Mapping[int, bytes]:
     row = None if LONE in found else store.flow(flow)  # to an only job nothing is added
     if row is None:
         return found
-    from callboard.core.additions import all_results  # noqa: PLC0415 - for jobs of workflows alone
-    from callboard.core.flows import plan_of  # noqa: PLC0415 - as above
+    from callboard.core.workflows.additions import all_results  # noqa: PLC0415 - for jobs of workflows alone
+    from callboard.core.workflows.flows import plan_of  # noqa: PLC0415 - as above
 
     return all_results(plan_of(row), name, lambda one: found if one == name else store.step_results(
         f"{flow}{MEMBER}{one}"))

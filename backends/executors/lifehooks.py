@@ -9,7 +9,7 @@ import traceback
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.runjob import in_a_line
-from callboard.core.hooks import hooks, name_of_hook
+from callboard.core.defining.hooks import hooks, name_of_hook
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from callboard.core.placement import UNKNOWN, Need
+from callboard.core.running.placement import UNKNOWN, Need
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -90,7 +90,7 @@ class Line:
     def look(
         self, expected: Callable[[str], float | None], seen: list[tuple[TakenJob, float, Need]], *, suspect: bool,
     ) -> Iterator[tuple[float, Need]]:
-        """What may go, in order, for `core.placement.place`, which looks no further than it has to; `seen` gets it."""
+        """What may go, in order, for `placement.place`, which looks no further than it has to; `seen` gets it."""
         if self._suspects and not suspect:
             job = self._suspects[0]
             seen.append((job, expected(job.name) or UNKNOWN, need := Need.CHILD if job.losses else Need.SLOT))

@@ -8,7 +8,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.executors.pooljobs import PoolJobs
-from callboard.core.runs import ChildNote
+from callboard.core.running.runs import ChildNote
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -6,22 +6,22 @@ import signal
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.executors.line import Line
-from callboard.core.childdeath import fates, may_be_a_stop
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.errorrecord import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
-from callboard.core.placement import place
-from callboard.core.prefetch import Expectations
-from callboard.core.result import RESULT_MAX_BYTES
-from callboard.core.runs import EndKind, RunEnd
+from callboard.core.running.childdeath import fates, may_be_a_stop
+from callboard.core.running.placement import place
+from callboard.core.running.prefetch import Expectations
+from callboard.core.running.result import RESULT_MAX_BYTES
+from callboard.core.running.runs import EndKind, RunEnd
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from callboard.backends.executors.line import Waiting
     from callboard.backends.executors.link import ChildLink, Entry
-    from callboard.core.placement import Need
     from callboard.core.records import ErrorRecord, TakenJob, Token
+    from callboard.core.running.placement import Need
 
 _NS: Final = 1e9
 OUTGROWN: Final = "it took more memory than"

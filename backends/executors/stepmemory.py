@@ -7,7 +7,7 @@ import threading
 from typing import TYPE_CHECKING, cast
 
 from callboard.core.errors import InvalidArgument, StaleToken
-from callboard.core.steps import OURS, pack_steps, steps_of
+from callboard.core.running.steps import OURS, pack_steps, steps_of
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore

@@ -19,7 +19,7 @@ _LOOK_S: Final = 0.25
 
 
 class NodeSign:
-    """`callboard.core.stopsign.StopSign`, by a waker that nobody ever hears."""
+    """`callboard.core.running.stopsign.StopSign`, by a waker that nobody ever hears."""
 
     def __init__(self, fd: int | None = None) -> None:
         """Make a new one, or look at the one behind this descriptor. Raises OSError."""

@@ -16,8 +16,8 @@ from callboard.core.errors import (
     StoreError,
     TermRefused,
 )
-from callboard.core.rank import AGING_STRICT_S
 from callboard.core.records import JobState, PoolView, QueueLimits
+from callboard.core.storing.rank import AGING_STRICT_S
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

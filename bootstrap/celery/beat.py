@@ -18,7 +18,7 @@ from callboard.celery.exceptions import ImproperlyConfigured
 from callboard.celery.routes import queue_of, routed
 from callboard.celery.schedules import maybe_schedule, schedule
 from callboard.core.job import current_job
-from callboard.core.jobcron import Cron
+from callboard.core.scheduling.jobcron import Cron
 from callboard.jobs import job
 
 if TYPE_CHECKING:

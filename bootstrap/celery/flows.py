@@ -13,9 +13,9 @@ from callboard.celery.canvas import chord, group, listed, signature, uuid
 from callboard.celery.exceptions import InvalidTaskError, Unsupported
 from callboard.celery.publish import Call, prepared, push_with_retries
 from callboard.celery.result import AsyncResult, GroupResult
-from callboard.core.flowplan import STEP_NAME_MAX
-from callboard.core.options import parse_options
-from callboard.core.waits import LONE, MEMBER, id_in_step
+from callboard.core.defining.options import parse_options
+from callboard.core.storing.waits import LONE, MEMBER, id_in_step
+from callboard.core.workflows.flowplan import STEP_NAME_MAX
 from callboard.workflows import Workflow, result
 
 if TYPE_CHECKING:

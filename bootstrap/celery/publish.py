@@ -19,7 +19,7 @@ from callboard.core.errors import StoreUnavailable
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from callboard.core.definition import BoundJob
+    from callboard.core.defining.definition import BoundJob
     from callboard.workflows import Workflow
 
 _KEPT: Final = ("retries", "priority", "shadow", "group_id", "group_index", "root_id", "parent_id")

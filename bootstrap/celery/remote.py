@@ -11,9 +11,9 @@ from callboard.celery import states
 from callboard.celery.exceptions import TaskError, TaskRevokedError, WorkerLostError
 from callboard.celery.values import original
 from callboard.core.errors import NotFound, TimeLimitExceeded
-from callboard.core.flowplan import At
-from callboard.core.flows import plan_of
-from callboard.core.waits import FLOW_NAME, LONE, MEMBER, id_in_step
+from callboard.core.storing.waits import FLOW_NAME, LONE, MEMBER, id_in_step
+from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.flows import plan_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -19,8 +19,8 @@ from callboard.connections import default_queue
 from callboard.control.orders import Orders, broadcasts_to
 from callboard.core.errors import JobFailed, NotFound, ResultTimeout
 from callboard.core.messages import CancelJob, ForgetFailed
-from callboard.core.waits import flow_of, is_member
-from callboard.results import LOOK_S
+from callboard.core.storing.waits import flow_of, is_member
+from callboard.reads.results import LOOK_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator

@@ -17,7 +17,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import Unserialisable
-from callboard.core.printable import quoted
+from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,7 +11,7 @@ from typing import Any, Final
 from callboard.celery import signals
 from callboard.celery.beat import declare_entries
 from callboard.celery.current import apps
-from callboard.core.hooks import on_child_start, on_child_stop, on_node_start
+from callboard.core.defining.hooks import on_child_start, on_child_stop, on_node_start
 
 _LOG: Final = logging.getLogger("callboard.celery")
 

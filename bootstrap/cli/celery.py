@@ -12,7 +12,7 @@ from callboard.cli.options import EXIT_CODES, json_option
 from callboard.cli.output import count, hint, say, say_json
 from callboard.cli.tables import room, wrapped
 from callboard.core.errors import NotFound
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

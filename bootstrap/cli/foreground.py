@@ -13,13 +13,13 @@ import click
 
 from callboard.cli.output import hint
 from callboard.core.errors import UsageError
-from callboard.core.printable import printable_lines
+from callboard.core.text.printable import printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from callboard.config.sources import Config
-    from callboard.core.definition import JobDefinition
+    from callboard.core.defining.definition import JobDefinition
 
 F = TypeVar("F", bound="Callable[..., Any]")
 
@@ -57,7 +57,7 @@ def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Ge
     """Begin and end as a node and its child do. With `as_json` only the JSON goes to standard output."""
     from callboard.backends.executors.lifehooks import start_child, start_node, stop_child  # noqa: PLC0415 - as in load
     from callboard.backends.executors.stopsign import NodeSign  # noqa: PLC0415 - as in load
-    from callboard.core.stopsign import put_up  # noqa: PLC0415 - as in load
+    from callboard.core.running.stopsign import put_up  # noqa: PLC0415 - as in load
     from callboard.testing.engine import wait_for  # noqa: PLC0415 - as in load
 
     with ExitStack() as stack:

@@ -19,7 +19,7 @@ from callboard.cli.output import hint, say, say_json
 from callboard.config.files import OWN_FILE, read_settings
 from callboard.config.sources import SETTINGS
 from callboard.core.errors import InvalidArgument
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -12,10 +12,10 @@ from callboard.cli.options import EXIT_CODES, client_of, json_option, setting_op
 from callboard.cli.output import hint, say_json
 from callboard.config.sources import Config
 from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, UsageError
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
-    from callboard.core.definition import JobDefinition
+    from callboard.core.defining.definition import JobDefinition
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob, TakenJob
 
@@ -41,7 +41,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 
     from callboard.connections import put_between  # noqa: PLC0415 - as above
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.unwritten import Left, unwritten  # noqa: PLC0415 - as above
+    from callboard.standins.unwritten import Left, unwritten  # noqa: PLC0415 - as above
 
     config = Config(flags)
     app = app_of(config, f"callboard replay {job_id}")
@@ -75,8 +75,8 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """The job, with arguments that may be run. Raises NotFound, and CodecError where they can't be read."""
     from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
-    from callboard.core.waits import FLOW_NAME  # noqa: PLC0415 - as in replay
-    from callboard.results import unknown  # noqa: PLC0415 - as in replay
+    from callboard.core.storing.waits import FLOW_NAME  # noqa: PLC0415 - as in replay
+    from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
 
     row = store.job(job_id)
     if row is None:
@@ -114,8 +114,8 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     """What the job returned, or raised."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.runjob import Runs  # noqa: PLC0415 - as in replay
-    from callboard.core.result import decode_result  # noqa: PLC0415 - as in replay
-    from callboard.core.verdict import QueueDefaults  # noqa: PLC0415 - as in replay
+    from callboard.core.running.result import decode_result  # noqa: PLC0415 - as in replay
+    from callboard.core.running.verdict import QueueDefaults  # noqa: PLC0415 - as in replay
     from callboard.testing.engine import execute, no_note  # noqa: PLC0415 - as in replay
 
     def progress(_token: object, fields: dict[str, Any]) -> None:

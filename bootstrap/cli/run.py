@@ -39,8 +39,8 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard import testing  # noqa: PLC0415 - only where it is used
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.drained import real_pushes  # noqa: PLC0415 - as above
-    from callboard.pushing import job_of_spec  # noqa: PLC0415 - as above
+    from callboard.pushes.pushing import job_of_spec  # noqa: PLC0415 - as above
+    from callboard.standins.drained import real_pushes  # noqa: PLC0415 - as above
 
     config = Config(flags)
     load(config, app_of(config, f"callboard run {name}"))

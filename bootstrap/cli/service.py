@@ -16,7 +16,7 @@ from callboard.cli.output import say
 from callboard.config.files import OWN_FILE, read_settings
 from callboard.config.sources import SETTINGS
 from callboard.core.errors import InvalidArgument, UsageError
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from callboard.cli.output import say, say_json
 from callboard.cli.tables import table
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
-    from callboard.core.flowplan import FlowPlan, StepPlan
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
+    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
     from callboard.flowviews import StepView
 
 JOBS_SHOWN = 20
@@ -39,8 +39,8 @@ def steps_of(store: JobStore, row: JobRecord) -> dict[str, StepView]:
 
 def step_of(store: JobStore, step_id: str) -> Step | None:
     """The step of this id, if it has a list of jobs."""
-    from callboard.core.flows import plan_of  # noqa: PLC0415 - as in options.client_of
-    from callboard.core.waits import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
+    from callboard.core.storing.waits import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
+    from callboard.core.workflows.flows import plan_of  # noqa: PLC0415 - as in options.client_of
 
     flow = flow_of(step_id)
     row = store.flow(flow) if is_member(step_id) else None
@@ -68,8 +68,8 @@ def say_steps(found: dict[str, StepView]) -> None:
 
 def say_step(found: Step, *, as_json: bool) -> None:
     """What `callboard job` says of a step's id: its jobs, those first that need somebody."""
-    from callboard.core.flowplan import At  # noqa: PLC0415 - as in options.client_of
-    from callboard.core.flowwhy import told_step  # noqa: PLC0415 - as above
+    from callboard.core.workflows.flowplan import At  # noqa: PLC0415 - as in options.client_of
+    from callboard.core.workflows.flowwhy import told_step  # noqa: PLC0415 - as above
 
     code, sentence = told_step(found.flow, found.step, found.plan)
     order = (At.FAILED, At.NEVER, At.OPEN, At.STOPS, At.AGAIN, At.WAITS, At.DONE)

@@ -14,7 +14,7 @@ from prompt_toolkit.styles import Style
 from callboard.cli.topscreen import Place, names_of, screen
 from callboard.core.errors import QueueError
 from callboard.core.messages import RetryAllFailed
-from callboard.core.runs import SLOTS_MAX
+from callboard.core.running.runs import SLOTS_MAX
 from callboard.web.snapshot import Kept, read_snapshot
 
 if TYPE_CHECKING:

@@ -5,16 +5,15 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.forecast import LOOK_BACK_MINUTES
-from callboard.core.printable import printable
-from callboard.core.spans import span
+from callboard.core.text.printable import printable, span
+from callboard.core.watching.forecast import LOOK_BACK_MINUTES
 from callboard.web.coming import MINUTE_MS, empties, stuck_of
 from callboard.web.headline import sentence, under
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.attention import Stuck
+    from callboard.core.watching.attention import Stuck
     from callboard.status import QueueView
     from callboard.web.snapshot import Snapshot
 

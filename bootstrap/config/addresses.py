@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final, Literal, NoReturn
 from callboard.backends.jobsecrets import whole_address
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.typed import bare_address
+from callboard.core.text.typed import bare_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable

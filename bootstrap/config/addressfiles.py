@@ -11,7 +11,7 @@ from callboard.backends.logins import came_from, is_same_login
 from callboard.config.addresses import NODE_STORE
 from callboard.config.environment_keys import CLUSTER_ADDRESS, STORE_ADDRESS
 from callboard.core.errors import UsageError
-from callboard.core.typed import bare, bare_address
+from callboard.core.text.typed import bare, bare_address
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

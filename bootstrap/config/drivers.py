@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from callboard.config.environment_keys import OF_REDIS
 from callboard.core.errors import InvalidArgument
-from callboard.core.typed import bare
+from callboard.core.text.typed import bare
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -11,9 +11,9 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.forks import renew_in_children
 from callboard.config.addresses import mask_url, service_of
 from callboard.control.socket_client import ASK_S, error_of
-from callboard.core.envelope import CLIENT, TIMEOUT_MAX_S, Kind, Sender, unseal
+from callboard.core.cluster.envelope import CLIENT, TIMEOUT_MAX_S, Kind, Sender, unseal
+from callboard.core.cluster.gate import Gate
 from callboard.core.errors import CodecError, QueueError, Unavailable
-from callboard.core.gate import Gate
 from callboard.core.messages import (
     AskEvents,
     EventPage,
@@ -25,17 +25,17 @@ from callboard.core.messages import (
     decode_message,
     encode_message,
 )
-from callboard.core.seals import SEALED_EVENTS
+from callboard.core.storing.seals import SEALED_EVENTS
 from callboard.stores import open_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from callboard.core.envelope import ClusterKeys, Envelope
+    from callboard.core.cluster.envelope import ClusterKeys, Envelope
     from callboard.core.messages import EventLine, OrderGiven
     from callboard.core.ports import ClusterBackend
     from callboard.core.records import NodeInfo, Term
-    from callboard.core.seals import Sealing
+    from callboard.core.storing.seals import Sealing
 
 EVENTS_EVERY_S: Final = 1.0
 """How often a node is asked for new events: two broadcasts a second for each node that is followed from afar."""

@@ -1,4 +1,4 @@
-"""An election among programs: `core/election.py` carried out over a lock of a cluster backend."""
+"""An election among programs: `core/cluster/election.py` carried out over a lock of a cluster backend."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, assert_never
 
 from callboard.actors.io_thread import IoThread
-from callboard.core import election as el
+from callboard.core.cluster import election as el
 from callboard.core.errors import QueueError
 from callboard.core.messages import (
     Campaign,

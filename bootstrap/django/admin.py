@@ -20,7 +20,7 @@ from callboard.core.errors import QueueError
 from callboard.django import conf
 from callboard.django.models import Job
 from callboard.jobviews import STATES, find, view_of
-from callboard.results import unknown
+from callboard.reads.results import unknown
 from callboard.web.access import ROLES
 from callboard.web.veil import veiled
 

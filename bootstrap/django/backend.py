@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 from django.utils import timezone
 
 import callboard
+from callboard.core.defining.options import parse_options
 from callboard.core.errors import UsageError
-from callboard.core.options import parse_options
 from callboard.django.taskapi import BaseTaskBackend, TaskResultDoesNotExist, base, signals
 from callboard.django.taskjobs import OPTIONS, Task, job_of, known_job
 from callboard.django.taskresults import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, result_from
-from callboard.ids import new_job_id
+from callboard.pushes.ids import new_job_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

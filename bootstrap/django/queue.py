@@ -12,7 +12,7 @@ from asgiref.sync import sync_to_async
 
 from callboard import testing
 from callboard.connections import connect, node_store
-from callboard.core.hooks import hooks
+from callboard.core.defining.hooks import hooks
 from callboard.django import conf
 from callboard.django.transactions import Transactions, after_commit, any_open
 from callboard.queue import Queue
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from datetime import datetime, timedelta
 
-    from callboard.core.definition import BoundJob
+    from callboard.core.defining.definition import BoundJob
     from callboard.core.job import Job
     from callboard.core.records import NewJob
-    from callboard.pushing import JobsTogether
+    from callboard.pushes.pushing import JobsTogether
 
 _AFTER_COMMIT: Final = object()
 """Stands for a connection: the store is not in the database whose transaction is open."""

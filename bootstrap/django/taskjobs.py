@@ -14,10 +14,10 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from callboard.config.settings import default_node_name
+from callboard.core.defining.fitting import InnerCall
+from callboard.core.defining.options import exception_classes
 from callboard.core.errors import UsageError
-from callboard.core.fitting import InnerCall
 from callboard.core.job import Job
-from callboard.core.options import exception_classes
 from callboard.core.registry import registry
 from callboard.django.taskapi import InvalidTask, base, normalize_json, signals
 from callboard.django.taskresults import TaskResult, changed, enqueued_at, task_of

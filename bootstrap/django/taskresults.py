@@ -20,7 +20,7 @@ from callboard.core.errors import CodecError, ResultLost
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
 from callboard.django.taskapi import base
-from callboard.results import result_of
+from callboard.reads.results import result_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping

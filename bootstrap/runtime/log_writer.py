@@ -11,7 +11,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any, Final, TextIO
 
 from callboard.backends.system import is_console
-from callboard.core.printable import printable_lines
+from callboard.core.text.printable import printable_lines
 
 if TYPE_CHECKING:
     from collections.abc import Callable

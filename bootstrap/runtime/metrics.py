@@ -9,9 +9,9 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from callboard.core.meter import BUCKETS_S, Histogram
-from callboard.core.minutes import QUEUES_MAX
 from callboard.core.notes.hours import openings, waiting_since
+from callboard.core.running.meter import BUCKETS_S, Histogram
+from callboard.core.watching.minutes import QUEUES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 from callboard.core.body import read_body
 from callboard.core.checks import did_you_mean
 from callboard.core.codec import decode, encode
-from callboard.core.definition import BoundJob, JobDefinition
+from callboard.core.defining.definition import BoundJob, JobDefinition
+from callboard.core.defining.instances import fields_of
 from callboard.core.errors import InvalidArgument, UsageError
-from callboard.core.instances import fields_of
 from callboard.core.job import Job
 from callboard.core.registry import arguments_of, registry
 from callboard.jobs import FunctionJob

@@ -18,9 +18,9 @@ from callboard.testing.report import Report
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
 
-    from callboard.core.definition import BoundJob
+    from callboard.core.defining.definition import BoundJob
     from callboard.core.job import Job
-    from callboard.pushing import JobsTogether
+    from callboard.pushes.pushing import JobsTogether
 
 MAX_JOBS: Final = 100_000
 """Jobs that may wait at once in a queue for tests."""

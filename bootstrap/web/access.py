@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import UnknownOption
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping

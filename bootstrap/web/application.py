@@ -18,9 +18,9 @@ from starlette.routing import Route
 
 from callboard.client import Client
 from callboard.config.settings import DEFAULT_STORE
-from callboard.core.commandcheck import BY_MAX
+from callboard.core.cluster.commandcheck import BY_MAX
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 from callboard.web import board, failures, jobs, nodes, onejob, queues, schedule, workflow, workflows
 from callboard.web.access import (
     HEADERS,

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from markupsafe import Markup
 
-from callboard.core.spans import span
+from callboard.core.text.printable import span
 from callboard.web import strips
 from callboard.web.coming import SOON_MINUTES, due_minutes, empties, empty_at, stuck_of, ticks
 from callboard.web.headline import sentence, under
@@ -14,7 +14,7 @@ from callboard.web.headline import sentence, under
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.attention import Stuck
+    from callboard.core.watching.attention import Stuck
     from callboard.status import QueueView
     from callboard.web.look import Look
     from callboard.web.snapshot import Snapshot

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.attention import Stuck, stuck
-from callboard.core.cron import next_after, parse
 from callboard.core.errors import InvalidSchedule
-from callboard.core.forecast import Pace, minutes_left, pace
+from callboard.core.scheduling.cron import next_after, parse
+from callboard.core.watching.attention import Stuck, stuck
+from callboard.core.watching.forecast import Pace, minutes_left, pace
 
 if TYPE_CHECKING:
     from callboard.core.records import ScheduleRow

@@ -7,7 +7,7 @@ import io
 import math
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.printable import json_text, storable
+from callboard.core.text.printable import json_text, storable
 from callboard.jobviews import shown_body, shown_value, view_of
 from callboard.web.found import find
 from callboard.web.veil import HIDDEN

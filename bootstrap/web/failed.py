@@ -7,17 +7,17 @@ import math
 import threading
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.attention import DIED, burst
-from callboard.core.causes import Cause, Causes
 from callboard.core.records import JobRecord, JobsInOrder, JobState
+from callboard.core.watching.attention import DIED, burst
+from callboard.core.watching.causes import Cause, Causes
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.causes import Failure
-    from callboard.core.causes import Group as Known
     from callboard.core.ports import JobStore
     from callboard.core.records import PageMark
+    from callboard.core.watching.causes import Failure
+    from callboard.core.watching.causes import Group as Known
 
 HEAD: Final = 50
 SLICE: Final = 300

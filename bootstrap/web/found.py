@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.records import JobState, PageMark
-from callboard.core.search import Term, fits, terms_of
+from callboard.core.watching.search import Term, fits, terms_of
 from callboard.jobviews import STATES, view_of
 from callboard.web.jobtexts import value_text
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.forecast import Backlog, headline
+from callboard.core.watching.forecast import Backlog, headline
 from callboard.web.coming import empties, pace_of, stuck_of
 
 if TYPE_CHECKING:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.causes import error_of
 from callboard.core.checks import NAME_MAX
 from callboard.core.errors import NotFound
+from callboard.core.leading.shelves import shelved
 from callboard.core.records import JobState
-from callboard.core.shelves import shelved
-from callboard.core.spans import span
-from callboard.core.waits import LINES_FROM_MS
+from callboard.core.storing.waits import LINES_FROM_MS
+from callboard.core.text.printable import span
+from callboard.core.watching.causes import error_of
 from callboard.flowviews import is_flow
 from callboard.jobviews import STATES, view_of
 from callboard.web.export import KINDS

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.body import read_body
 from callboard.core.codec import is_deep
 from callboard.core.errors import CodecError, Unsealed
-from callboard.core.printable import json_text
+from callboard.core.text.printable import json_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

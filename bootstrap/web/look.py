@@ -7,8 +7,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import urlencode
 
-from callboard.core.cron import zone
 from callboard.core.errors import InvalidSchedule
+from callboard.core.scheduling.cron import zone
 from callboard.web.arrival import Arrival
 from callboard.web.jobtexts import CALL_MAX, line_of
 from callboard.web.snapshot import Snapshot, read_snapshot

@@ -5,17 +5,17 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.commandcheck import FORGET_MAX
+from callboard.core.cluster.commandcheck import FORGET_MAX
 from callboard.core.errors import NotFound
-from callboard.core.flowplan import At, FlowPlan
-from callboard.core.flows import plan_of
 from callboard.core.messages import CancelJob, ForgetFailed, RetryAllFailed, RetryFailed, RetryJobs
+from callboard.core.workflows.flowplan import At, FlowPlan
+from callboard.core.workflows.flows import plan_of
 from callboard.web.found import LOOKED_AT_MAX, Query, Target, find
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.causes import Failure
+    from callboard.core.watching.causes import Failure
     from callboard.web.look import Look
 
 TICKED_MAX: Final = 1_000

@@ -6,8 +6,8 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import QueueError
-from callboard.core.forecast import ends_ms
-from callboard.core.spans import span
+from callboard.core.text.printable import span
+from callboard.core.watching.forecast import ends_ms
 from callboard.web import strips
 from callboard.web.coming import MINUTE_MS, SOON_MINUTES
 from callboard.web.failed import PAST_MINUTES

@@ -7,18 +7,18 @@ from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.causes import error_of, own_lines
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, NotFound, QueueError
-from callboard.core.forecast import ends_ms
+from callboard.core.leading.shelves import shelved
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
-from callboard.core.shelves import shelved
-from callboard.core.spans import span
-from callboard.core.waits import flow_of, is_member
+from callboard.core.storing.waits import flow_of, is_member
+from callboard.core.text.printable import span
+from callboard.core.watching.causes import error_of, own_lines
+from callboard.core.watching.forecast import ends_ms
 from callboard.flowviews import is_flow
 from callboard.jobviews import view_of
-from callboard.reasons import reason_of
+from callboard.reads.reasons import reason_of
 from callboard.web import strips
 from callboard.web.jobtexts import value_text
 from callboard.web.orders import ORDERS, Ask

@@ -13,7 +13,7 @@ from unicodedata import normalize
 from callboard.config.files import is_private_file
 from callboard.core.checks import text
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.typed import decoded
+from callboard.core.text.typed import decoded
 from callboard.web.access import Person, Role, role_of
 
 if TYPE_CHECKING:

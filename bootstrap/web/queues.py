@@ -10,7 +10,7 @@ from markupsafe import Markup
 
 from callboard.core.errors import NotFound, QueueError
 from callboard.core.records import JobState
-from callboard.core.spans import span
+from callboard.core.text.printable import span
 from callboard.web import strips
 from callboard.web.coming import MINUTE_MS, SOON_MINUTES, empties, empty_at, pace_of, stuck_of
 from callboard.web.orders import ORDERS, Ask
@@ -18,10 +18,10 @@ from callboard.web.orders import ORDERS, Ask
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.core.attention import Stuck
-    from callboard.core.forecast import Pace
-    from callboard.core.minutes import QueueLine
     from callboard.core.records import JobRecord, QueueCounts
+    from callboard.core.watching.attention import Stuck
+    from callboard.core.watching.forecast import Pace
+    from callboard.core.watching.minutes import QueueLine
     from callboard.status import PoolStatus, QueueView
     from callboard.web.look import Look
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.cron import next_after, parse, zone
-from callboard.core.cronwords import in_words
-from callboard.core.schedule import tick_job_id
-from callboard.core.spans import span
+from callboard.core.scheduling.cron import next_after, parse, zone
+from callboard.core.scheduling.cronwords import in_words
+from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.text.printable import span
 from callboard.web import strips
 from callboard.web.coming import MINUTE_MS, next_tick_ms, title_of
 from callboard.web.orders import ORDERS, Ask

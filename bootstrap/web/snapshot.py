@@ -7,8 +7,8 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.minutes import History
 from callboard.core.notes.hours import waiting_since
+from callboard.core.watching.minutes import History
 from callboard.web.failed import PAST_MINUTES, Failures
 
 if TYPE_CHECKING:

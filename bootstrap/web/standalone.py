@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.client import Client
 from callboard.control.orders import this_user
-from callboard.core.commandcheck import BY_MAX
+from callboard.core.cluster.commandcheck import BY_MAX
 from callboard.core.errors import InvalidArgument, Unavailable
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 from callboard.web.access import RefusedError, is_loopback, role_of
 from callboard.web.application import PAGES, Site
 from callboard.web.arrival import Arrival, path_of

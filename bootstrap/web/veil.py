@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.body import carried, encode_body
-from callboard.core.causes import place_of
+from callboard.core.defining.options import JobOptions
 from callboard.core.errorrecord import encode_error
-from callboard.core.options import JobOptions
 from callboard.core.records import ErrorRecord
+from callboard.core.watching.causes import place_of
 from callboard.jobviews import view_of
 
 if TYPE_CHECKING:

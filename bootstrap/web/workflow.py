@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.causes import error_of
 from callboard.core.errors import InvalidArgument, NotFound
-from callboard.core.flowplan import At
-from callboard.core.flows import Stage, plan_of, stages
 from callboard.core.records import JobState
-from callboard.core.spans import span
+from callboard.core.text.printable import span
+from callboard.core.watching.causes import error_of
+from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.flows import Stage, plan_of, stages
 from callboard.flowviews import is_flow
 from callboard.jobviews import view_of
 from callboard.web import graph
@@ -19,9 +19,9 @@ from callboard.web.orders import ORDERS, Ask
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.core.flowplan import FlowPlan, StepPlan
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
+    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
     from callboard.web.jobtexts import Line
     from callboard.web.look import Look
 

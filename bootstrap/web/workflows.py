@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.causes import error_of
 from callboard.core.errors import NotFound
-from callboard.core.flows import Stage, plan_of, stages
 from callboard.core.records import JobState, PageMark
-from callboard.core.spans import span
+from callboard.core.text.printable import span
+from callboard.core.watching.causes import error_of
+from callboard.core.workflows.flows import Stage, plan_of, stages
 from callboard.web.found import mark_of
 from callboard.web.jobs import SEARCH_EVERY_S
 from callboard.web.workflow import SAID_MAX, name_of

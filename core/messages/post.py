@@ -29,7 +29,7 @@ class AskEvents(Message, frozen=True):
     Attributes:
         wanted: which; with `follow` the node keeps single jobs' events for a few seconds from now, as for a follower.
         after: only those behind this number, which EventPage tells; -1: the last `wanted.last` that were kept.
-        opens: marks of the payload keys that the asker has (`core/seals.py`).
+        opens: marks of the payload keys that the asker has (`core/storing/seals.py`).
     """
 
     wanted: FollowEvents

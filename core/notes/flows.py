@@ -1,4 +1,4 @@
-"""What is kept of workflows; `core/flows.py` decides what becomes of them.
+"""What is kept of workflows; `core/workflows/flows.py` decides what becomes of them.
 
 Whatever changes whether a workflow's job is over writes news of it, in the same act, and rings the topic "flows". So
 does the push of a workflow. A push writes a workflow's jobs only where it writes the workflow itself, or where that is
@@ -14,7 +14,7 @@ from callboard.core.lifecycle import Event
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
 from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
-from callboard.core.waits import MEMBER, flows_in, step_of
+from callboard.core.storing.waits import MEMBER, flows_in, step_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -78,7 +78,7 @@ class FlowStore(NoteStore, Protocol):
             job_id: the job that runs.
             token: its run's.
             jobs: what to push.
-            data: of `core.flows.pack_addition`.
+            data: of `core.workflows.flows.pack_addition`.
             fresh: all of it, or nothing: else jobs whose ids are known are left as they are.
 
         Returns:
@@ -97,7 +97,7 @@ class FlowStore(NoteStore, Protocol):
     def step_results(self, step_id: str) -> Mapping[int, bytes]:
         """What the jobs of a step, `FLOW~step`, returned, as far as they completed; empty bytes: nothing.
 
-        They are by their place; that of an only job is `core.waits.LONE`.
+        They are by their place; that of an only job is `core.storing.waits.LONE`.
         """
         (results,) = self.notes([InLine(RESULT, step_id)]).notes
         return {note.place: note.data for note in results}

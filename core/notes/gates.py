@@ -1,4 +1,4 @@
-"""What is kept of limits by key and fair shares; `core/gates.py` decides whom to let in.
+"""What is kept of limits by key and fair shares; `core/limits/gates.py` decides whom to let in.
 
 A job that was pushed with `NewJob.gate` waits as the lifecycle says. Once let in it is as any other, until it ends or
 waits for another attempt: that is news, with GATE in front of its id. So is a push, and an operator's retry, after
@@ -27,7 +27,7 @@ from callboard.core.records import (
     KeyLimit,
     KeyRow,
 )
-from callboard.core.waits import GATE
+from callboard.core.storing.waits import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

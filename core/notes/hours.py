@@ -2,9 +2,9 @@
 
 No store knows what they mean: the leader leaves closed queues out of what it decides from (`without_closed`).
 
-Where clocks change, the rule is that of cron (`core/cron.py`): a time that is jumped over comes at the end of the gap,
-and one that comes twice counts the first time. So a window opens once and closes once, or lies in the gap and is left
-out on that day.
+Where clocks change, the rule is that of cron (`core/scheduling/cron.py`): a time that is jumped over comes at the end
+of the gap, and one that comes twice counts the first time. So a window opens once and closes once, or lies in the gap
+and is left out on that day.
 """
 
 from __future__ import annotations
@@ -17,12 +17,11 @@ from functools import cache, lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 from zoneinfo import available_timezones
 
-from callboard.core import cron
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule
 from callboard.core.notes.values import Change, Drop, InLine, Put, These
-from callboard.core.printable import quoted
-from callboard.core.spans import span
+from callboard.core.scheduling import cron
+from callboard.core.text.printable import quoted, span
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final, Protocol
 
-from callboard.core.minutes import DAY_MINUTES, minute_of
 from callboard.core.notes.clock import StoreTime
 from callboard.core.notes.values import Change, InLine, Put, Sweep
 from callboard.core.records import MinuteNote
+from callboard.core.watching.minutes import DAY_MINUTES, minute_of
 
 MINUTE: Final = "minute"
 
@@ -18,7 +18,7 @@ def minute_put(said: MinuteNote) -> Put:
 
 
 class Minutes(StoreTime, Protocol):
-    """The history of a day; `core/minutes.py` says what is in it."""
+    """The history of a day; `core/watching/minutes.py` says what is in it."""
 
     def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
         """Keep what `part` says of the minute that began so long ago; replaces what it said of that minute before.

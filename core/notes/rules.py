@@ -8,7 +8,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.lifecycle import Event, transition
 from callboard.core.notes.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, Drop, Heard, Put, Sweep
 from callboard.core.records import JobState
-from callboard.core.waits import GATE
+from callboard.core.storing.waits import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence

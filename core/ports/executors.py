@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.jobspec import JobSpec
+    from callboard.core.defining.jobspec import JobSpec
     from callboard.core.records import (
         TakenJob,
         Token,
     )
-    from callboard.core.runs import ChildNote, RunEnd, RunningJob
+    from callboard.core.running.runs import ChildNote, RunEnd, RunningJob
 
 
 class ExecutorEvents(Protocol):

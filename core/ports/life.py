@@ -32,7 +32,7 @@ class LifeStore(Protocol):
         ...
 
     def remember(self, job_id: str, token: Token, data: bytes) -> bool:
-        """Keep what a running job has done so far (`core/steps.py`), in place of what was kept. Durable.
+        """Keep what a running job has done so far (`core/running/steps.py`), in place of what was kept. Durable.
 
         It stays through later attempts, also those that an operator asks for, and goes with the job.
 

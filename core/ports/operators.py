@@ -47,7 +47,7 @@ class OperatorStore(QueueStore, Protocol):
         ...
 
     def shelves(self) -> Shelves:
-        """Jobs that wait for a node that knows them, and what each live session's node knows; see `core/shelves.py`."""
+        """Jobs that wait for a node that knows them, and what each live session's node knows."""
         ...
 
     def job(self, job_id: str) -> JobRecord | None:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.enderrors import CLOSED
 from callboard.core.notes.composed import Composed
 from callboard.core.notes.queues import QueueStore
 from callboard.core.notes.store import NoteStore
 from callboard.core.ports.board import BoardStore
 from callboard.core.ports.life import LifeStore
 from callboard.core.ports.operators import OperatorStore
+from callboard.core.storing.enderrors import CLOSED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -74,8 +74,9 @@ class LeaderStore(Protocol):
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
         """Read live sessions, what they hold, and how much is ready, each queue counted up to ready_limit.
 
-        A leader that keeps the views (`core/surveys.py`) tells the number of the last survey or look, or 0. Then a
-        store may answer with the sessions alone whose view changed since, but for the counter, which each beat moves.
+        A leader that keeps the views (`core/leading/surveys.py`) tells the number of the last survey or look, or 0.
+        Then a store may answer with the sessions alone whose view changed since, but for the counter, which each beat
+        moves.
         It answers with all of them to a number that it can't go on from.
         """
         ...
@@ -91,16 +92,17 @@ class LeaderStore(Protocol):
         never from a paused queue; never a job that has expired: such a one is cancelled, and the next one given.
         From a shelf, which the plan must name, jobs go by their push, and always to `assigned`.
         For `take_for` the other rows go to `running` at once and are returned.
-        Arguments of `core.prefetch.TAKE_MAX_BYTES` at most are returned by one act, but for the job that exceeds that:
+        Arguments of `core.running.prefetch.TAKE_MAX_BYTES` at most are returned by one act, but for the job that
+        exceeds that:
         the rest stays ready. A store that rewrites them at each move gives others no more than that, too.
         After a plan that gave nothing (an empty one too) the leader waits: the first job that becomes ready in a queue
         that had none rings it, and so does room on a node for what is ready; then no more until it waits again. A
         backlog in one queue silences no other one. Jobs that came since the leader last waited ring at once.
         With such a plan it may leave `standing` orders, in place of those before. Whatever ends its wait ends them: a
         ring, jobs that it gives, another epoch. None is left while a job waits to run alone. A push of one job that
-        `core.standing.may_be_given` carries its queue's order out, under a new token of this epoch, only where `assign`
-        would give the job to that pool, which holds fewer than `most`, no job of the queue is ready, and the node
-        beats (`core.standing.beats`) and hears (see `hear`).
+        `core.leading.standing.may_be_given` carries its queue's order out, under a new token of this epoch, only where
+        `assign` would give the job to that pool, which holds fewer than `most`, no job of the queue is ready, and the
+        node beats (`core.leading.standing.beats`) and hears (see `hear`).
         """
         ...
 
@@ -126,7 +128,7 @@ class LeaderStore(Protocol):
         """Prune up to `limit` finished rows over the bounds of age and number, and as many ids that are old enough.
 
         How many rows and ids went, together: if `limit` or more, another call may find more. Ended sessions go, too.
-        Also recounts what sessions hold and follows the wall clock (see `core/storeclock.py`).
+        Also recounts what sessions hold and follows the wall clock (see `core/storing/storeclock.py`).
         """
         ...
 
@@ -210,7 +212,7 @@ class StoreActs(
     def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
         """Call back, from a thread of the store's own, when `topic` is rung: "leader" or "session-<id>" or "nodes".
 
-        "due" is rung by who wrote a job that is soon due (`core.due`), not by the store. A hint only: it may be
+        "due" is rung by who wrote a job that is soon due (`core.leading.due`), not by the store. A hint only: it may be
         late, doubled or lost; a slow poll backs it up.
         """
         ...

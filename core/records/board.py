@@ -38,7 +38,7 @@ class MinuteNote(NamedTuple):
     Attributes:
         minute: of the store's clock, in minutes since 1970.
         part: who says it: a pool of a session; empty: the leader.
-        data: see `core/minutes.py`.
+        data: see `core/watching/minutes.py`.
     """
 
     minute: int
@@ -51,7 +51,7 @@ class WaitingCount(NamedTuple):
 
     Attributes:
         others: those that wait for other jobs.
-        lines: those that wait to be let in, see `core/gates.py`.
+        lines: those that wait to be let in, see `core/limits/gates.py`.
     """
 
     queue: str

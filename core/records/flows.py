@@ -27,7 +27,7 @@ class FlowRow(NamedTuple):
 
     Attributes:
         version: another one after each change; 0: none was written yet.
-        plan: see `core/flowplan.py`.
+        plan: see `core/workflows/flowplan.py`.
         body: of the workflow's own job, for the first plan; None where that job is gone.
     """
 

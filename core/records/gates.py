@@ -22,7 +22,7 @@ class KeyRow(NamedTuple):
 
     Attributes:
         limit: None: nobody ordered one.
-        spent: what the leader notes of it, see `core/gates.py`.
+        spent: what the leader notes of it, see `core/limits/gates.py`.
     """
 
     key: str
@@ -37,7 +37,7 @@ class GatedRow(NamedTuple):
         version: another one after each change.
         line: where it waits; LET_IN: nowhere; OUTSIDE: it is in no line yet, or has failed and may begin anew.
         place: in its line, the lowest first.
-        about: see `core/gatewords.py`.
+        about: see `core/limits/gatewords.py`.
     """
 
     id: str

@@ -142,12 +142,13 @@ class IsolatedAssignment(NamedTuple):
 
 
 class Shelf(NamedTuple):
-    """Jobs of one queue and name that wait for a node that knows them: see `core/shelves.py`.
+    """Jobs of one queue and name that wait for a node that knows them: see `core/leading/shelves.py`.
 
     Attributes:
         shelf_ms: the instant that stands for the shelf.
         jobs: how many, counted up to 1,000.
-        need: what their arguments need of a node's function, once one of them was looked at: see `core/needs.py`.
+        need: what their arguments need of a node's function, once one of them was looked at: see
+            `core/defining/needs.py`.
     """
 
     queue: str
@@ -181,7 +182,7 @@ class ShelfAssignment(NamedTuple):
 
 
 class StandingOrder(NamedTuple):
-    """Give a lone job of the queue to a session's pool as soon as it is pushed: see `core/standing.py`.
+    """Give a lone job of the queue to a session's pool as soon as it is pushed: see `core/leading/standing.py`.
 
     Attributes:
         most: how many jobs the pool holds then, at most, that one included.

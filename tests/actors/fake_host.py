@@ -6,8 +6,8 @@ import threading
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 
-from callboard.core.jobspec import JobSpec
-from callboard.core.runs import EndKind, RunEnd, RunningJob
+from callboard.core.defining.jobspec import JobSpec
+from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 JOBS_THREAD = "fake-job"
 """How the names of the threads begin that stand for children; more of them start as they are needed."""

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from callboard.core import pace
+from callboard.core.leading import pace
 
 JOBS = 3_000
 JOB_S = 0.000_8

@@ -9,7 +9,7 @@ import pytest
 from kit import eventually
 
 from callboard.actors import cluster_actor
-from callboard.core import candidates
+from callboard.core.cluster import candidates
 
 NODES = 7
 

@@ -8,7 +8,7 @@ from kit import eventually
 from callboard.actors.ends import EndsBuffer
 from callboard.actors.outbox import BATCH_MAX, BATCH_MAX_BYTES, batch_size
 from callboard.core.records import Backoff, ErrorRecord, Held, JobState, Outcome, OutcomeKind, Step, Token
-from callboard.core.runs import EndKind, RunEnd
+from callboard.core.running.runs import EndKind, RunEnd
 
 
 @pytest.mark.parametrize("hook_fails", [False, True])

@@ -12,8 +12,8 @@ from callboard.actors.minutes import PoolMinutes, to_next_minute_s
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.errors import StoreUnavailable
 from callboard.core.messages import MinuteDue
-from callboard.core.minutes import History
 from callboard.core.records import OutcomeKind
+from callboard.core.watching.minutes import History
 
 
 def history(bench):

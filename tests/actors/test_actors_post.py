@@ -10,8 +10,9 @@ import pytest
 from kit import eventually
 
 from callboard.actors import post
+from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
+from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
 from callboard.core.codec import encode
-from callboard.core.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
 from callboard.core.errors import ClusterUnavailable, CodecError
 from callboard.core.messages import (
     AskEvents,
@@ -30,7 +31,6 @@ from callboard.core.messages import (
     encode_message,
 )
 from callboard.core.records import NodeInfo
-from callboard.core.socketmessages import AskJobs, KnownJobs
 
 KEY = "k" * 32
 

@@ -12,7 +12,7 @@ from callboard.actors.ends import progress_of
 from callboard.core.errors import StoreUnavailable
 from callboard.core.messages import Adjust
 from callboard.core.records import Epoch, JobState
-from callboard.core.runs import ChildNote
+from callboard.core.running.runs import ChildNote
 
 
 class Calls:

@@ -6,10 +6,10 @@ import pytest
 from kit import eventually
 
 from callboard.backends.store.memory import MemoryStore
-from callboard.core import pace
 from callboard.core.errors import StoreUnavailable
+from callboard.core.leading import pace
 from callboard.core.records import JobState
-from callboard.core.retention import Retention
+from callboard.core.storing.retention import Retention
 
 KEPT = 400
 LARGEST = 60

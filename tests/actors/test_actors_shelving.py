@@ -9,10 +9,10 @@ from kit import eventually, hours_from
 
 from callboard.actors import shelving
 from callboard.core.codec import SEALED
-from callboard.core.needs import mark
+from callboard.core.defining.needs import mark
 from callboard.core.notes.hours import parse, set_hours
 from callboard.core.records import JobState, NewJob, Outcome, OutcomeKind, Plan
-from callboard.core.runs import EndKind, RunEnd
+from callboard.core.running.runs import EndKind, RunEnd
 
 QUICK = {"session_ttl_s": 1.0}
 

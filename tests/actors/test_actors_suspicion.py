@@ -6,8 +6,8 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.core import suspicion
 from callboard.core.errors import ClusterUnavailable
+from callboard.core.leading import suspicion
 from callboard.core.records import NodeInfo, PoolReport, QueueShare, TermClaim
 
 GHOST = NodeInfo("ghost", "boot-of-ghost")

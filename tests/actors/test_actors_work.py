@@ -8,7 +8,7 @@ from kit import eventually
 
 from callboard.core.messages import AskStatus, Freed, NodeStatus, Refused, Scale
 from callboard.core.records import CancelResult, Desired, JobState
-from callboard.core.runs import EndKind, RunEnd
+from callboard.core.running.runs import EndKind, RunEnd
 
 
 def test_jobs_run_once_each_and_are_completed(bench):

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from callboard.core.errorrecord import decode_error, encode_error
+from callboard.core.leading.shelves import shelf_ms
 from callboard.core.records import (
     Assignment,
     AssignReceipt,
@@ -28,13 +29,12 @@ from callboard.core.records import (
     TakenJob,
     TermClaim,
 )
-from callboard.core.shelves import shelf_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.ports import JobStore
-    from callboard.core.retention import Retention
+    from callboard.core.storing.retention import Retention
 
 BOOM = encode_error(ErrorRecord("ValueError", "boom"))
 WAIT_S = 20.0

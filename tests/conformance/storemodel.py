@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from callboard.core.leading.shelves import shelf_ms
 from callboard.core.records import (
     CancelResult,
     Held,
@@ -21,7 +22,6 @@ from callboard.core.records import (
     Token,
     UniqueUntil,
 )
-from callboard.core.shelves import shelf_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable

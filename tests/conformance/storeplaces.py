@@ -18,7 +18,7 @@ from callboard.backends.store.memory import MemoryStore
 from callboard.backends.store.redis import RedisStoreOptions, open_redis
 from callboard.backends.store.sealed import sealed
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_postgresql, open_sqlite
-from callboard.core.payloadkeys import PayloadKeys
+from callboard.core.storing.payloadkeys import PayloadKeys
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,11 +9,11 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.actors import flows
 from callboard.core.errors import InvalidArgument
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import pack_body
-from callboard.core.gatewords import About, pack_about
+from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import DueTime, JobState, MinuteNote, NewJob, OutcomeKind, WaitingCount
-from callboard.core.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_body
 
 MINUTE = 60.0
 

@@ -7,8 +7,8 @@ from functools import partial
 import pytest
 from storekit import Rig, info, pools
 
+from callboard.core.leading.surveys import Kept, merge
 from callboard.core.records import JobState, Plan, SessionId, StandingOrder
-from callboard.core.surveys import Kept, merge
 
 CHANGES = ("redis", "memory")
 """Stores that tell which sessions changed; the others read them all at once."""

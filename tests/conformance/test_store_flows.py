@@ -1,4 +1,4 @@
-"""Workflows: jobs that wait for others. The leader's decisions are core/flows.py; here a store carries them out."""
+"""Workflows: jobs that wait for others. core/workflows/flows.py decides; here a store carries it out."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from storekit import BOOM, Rig, job
 
 from callboard.actors import flows
 from callboard.core.errors import Conflict
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import LOOK_ENDED_S, LOOK_S, pack_addition, pack_body
 from callboard.core.records import CancelResult, JobState, NewJob, OutcomeKind, Token
-from callboard.core.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import LOOK_ENDED_S, LOOK_S, pack_addition, pack_body
 
 S = JobState
 
@@ -211,7 +211,7 @@ def test_a_late_copy_of_a_move_changes_nothing(rig: Rig):
     settle(rig)
     run(rig, session, "f~a")
     found = rig.store.flow_news(rig.epoch, 10)
-    from callboard.core.flows import move_of  # noqa: PLC0415
+    from callboard.core.workflows.flows import move_of  # noqa: PLC0415
 
     move = move_of(found.flows[0], found.news, 10)
     assert rig.store.advance_flows(rig.epoch, [move]) == (1, 1)
@@ -224,7 +224,7 @@ def test_nothing_rests_on_a_failure_that_was_retried_meanwhile(rig: Rig):
     session = rig.node()
     run(rig, session, "f~a", kind=OutcomeKind.FAILED)
     found = rig.store.flow_news(rig.epoch, 10)
-    from callboard.core.flows import move_of  # noqa: PLC0415
+    from callboard.core.workflows.flows import move_of  # noqa: PLC0415
 
     move = move_of(found.flows[0], found.news, 10)
     assert move.rests

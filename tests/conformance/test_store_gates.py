@@ -1,4 +1,4 @@
-"""Jobs that must be let in, by limits or shares. Who is next decides core/gates.py; here a store carries it out."""
+"""Jobs that must be let in, by limits or shares. core/limits/gates.py decides; here a store carries it out."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ from storekit import BOOM, Rig, held, job
 from callboard.actors import flows
 from callboard.actors.gates import Gating
 from callboard.core.errors import StaleEpoch
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import pack_body
-from callboard.core.gatewords import About, Tenant, pack_about
-from callboard.core.lines import unpack_joined
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.limits.lines import unpack_joined
 from callboard.core.records import (
     GONE,
     LET_IN,
@@ -25,7 +23,9 @@ from callboard.core.records import (
     NewJob,
     OutcomeKind,
 )
-from callboard.core.waits import FLOW_NAME, GATE, WAIT_S
+from callboard.core.storing.waits import FLOW_NAME, GATE, WAIT_S
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_body
 
 S = JobState
 

@@ -11,7 +11,7 @@ from test_store_gates import Leader, limited
 
 from callboard.actors import flows
 from callboard.core.errors import StoreUnavailable
-from callboard.core.gatewords import About, pack_about
+from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
 if TYPE_CHECKING:

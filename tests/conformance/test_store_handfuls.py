@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from storekit import Rig, ids, job
 
-from callboard.core.prefetch import TAKE_MAX_BYTES
 from callboard.core.records import Assignment, AssignReceipt, JobState, Plan, SessionId
+from callboard.core.running.prefetch import TAKE_MAX_BYTES
 
 MIB = 1 << 20
 FIT = TAKE_MAX_BYTES // MIB

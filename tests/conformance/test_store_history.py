@@ -6,9 +6,9 @@ import pytest
 from storekit import BOOM, Rig
 
 from callboard.core.errorrecord import decode_error
-from callboard.core.history import HISTORY_MAX
 from callboard.core.lifecycle import Event
 from callboard.core.records import Assignment, JobState, OutcomeKind, Plan, RunRecord
+from callboard.core.storing.history import HISTORY_MAX
 
 ENDS = {
     OutcomeKind.RETRY: Event.RETRY,

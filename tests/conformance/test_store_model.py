@@ -32,6 +32,8 @@ from storeoperators import OperatorActs
 from storeplaces import PLACES, rigs
 
 from callboard.core.errors import QueueFull, SessionEnded, StaleEpoch, TermRefused
+from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.surveys import Kept, merge
 from callboard.core.records import (
     Assignment,
     Epoch,
@@ -45,8 +47,6 @@ from callboard.core.records import (
     Progress,
     ShelfAssignment,
 )
-from callboard.core.shelves import shelf_ms
-from callboard.core.surveys import Kept, merge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -29,7 +29,7 @@ from callboard.backends.store.redis import scripts
 from callboard.backends.store.sql import changes, producer
 from callboard.backends.store.sql import notes as sql_notes
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
-from callboard.core.gates import Gates
+from callboard.core.limits.gates import Gates
 from callboard.core.notes import flows as composed
 from callboard.core.records import JobState
 

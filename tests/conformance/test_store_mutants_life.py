@@ -15,9 +15,9 @@ from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow, QueueRow
 from callboard.backends.store.memory.table import Table
 from callboard.backends.store.memory.unique import UniqueKeys
+from callboard.core.leading.shelves import SHELVES_FROM_MS
 from callboard.core.lifecycle import HELD, Due, Event
 from callboard.core.records import JobState, OutcomeKind, TermClaim, UniqueUntil
-from callboard.core.shelves import SHELVES_FROM_MS
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,8 +8,9 @@ import pytest
 from storekit import WAIT_S, Rig, claim, held, ids
 
 from callboard.actors.shelving import with_needs
+from callboard.core.defining.needs import mark as mark_of
 from callboard.core.errors import StaleEpoch
-from callboard.core.needs import mark as mark_of
+from callboard.core.leading.shelves import digest, shelf_ms, takes, unknown
 from callboard.core.records import (
     Assignment,
     CancelResult,
@@ -23,8 +24,7 @@ from callboard.core.records import (
     ShelfAssignment,
     Shelves,
 )
-from callboard.core.seals import UNSEALED, mark
-from callboard.core.shelves import digest, shelf_ms, takes, unknown
+from callboard.core.storing.seals import UNSEALED, mark
 
 NAME = "app.work"
 SHELF_MS = shelf_ms("q", NAME)

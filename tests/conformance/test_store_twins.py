@@ -25,12 +25,12 @@ from test_store_flows import jobs_of, step
 from callboard.actors import flows
 from callboard.actors.gates import Gating
 from callboard.core.errors import QueueError
-from callboard.core.flowplan import At
-from callboard.core.flows import all_to_look_at, moves_of, pack_addition
-from callboard.core.gatewords import About, Tenant, pack_about
-from callboard.core.lines import unpack_joined
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.limits.lines import unpack_joined
 from callboard.core.records import JobState, KeyLimit, Outcome, OutcomeKind
-from callboard.core.waits import GATE, WAIT_S, flow_of, is_member
+from callboard.core.storing.waits import GATE, WAIT_S, flow_of, is_member
+from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.flows import all_to_look_at, moves_of, pack_addition
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.sql import SqliteCluster
-from callboard.core import election as el
+from callboard.core.cluster import election as el
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.messages import (
     Campaign,

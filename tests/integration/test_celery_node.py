@@ -16,7 +16,7 @@ from callboard.celery import group
 from callboard.celery.beat import job_name, task_id
 from callboard.celery.current import apps
 from callboard.celery.exceptions import WorkerLostError
-from callboard.core.schedule import tick_job_id
+from callboard.core.scheduling.schedule import tick_job_id
 
 WAIT_S = 30
 

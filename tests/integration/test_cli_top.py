@@ -13,8 +13,8 @@ from prompt_toolkit.output import DummyOutput
 from callboard.cli.toplive import Top
 from callboard.cli.topscreen import Place as Screen
 from callboard.cli.topscreen import screen
-from callboard.core.minutes import Tally, leaders_note
 from callboard.core.records import OutcomeKind
+from callboard.core.watching.minutes import Tally, leaders_note
 from callboard.web.snapshot import Kept, read_snapshot
 
 

@@ -11,8 +11,8 @@ from executor_kit import lasting_hosts, lines, pids
 from kit import eventually
 
 from callboard.backends.executors import pooljobs
-from callboard.core.placement import Need
-from callboard.core.runs import EndKind
+from callboard.core.running.placement import Need
+from callboard.core.running.runs import EndKind
 
 
 @pytest.fixture(params=["process", "thread", "asyncio"])

@@ -7,7 +7,7 @@ from executor_kit import ODD_APP, lines, running
 
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Step
-from callboard.core.runs import EndKind
+from callboard.core.running.runs import EndKind
 
 
 @pytest.fixture(scope="module", params=["process", "thread", "asyncio"])

@@ -13,7 +13,7 @@ from callboard.backends.executors.childbase import WAKE_RUNS, Account
 from callboard.backends.executors.children import Children
 from callboard.backends.executors.shared import LOOK
 from callboard.backends.executors.wire import FromChild
-from callboard.core.runs import EndKind
+from callboard.core.running.runs import EndKind
 
 hosts = lasting_hosts()
 JOBS = 300

@@ -8,9 +8,9 @@ import pytest
 from executor_kit import CLOCK, FAR_S, alive, lasting_hosts, lines, pids, running
 from kit import eventually
 
-from callboard.core.childdeath import SlotState
 from callboard.core.errors import InvalidArgument
-from callboard.core.runs import EndKind
+from callboard.core.running.childdeath import SlotState
+from callboard.core.running.runs import EndKind
 
 KINDS = ["process", "thread", "asyncio"]
 

@@ -14,7 +14,7 @@ from kit import eventually
 
 from callboard.backends.executors import host, resting
 from callboard.backends.executors.guard import SHELL
-from callboard.core.runs import EndKind
+from callboard.core.running.runs import EndKind
 
 
 @pytest.fixture(params=["thread", "asyncio"])

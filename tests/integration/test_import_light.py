@@ -86,4 +86,4 @@ def test_a_template_loads_nothing_that_few_jobs_need() -> None:
     """Each page of it that a child touches is that child's own from then on."""
     modules = loaded("import callboard.backends.executors.template")
     assert "mmap" in modules, "else each child loads it for itself"
-    assert not modules & {"hashlib", "pathlib", "callboard.core.flows", "callboard.core.shelves"}
+    assert not modules & {"hashlib", "pathlib", "callboard.core.workflows.flows", "callboard.core.leading.shelves"}

@@ -6,7 +6,7 @@ import pytest
 from clikit import Place
 
 import callboard
-from callboard.core.schedule import tick_job_id
+from callboard.core.scheduling.schedule import tick_job_id
 
 APP = """
 import callboard

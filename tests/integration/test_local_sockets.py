@@ -20,9 +20,9 @@ from callboard.backends.socket_bells import SocketBells
 from callboard.control import server as control_server
 from callboard.control import socket_client, socket_file
 from callboard.control.socket_client import SocketClient
+from callboard.core.cluster.frames import frame
+from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
 from callboard.core.errors import Unavailable
-from callboard.core.frames import frame
-from callboard.core.socketmessages import AskJobs, KnownJobs
 
 WAIT_S = 20.0
 STRANGERS = {"nothing": b"", "a guess": b"x" * 16, "much": b"x" * 60_000}

@@ -26,10 +26,10 @@ from callboard.backends.store.migration import ledger, redis_parts, run, sql_par
 from callboard.backends.store.migration.redis import OldRedis
 from callboard.backends.store.migration.sql import OldSql
 from callboard.config.addresses import with_table
+from callboard.control.migration import administrators_sql, migrate_all
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
 from callboard.core.notes.values import InLine
 from callboard.core.records import NewJob
-from callboard.migration import administrators_sql, migrate_all
 from callboard.stores import migrate_store, open_cluster, open_store
 
 SQL = ("sqlite", "postgresql", "mariadb")

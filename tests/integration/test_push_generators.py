@@ -10,9 +10,10 @@ import pytest
 from servers import shared
 
 import callboard
-from callboard import inbatches, testing
+from callboard import testing
+from callboard.core.defining.hooks import hooks
 from callboard.core.errors import InvalidArgument, Unserialisable
-from callboard.core.hooks import hooks
+from callboard.pushes import inbatches
 
 AHEAD = 1_000
 MANY = 5_000

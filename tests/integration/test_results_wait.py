@@ -1,4 +1,4 @@
-"""bootstrap/results.py: waiting for what a job returned, in threads and in asyncio."""
+"""bootstrap/reads/results.py: waiting for what a job returned, in threads and in asyncio."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from datetime import timedelta
 
 import pytest
 
-from callboard.async_results import await_result
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.errorrecord import encode_error
@@ -26,8 +25,9 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.result import encode_result, lost_result
-from callboard.results import wait_result
+from callboard.core.running.result import encode_result, lost_result
+from callboard.reads.async_results import await_result
+from callboard.reads.results import wait_result
 
 
 class Bench:
@@ -80,7 +80,7 @@ def test_what_a_job_returned_comes_back(bench, wait, value):
 @both
 def test_a_waiter_is_rung_at_the_end(bench, wait, monkeypatch):
     """Long before the next look: those are an hour apart here."""
-    monkeypatch.setattr("callboard.results.LOOK_S", 3_600.0)
+    monkeypatch.setattr("callboard.reads.results.LOOK_S", 3_600.0)
     bench.push("j")
     asked = threading.Event()
     await_end = bench.store.await_end

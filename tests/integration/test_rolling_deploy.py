@@ -19,7 +19,7 @@ from kit import eventually
 
 from callboard.cli.main import run
 from callboard.core.records import JobState, NewJob
-from callboard.core.result import decode_result
+from callboard.core.running.result import decode_result
 
 OLD_JOBS = JOBS + """
 @callboard.job(version="1")

@@ -21,6 +21,7 @@ from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.core.errorrecord import encode_error
+from callboard.core.leading.shelves import shelf_ms
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -37,7 +38,6 @@ from callboard.core.records import (
     StandingOrder,
     TermClaim,
 )
-from callboard.core.shelves import shelf_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import callboard
 from callboard.core.records import JobState
-from callboard.core.schedule import tick_job_id
+from callboard.core.scheduling.schedule import tick_job_id
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,7 +11,7 @@ from callboard import testing
 from callboard.backends.executors.options import KINDS
 from callboard.core.job import current_job
 from callboard.core.records import JobState
-from callboard.core.runs import EndKind
+from callboard.core.running.runs import EndKind
 
 APP = """
 import callboard, os

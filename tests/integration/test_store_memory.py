@@ -22,7 +22,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.retention import Retention
+from callboard.core.storing.retention import Retention
 
 WAIT_S = 20.0
 

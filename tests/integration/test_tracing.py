@@ -14,8 +14,8 @@ from clikit import Place
 from kit import eventually
 
 import callboard
+from callboard.core.defining.hooks import hooks
 from callboard.core.errors import InvalidArgument, QueueFull
-from callboard.core.hooks import hooks
 
 APP = Path(__file__).with_name("tracing_app.py")
 CALLER = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"

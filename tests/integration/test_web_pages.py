@@ -17,11 +17,11 @@ from webkit import EVIL, OURS, Board, body, without_nodes
 
 import callboard
 from callboard.core.errorrecord import encode_error
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import pack_body
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
-from callboard.core.schedule import tick_job_id
-from callboard.core.waits import FLOW_NAME, WAIT_S
+from callboard.core.scheduling.schedule import tick_job_id
+from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_body
 from callboard.web.application import FORM_MAX_BYTES, PAGES, Site
 from callboard.web.reads import Reads
 

@@ -12,7 +12,7 @@ from callboard import Workflow, result
 from callboard.actors import flows
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind
-from callboard.core.result import encode_result
+from callboard.core.running.result import encode_result
 from callboard.web.access import Role
 
 BOOM = encode_error(ErrorRecord(f"E{EVIL}", f"said {EVIL}"))

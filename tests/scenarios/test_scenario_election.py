@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from callboard.core import election as el
+from callboard.core.cluster import election as el
 from callboard.core.messages import (
     Campaign,
     CampaignAnswer,

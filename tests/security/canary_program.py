@@ -31,7 +31,7 @@ def show(_number, _frame):
 def plant():
     """Let addresses and keys be shown as they are."""
     from callboard.config import addresses  # noqa: PLC0415 - before anybody else imports it
-    from callboard.core.envelope import ClusterKeys  # noqa: PLC0415 - as above
+    from callboard.core.cluster.envelope import ClusterKeys  # noqa: PLC0415 - as above
 
     addresses.mask_url = str
     ClusterKeys.__repr__ = lambda self: repr(self._keys)

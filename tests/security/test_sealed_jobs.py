@@ -27,10 +27,10 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, JobFailed
 from callboard.core.events import LEFT_OUT
 from callboard.core.messages import PushJobs
-from callboard.core.payloadkeys import PayloadKeys
 from callboard.core.records import JobState, NewJob, ScheduleRow
-from callboard.core.result import decode_result
-from callboard.core.schedule import due
+from callboard.core.running.result import decode_result
+from callboard.core.scheduling.schedule import due
+from callboard.core.storing.payloadkeys import PayloadKeys
 from callboard.stores import open_cluster, open_store
 
 VARIABLE = "CALLBOARD_PAYLOAD_KEY"

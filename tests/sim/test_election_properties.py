@@ -3,7 +3,7 @@
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core import election as el
+from callboard.core.cluster import election as el
 from callboard.core.messages import (
     Campaign,
     CampaignAnswer,

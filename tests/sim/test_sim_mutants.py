@@ -14,8 +14,9 @@ from callboard.actors.worker import Worker
 from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow
 from callboard.backends.store.memory.table import Table
-from callboard.core import election, lifecycle
-from callboard.core.lives import has_ended, life_of
+from callboard.core import lifecycle
+from callboard.core.cluster import election
+from callboard.core.cluster.lives import has_ended, life_of
 from callboard.core.messages import LeaseExtended
 from callboard.core.records import Epoch, JobState, Released, Token
 from callboard.testing.simulation import machine

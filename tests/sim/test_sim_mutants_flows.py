@@ -7,11 +7,11 @@ from simmutants import each, expect_caught
 from callboard.backends.store.memory import MemoryStore, base
 from callboard.backends.store.memory import notes as stored
 from callboard.backends.store.memory.table import Table
-from callboard.core import flows
-from callboard.core.flowplan import At
 from callboard.core.notes import flows as composed
 from callboard.core.notes.values import Heard
 from callboard.core.records import JobState
+from callboard.core.workflows import flows
+from callboard.core.workflows.flowplan import At
 from callboard.testing.simulation import Simulation
 
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 from simmutants import each, expect_caught
 
 from callboard.actors import gates as leading
-from callboard.core import gates
-from callboard.core.gates import Gates
+from callboard.core.limits import gates
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.spent import Spent
 from callboard.core.records import JobState
-from callboard.core.spent import Spent
 
 
 def rule_1_what_has_ended_holds_its_key(patch):

@@ -7,7 +7,7 @@ import math
 from simmutants import each, expect_caught
 
 from callboard.actors import dispatcher, hours
-from callboard.core import dispatch
+from callboard.core.leading import dispatch
 
 
 def the_leader_sees_jobs_of_closed_queues(patch):

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from callboard.core.candidates import PATIENCE_S, Standing, looked, may_campaign
+from callboard.core.cluster.candidates import PATIENCE_S, Standing, looked, may_campaign
 from callboard.core.records import NodeInfo
 
 

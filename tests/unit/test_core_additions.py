@@ -6,7 +6,9 @@ from collections import Counter
 
 import pytest
 
-from callboard.core.additions import (
+from callboard.core.errors import InvalidArgument
+from callboard.core.records import NewJob
+from callboard.core.workflows.additions import (
     all_results,
     check_more,
     check_room,
@@ -16,9 +18,7 @@ from callboard.core.additions import (
     name_of_more,
     not_yet,
 )
-from callboard.core.errors import InvalidArgument
-from callboard.core.flowplan import At, FlowPlan, StepPlan
-from callboard.core.records import NewJob
+from callboard.core.workflows.flowplan import At, FlowPlan, StepPlan
 
 
 def step(name: str, *after: str, jobs: int = 1, many: bool = False, at: At = At.WAITS) -> StepPlan:

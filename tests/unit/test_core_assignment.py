@@ -8,7 +8,7 @@ from collections import Counter
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core.assignment import Credits, plan
+from callboard.core.leading.assignment import Credits, plan
 from callboard.core.records import (
     IsolatedJob,
     NodeInfo,

@@ -1,16 +1,16 @@
-"""core/causes.py: failed jobs by what they have in common, as the list changes."""
+"""core/watching/causes.py: failed jobs by what they have in common, as the list changes."""
 
 from __future__ import annotations
 
 import math
 import time
 
-from callboard.core.causes import Cause, Causes, cause_of, own_lines
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, JobRecord, JobState, Token
+from callboard.core.watching.causes import Cause, Causes, cause_of, own_lines
 
 TRACEBACK = """Traceback (most recent call last):
-  File "/srv/venv/lib/python3.12/site-packages/callboard/core/definition.py", line 95, in call
+  File "/srv/venv/lib/python3.12/site-packages/callboard/core/defining/definition.py", line 95, in call
     return callee.target(**body.arguments)
   File "/srv/shop/mail.py", line 74, in send
     smtp(to)

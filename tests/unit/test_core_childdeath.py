@@ -7,8 +7,8 @@ import signal
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.childdeath import SlotState, fates, may_be_a_stop
-from callboard.core.runs import EndKind
+from callboard.core.running.childdeath import SlotState, fates, may_be_a_stop
+from callboard.core.running.runs import EndKind
 
 Q, S, C, R = SlotState.QUEUED, SlotState.STARTED, SlotState.COMPLETED, SlotState.REPORTED
 

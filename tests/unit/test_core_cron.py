@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core.cron import ALIASES, CronLine, check_steps, newest_tick, next_after, parse, ticks_between
 from callboard.core.errors import InvalidSchedule
+from callboard.core.scheduling.cron import ALIASES, CronLine, check_steps, newest_tick, next_after, parse, ticks_between
 
 MINUTE_MS = 60_000
 CHANGES = (  # where and when clocks change, and places where they don't

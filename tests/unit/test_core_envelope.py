@@ -6,8 +6,7 @@ import random
 
 import pytest
 
-from callboard.core.codec import BROADCAST_MAX_BYTES, FRAME_MAX_BYTES, encode
-from callboard.core.envelope import (
+from callboard.core.cluster.envelope import (
     BODY_MAX_BYTES,
     PARTS_MAX,
     ClusterKeys,
@@ -18,8 +17,9 @@ from callboard.core.envelope import (
     seal,
     unseal,
 )
+from callboard.core.cluster.gate import AHEAD_MAX_S, SENDERS_MAX, WINDOW, Gate, Replays
+from callboard.core.codec import BROADCAST_MAX_BYTES, FRAME_MAX_BYTES, encode
 from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
-from callboard.core.gate import AHEAD_MAX_S, SENDERS_MAX, WINDOW, Gate, Replays
 
 KEY, OLD, OTHER = "k" * 32, "o" * 40, "x" * 32
 NOW_S = 1_700_000_000.0

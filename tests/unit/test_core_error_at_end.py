@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from callboard.core.enderrors import EXPIRED, error_at_end, node_lost
 from callboard.core.errorrecord import decode_error
 from callboard.core.lifecycle import LOSSES_MAX, ErrorFate, event_of, transition
 from callboard.core.records import JobState, OutcomeKind, Step
+from callboard.core.storing.enderrors import EXPIRED, error_at_end, node_lost
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.LOST, OutcomeKind.SNOOZED])

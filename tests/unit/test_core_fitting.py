@@ -1,4 +1,4 @@
-"""core/fitting.py and core/needs.py: which functions take a job's arguments, and how nodes say that theirs do."""
+"""Which functions take a job's arguments, and how nodes say that theirs do."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import callboard
-from callboard.core.awaited import awaited
 from callboard.core.body import read_body
-from callboard.core.fitting import InnerCall, refused
-from callboard.core.needs import in_words, is_need, mark, marks
+from callboard.core.defining.fitting import InnerCall, refused
+from callboard.core.defining.needs import in_words, is_need, mark, marks
+from callboard.core.leading.awaited import awaited
+from callboard.core.leading.shelves import DIGEST_CHARS, pack_known, shelf_ms, unpack_known
 from callboard.core.records import JobRecord, JobState
 from callboard.core.registry import Registry
-from callboard.core.seals import UNSEALED, is_mark
-from callboard.core.seals import mark as key_mark
-from callboard.core.shelves import DIGEST_CHARS, pack_known, shelf_ms, unpack_known
+from callboard.core.storing.seals import UNSEALED, is_mark
+from callboard.core.storing.seals import mark as key_mark
 from callboard.testing import memory_queue
 
 

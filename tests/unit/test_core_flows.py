@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.errors import CodecError
-from callboard.core.flowplan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
-from callboard.core.flows import (
+from callboard.core.records import FlowEnd, FlowRow, JobState, News
+from callboard.core.workflows.flowplan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
+from callboard.core.workflows.flows import (
     AGAIN_S,
     LOOK_ENDED_S,
     LOOK_S,
@@ -17,7 +18,6 @@ from callboard.core.flows import (
     plan_of,
     to_look_at,
 )
-from callboard.core.records import FlowEnd, FlowRow, JobState, News
 
 S = JobState
 
@@ -236,7 +236,7 @@ def test_what_is_no_plan_is_refused(steps):
 
 
 def test_what_it_waits_for_is_said_in_a_sentence():
-    from callboard.core.flowwhy import told_waiting  # noqa: PLC0415
+    from callboard.core.workflows.flowwhy import told_waiting  # noqa: PLC0415
 
     flow = Flow(step("pages", jobs=3, many=True), step("total", "pages"), step("end", "total"))
     flow.done("pages~0")

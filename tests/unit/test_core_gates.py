@@ -7,9 +7,9 @@ from collections import Counter, defaultdict
 import pytest
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.gates import Gates
-from callboard.core.gatewords import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
-from callboard.core.lines import Joined, first_line
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.gatewords import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
+from callboard.core.limits.lines import Joined, first_line
 from callboard.core.records import GONE, LATER, LET_IN, OUTSIDE, GatedRow, GateView, JobState, KeyLimit, KeyRow
 
 S = JobState
@@ -268,7 +268,7 @@ def test_what_a_job_says_of_keys_and_tenants():
 
 
 def test_what_it_waits_for_is_said_in_a_sentence():
-    from callboard.core.gatewhy import InLine, told_in_line  # noqa: PLC0415
+    from callboard.core.limits.gatewhy import InLine, told_in_line  # noqa: PLC0415
 
     place = Place(stripe=KeyLimit(running=1), api=KeyLimit(rate=1, per_s=60.0))
     place.push("a", "b", "c", keys=["stripe"])

@@ -1,4 +1,4 @@
-"""core/history.py: what became of a job's runs, within bounds."""
+"""core/storing/history.py: what became of a job's runs, within bounds."""
 
 from __future__ import annotations
 
@@ -8,8 +8,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.errors import CodecError
-from callboard.core.history import HISTORY_MAX, HISTORY_MAX_BYTES, add_run, decode_history, decode_run, encode_run
 from callboard.core.records import RunRecord, Token
+from callboard.core.storing.history import (
+    HISTORY_MAX,
+    HISTORY_MAX_BYTES,
+    add_run,
+    decode_history,
+    decode_run,
+    encode_run,
+)
 
 RUN = RunRecord(Token(2, 7), "n1", 1_000, 1_001, 1_002, 2_000, "retry", b"why")
 RUNS = st.builds(

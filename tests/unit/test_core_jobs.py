@@ -11,14 +11,14 @@ import pytest
 from callboard.core.body import Body, carried, decode_body, encode_body, read_body
 from callboard.core.checks import seconds
 from callboard.core.codec import encode
+from callboard.core.defining.options import JobOptions, Unique, backoff_of, parse_options
 from callboard.core.errors import CodecError, InvalidArgument, InvalidJob, QueueError, UnknownJob, UnknownOption
 from callboard.core.errors import UsageError as Usage
 from callboard.core.job import Job, JobContext, current_job
-from callboard.core.options import JobOptions, Unique, backoff_of, parse_options
 from callboard.core.records import Backoff, Token, UniqueUntil
 from callboard.core.registry import Registry, registry
 from callboard.jobs import job
-from callboard.pushing import job_of_spec
+from callboard.pushes.pushing import job_of_spec
 from callboard.queue import new_job
 from callboard.testing import as_default, drain, memory_queue
 

@@ -6,12 +6,12 @@ from dataclasses import asdict
 
 import pytest
 
+from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
 from callboard.core.codec import encode
-from callboard.core.jobspec import JobSpec
+from callboard.core.defining.jobspec import JobSpec
+from callboard.core.defining.options import JobOptions, Unique
 from callboard.core.messages import decode_message, encode_message
-from callboard.core.options import JobOptions, Unique
 from callboard.core.records import Backoff
-from callboard.core.socketmessages import AskJobs, KnownJobs
 from callboard.runtime.node_answers import known_jobs
 
 FULL = JobSpec("mail", ("to", "n"), ("to",), JobOptions(

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from callboard.core.defining.jobspec import JobSpec
+from callboard.core.defining.namedarguments import named_arguments
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.jobspec import JobSpec
-from callboard.core.namedarguments import named_arguments
 
 
 @pytest.mark.parametrize(("kind", "text", "value"), [

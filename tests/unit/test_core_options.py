@@ -9,10 +9,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import callboard
-from callboard.core.commandcheck import check_job
-from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.job import RESERVED
-from callboard.core.options import (
+from callboard.core.cluster.commandcheck import check_job
+from callboard.core.defining.options import (
     CARRIED,
     JOB_OPTIONS,
     NEVER_OF_CLASSES,
@@ -22,6 +20,8 @@ from callboard.core.options import (
     JobSettings,
     due_in,
 )
+from callboard.core.errors import InvalidArgument, UnknownOption
+from callboard.core.job import RESERVED
 from callboard.core.records import Backoff, NewJob
 from callboard.testing import FakeClock, as_default, assert_pushed, drain, memory_queue
 

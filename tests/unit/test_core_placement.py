@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.placement import UNKNOWN, ChildLoad, Need, place
-from callboard.core.prefetch import AHEAD_MAX_S, HELD_MAX
+from callboard.core.running.placement import UNKNOWN, ChildLoad, Need, place
+from callboard.core.running.prefetch import AHEAD_MAX_S, HELD_MAX
 
 IDLE = ChildLoad(slots=1, held=0, work_s=0.0)
 FAST = (1 / 1024, Need.ROOM)  # about a millisecond, and sums of it are exact

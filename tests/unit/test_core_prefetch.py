@@ -7,7 +7,7 @@ import math
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.prefetch import (
+from callboard.core.running.prefetch import (
     AHEAD_MAX_S,
     HELD_MAX,
     OVERHEAD_S,

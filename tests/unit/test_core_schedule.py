@@ -9,12 +9,12 @@ from cronsim import CronSim
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core import cron
 from callboard.core.checks import NAME_MAX, name_of
-from callboard.core.cron import parse, ticks_between
 from callboard.core.errors import InvalidSchedule
 from callboard.core.records import NewJob, ScheduleRow
-from callboard.core.schedule import DEFAULT_WINDOW_S, MISSED_MAX, STEPS_MAX, TickStep, due, tick_job_id
+from callboard.core.scheduling import cron
+from callboard.core.scheduling.cron import parse, ticks_between
+from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, MISSED_MAX, STEPS_MAX, TickStep, due, tick_job_id
 
 MINUTE = 60_000
 START = 1_750_000_020_000  # a whole minute

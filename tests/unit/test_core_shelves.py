@@ -1,4 +1,4 @@
-"""core/shelves.py: who is given jobs that others do not know."""
+"""core/leading/shelves.py: who is given jobs that others do not know."""
 
 from __future__ import annotations
 
@@ -6,19 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.records import (
-    NodeInfo,
-    PoolReport,
-    PoolView,
-    QueueShare,
-    SessionId,
-    SessionView,
-    Shelf,
-    ShelfAssignment,
-    Shelves,
-)
-from callboard.core.seals import UNSEALED, is_mark, mark
-from callboard.core.shelves import (
+from callboard.core.leading.shelves import (
     KNOWN_MAX,
     SHELVES_FROM_MS,
     digest,
@@ -30,6 +18,18 @@ from callboard.core.shelves import (
     unpack_known,
     unshelve,
 )
+from callboard.core.records import (
+    NodeInfo,
+    PoolReport,
+    PoolView,
+    QueueShare,
+    SessionId,
+    SessionView,
+    Shelf,
+    ShelfAssignment,
+    Shelves,
+)
+from callboard.core.storing.seals import UNSEALED, is_mark, mark
 
 
 def view(number, *, queue="q", slots=2, capacity=4, held=0, draining=False, isolating=False):

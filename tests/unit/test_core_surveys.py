@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.actors.surveys import Surveys
+from callboard.core.leading.surveys import KEEP_FROM, Kept, complete, merge
 from callboard.core.records import Look, NodeInfo, SessionId, SessionView, Survey
-from callboard.core.surveys import KEEP_FROM, Kept, complete, merge
 
 SESSIONS = st.integers(1, 4)
 ACTS = st.lists(st.tuples(st.sampled_from(["change", "change", "open", "end", "read"]), SESSIONS),

@@ -3,10 +3,10 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.assignment import Credits, plan
+from callboard.core.leading.assignment import Credits, plan
+from callboard.core.leading.sessions import Reading, Watch, observe
+from callboard.core.leading.suspicion import absences, suspects, without
 from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionView, Survey
-from callboard.core.sessions import Reading, Watch, observe
-from callboard.core.suspicion import absences, suspects, without
 
 TTL_S = 4.0
 LEADER = "b1"

@@ -1,4 +1,4 @@
-"""core/why.py: what a job waits for, in a sentence; each cause is named before those that it hides."""
+"""core/watching/why.py: what a job waits for, in a sentence; each cause is named before those that it hides."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from callboard.core.errorrecord import encode_error
+from callboard.core.leading.shelves import digest, shelf_ms
 from callboard.core.records import (
     ErrorRecord,
     FenceView,
@@ -24,9 +25,8 @@ from callboard.core.records import (
     Shelves,
     Token,
 )
-from callboard.core.seals import UNSEALED, mark
-from callboard.core.shelves import digest, shelf_ms
-from callboard.core.why import Surroundings, why
+from callboard.core.storing.seals import UNSEALED, mark
+from callboard.core.watching.why import Surroundings, why
 
 NOW = 1_700_000_000_000
 JOB = JobRecord(

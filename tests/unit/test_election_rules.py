@@ -4,7 +4,7 @@ import math
 
 import pytest
 
-from callboard.core import election as el
+from callboard.core.cluster import election as el
 from callboard.core.errors import InvalidArgument
 from callboard.core.messages import (
     Campaign,

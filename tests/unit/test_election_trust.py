@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from callboard.core import election as el
-from callboard.core.election import _Step
+from callboard.core.cluster import election as el
+from callboard.core.cluster.election import _Step
 from callboard.core.messages import (
     Campaign,
     ElectionTick,

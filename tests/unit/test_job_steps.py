@@ -15,7 +15,7 @@ import pytest
 import callboard
 from callboard import testing
 from callboard.core.errors import InvalidArgument, PermanentError
-from callboard.core.steps import decode_step, encode_step
+from callboard.core.running.steps import decode_step, encode_step
 
 done: Counter[str] = Counter()
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from types import SimpleNamespace
 
 from callboard.actors.suspicion import Suspicion
+from callboard.core.leading.sessions import Watch
 from callboard.core.messages import MembersSeen
 from callboard.core.records import NodeInfo, SessionId, SessionView, Survey
-from callboard.core.sessions import Watch
 
 
 def survey(counter=0):

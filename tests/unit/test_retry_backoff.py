@@ -5,9 +5,9 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.options import ATTEMPTS_MAX
+from callboard.core.defining.options import ATTEMPTS_MAX
+from callboard.core.defining.retry import backoff
 from callboard.core.records import Backoff
-from callboard.core.retry import backoff
 
 
 def test_constant_by_default():

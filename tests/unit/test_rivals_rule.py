@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from callboard.config.addresses import place_option
+from callboard.core.cluster.rivals import DOUBT_TTLS, GIVE_WAY_S, Rivalry, looked, remedy, told, unread
 from callboard.core.records import FenceView, NodeInfo, SessionId, SessionView, Term
-from callboard.core.rivals import DOUBT_TTLS, GIVE_WAY_S, Rivalry, looked, remedy, told, unread
 from callboard.web.headline import sentence
 
 LEASE_S, SESSION_S = 5.0, 10.0

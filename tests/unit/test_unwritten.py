@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from callboard.core.ports import JobStore
-from callboard.unwritten import READS, _Unwritten
+from callboard.standins.unwritten import READS, _Unwritten
 
 REFUSED = {
     # an operator's

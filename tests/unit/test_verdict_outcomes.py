@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import encode
+from callboard.core.defining.needs import mark
 from callboard.core.errorrecord import (
     MESSAGE_MAX,
     RECORD_MAX_BYTES,
@@ -18,11 +19,10 @@ from callboard.core.errorrecord import (
     error_record,
 )
 from callboard.core.errors import CodecError
-from callboard.core.needs import mark
+from callboard.core.leading.shelves import shelf_ms
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob, Token
-from callboard.core.runs import EndKind, RunEnd
-from callboard.core.shelves import shelf_ms
-from callboard.core.verdict import QueueDefaults, outcome_of
+from callboard.core.running.runs import EndKind, RunEnd
+from callboard.core.running.verdict import QueueDefaults, outcome_of
 
 TOKEN = Token(3, 14)
 HELD = Held(1, "job-1", TOKEN)

@@ -19,7 +19,7 @@ from etcd3 import etcdrpc  # pyright: ignore[reportMissingTypeStubs]  # as above
 
 from callboard.backends import logins
 from callboard.core.errors import ClusterUnavailable, InvalidArgument
-from callboard.core.printable import printable
+from callboard.core.text.printable import printable
 
 from .address import parse_address
 

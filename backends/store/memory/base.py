@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.bells import Bells
 from callboard.core.errors import QueueFull, StoreUnavailable
+from callboard.core.leading.standing import may_be_given
 from callboard.core.records import PushReceipt, Released, SessionView
-from callboard.core.standing import may_be_given
-from callboard.core.storeclock import drop_anchor, now_s
-from callboard.core.waits import flow_of
+from callboard.core.storing.storeclock import drop_anchor, now_s
+from callboard.core.storing.waits import flow_of
 
 from .standing import hand, taker_of
 from .table import Table
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import Clock
     from callboard.core.records import NewJob, SessionId
-    from callboard.core.retention import Retention
+    from callboard.core.storing.retention import Retention
 
     from .rows import JobRow
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
 from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
-from callboard.core.waits import FLOW_NAME, LINES_FROM_MS, timeless
+from callboard.core.storing.waits import FLOW_NAME, LINES_FROM_MS, timeless
 
 from .base import MemoryBase
 

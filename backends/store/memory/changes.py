@@ -1,4 +1,4 @@
-"""Which sessions' views have changed, for a leader that keeps them: see `core/surveys.py`."""
+"""Which sessions' views have changed, for a leader that keeps them: see `core/leading/surveys.py`."""
 
 from __future__ import annotations
 

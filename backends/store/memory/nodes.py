@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.enderrors import CLOSED, error_at_end
+from callboard.core.leading.shelves import pack_known
+from callboard.core.leading.standing import given_topic
 from callboard.core.lifecycle import HELD, Event, event_of
 from callboard.core.notes.slots import DESIRED, EVERY_NODE, orders_of
 from callboard.core.notes.values import These
-from callboard.core.prefetch import Handful
 from callboard.core.records import (
     BeatReply,
     CancelRequest,
@@ -21,8 +21,8 @@ from callboard.core.records import (
     Released,
     SessionId,
 )
-from callboard.core.shelves import pack_known
-from callboard.core.standing import given_topic
+from callboard.core.running.prefetch import Handful
+from callboard.core.storing.enderrors import CLOSED, error_at_end
 
 from .base import MemoryBase
 from .rows import SessionRow

@@ -9,7 +9,7 @@ from callboard.backends.store import refusals
 from callboard.core.notes.rules import Facts, Standing, check, holds, moves_of, named_jobs, shows_data, writes_of
 from callboard.core.notes.values import Found, Heard, Note, Noted
 from callboard.core.records import JobState
-from callboard.core.waits import flow_of
+from callboard.core.storing.waits import flow_of
 
 from .base import MemoryBase
 

@@ -7,7 +7,6 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from callboard.backends.store.refusals import pool_view
-from callboard.core.history import add_run, decode_history
 from callboard.core.lifecycle import Event, Holding, attempt_number, isolated
 from callboard.core.records import (
     JobRecord,
@@ -19,7 +18,8 @@ from callboard.core.records import (
     TakenJob,
     Token,
 )
-from callboard.core.waits import plain_name
+from callboard.core.storing.history import add_run, decode_history
+from callboard.core.storing.waits import plain_name
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence

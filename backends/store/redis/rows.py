@@ -13,8 +13,7 @@ import msgpack
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, StoreError
-from callboard.core.history import HISTORY_MAX, HISTORY_MAX_BYTES
-from callboard.core.lines import first_line
+from callboard.core.limits.lines import first_line
 from callboard.core.records import (
     Backoff,
     JobRecord,
@@ -27,7 +26,8 @@ from callboard.core.records import (
     Token,
     UniqueUntil,
 )
-from callboard.core.waits import MEMBER, plain_name, pushed_delay_s, seen_state
+from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
+from callboard.core.storing.waits import MEMBER, plain_name, pushed_delay_s, seen_state
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import seconds
-from callboard.core.rank import AGING_STRICT_S, rank
+from callboard.core.storing.rank import AGING_STRICT_S, rank
 
 from .tx import Part
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
-from callboard.core.waits import FLOW_NAME, LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS, timeless, waits
+from callboard.core.storing.waits import FLOW_NAME, LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS, timeless, waits
 
 from .reads import record_of
 from .tx import Part, Tx

@@ -8,8 +8,8 @@ from __future__ import annotations
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.prefetch import Handful
 from callboard.core.records import JobState
+from callboard.core.running.prefetch import Handful
 
 from .columns import keys_of
 

@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
-from callboard.core.backlog import READ_MAX, Backlog
+from callboard.core.leading.backlog import READ_MAX, Backlog
 from callboard.core.records import (
     Epoch,
     IsolatedJob,
@@ -20,7 +20,7 @@ from callboard.core.records import (
     SessionView,
     Survey,
 )
-from callboard.core.waits import SHELVES_FROM_MS, timeless
+from callboard.core.storing.waits import SHELVES_FROM_MS, timeless
 
 from .again import again
 from .columns import unpack_queues

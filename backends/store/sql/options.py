@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from callboard.core.rank import AGING_STRICT_S
-from callboard.core.retention import ARGUMENTS_MAX_MB, Retention
+from callboard.core.storing.rank import AGING_STRICT_S
+from callboard.core.storing.retention import ARGUMENTS_MAX_MB, Retention
 
 from .statements import PREFIX
 

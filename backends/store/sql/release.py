@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.enderrors import EXPIRED, node_lost, node_stopped
 from callboard.core.lifecycle import Event, Holding, release_event, stops
 from callboard.core.records import JobState, Released, Step
+from callboard.core.storing.enderrors import EXPIRED, node_lost, node_stopped
 
 from .changes import Changes, JobRow
 

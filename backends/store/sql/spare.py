@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.pace import LEAST
+from callboard.core.leading.pace import LEAST
 from callboard.core.records import JobState
 
 if TYPE_CHECKING:

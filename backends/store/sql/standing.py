@@ -1,4 +1,4 @@
-"""Standing orders where each commit waits for the disk: `core/standing.py` says what they are.
+"""Standing orders where each commit waits for the disk: `core/leading/standing.py` says what they are.
 
 A push reads its queue's order with what it reads anyway. Only where there is one, the push of a lone job locks the
 session and the queue, with the statement that writes the job: it skips what others hold, so it never waits for them.
@@ -10,8 +10,8 @@ import json
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
+from callboard.core.leading.standing import beats, given_topic
 from callboard.core.records import JobState, SessionId
-from callboard.core.standing import beats, given_topic
 
 from .columns import unpack_queues
 from .store import SqlStore

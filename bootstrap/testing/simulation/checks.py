@@ -11,11 +11,11 @@ import math
 from collections import Counter
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.election import margin_s
+from callboard.core.cluster.election import margin_s
 from callboard.core.errors import QueueError
 from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
-from callboard.core.runs import EndKind
-from callboard.core.waits import FLOW_NAME, is_member
+from callboard.core.running.runs import EndKind
+from callboard.core.storing.waits import FLOW_NAME, is_member
 
 from .flowchecks import FlowChecks
 from .gatechecks import GateChecks

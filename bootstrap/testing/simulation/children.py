@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from callboard.core.runs import EndKind, RunEnd, RunningJob
+from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 from . import jobs as code
 from .world import Sleep
@@ -13,7 +13,7 @@ from .world import Sleep
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.jobspec import JobSpec
+    from callboard.core.defining.jobspec import JobSpec
     from callboard.core.ports import ExecutorEvents
     from callboard.core.records import TakenJob, Token
 

@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.notes.flows import RESULT
 from callboard.core.records import JobState
-from callboard.core.waits import flow_of, is_member, step_of
+from callboard.core.storing.waits import flow_of, is_member, step_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.flowplan import StepPlan
+    from callboard.core.workflows.flowplan import StepPlan
 
     from .seen import Seen
 

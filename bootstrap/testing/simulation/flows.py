@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import pack_addition, pack_body
 from callboard.core.records import NewJob
-from callboard.core.waits import FLOW_NAME, WAIT_S, flow_of
+from callboard.core.storing.waits import FLOW_NAME, WAIT_S, flow_of
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_addition, pack_body
 
 from .gated import gate
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
-from callboard.core.gatewords import unpack_about
+from callboard.core.limits.gatewords import unpack_about
 from callboard.core.notes.gates import GATED
 from callboard.core.records import OUTSIDE, JobState
-from callboard.core.waits import is_member
+from callboard.core.storing.waits import is_member
 
 from . import gated
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.gatewords import About
+    from callboard.core.limits.gatewords import About
 
     from .seen import Seen
 

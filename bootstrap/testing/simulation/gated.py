@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.gatewords import About, Tenant, pack_about
+from callboard.core.limits.gatewords import About, Tenant, pack_about
 from callboard.core.records import KeyLimit, NewJob
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from shelf.models import Book
 
 import callboard
 from callboard.core.body import Body
+from callboard.core.defining.needs import mark, marks
 from callboard.core.errors import InvalidJob
-from callboard.core.needs import mark, marks
 from callboard.core.registry import Registry, registry
 from callboard.django.taskjobs import job_of
 

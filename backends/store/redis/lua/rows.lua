@@ -5,7 +5,7 @@
 --  99 keep (result, for so long), priority, holds (its unique key, until), queue, id, unique key: never change
 local HOOK, CANCEL, ONCE, HAS_ERROR, HAS_RESULT, HAS_PROGRESS, HAS_HISTORY, AWAITED, FREED, HAS_KEY,
   REMEMBERS, MEMBER, GATED = 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1024, 2048, 4096
--- MEMBER: a workflow's job; GATED: it must be let in, see core/gates.py
+-- MEMBER: a workflow's job; GATED: it must be let in, see core/limits/gates.py
 local ROW_VERSION = 1
 local CHANGES = '<BBBHI8I8I4I4I8I8I8I8BHBBI8I8I8i8'
 local WHOLE = CHANGES .. 'I8bBHc0Hc0Hc0'
@@ -52,7 +52,7 @@ local function packed(r)
   return changes(r) .. string.sub(r.data, STAYS_AT)
 end
 
--- Whether a job that is due then waits for other jobs, see core/waits.py.
+-- Whether a job that is due then waits for other jobs, see core/storing/waits.py.
 local function waits(due)
   return due >= WAITS_FROM and due < SHELVES_FROM
 end

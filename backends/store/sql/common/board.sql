@@ -13,7 +13,7 @@ ORDER BY rank, n LIMIT ?4
 SELECT finished_ms, n, queue, name FROM callboard_jobs {by callboard_jobs_over}
 WHERE state >= 4 AND state = ?1 AND (finished_ms, n) < (?2, ?3) ORDER BY finished_ms DESC, n DESC LIMIT ?4
 
--- Those that wait for something else than time; see core/waits.py.
+-- Those that wait for something else than time; see core/storing/waits.py.
 -- name: waiting_before
 SELECT due_ms, n, queue, name FROM callboard_jobs {by callboard_jobs_delayed}
 WHERE state = 0 AND due_ms >= 100000000000000 AND (due_ms, n) < (?1, ?2) ORDER BY due_ms DESC, n DESC LIMIT ?3

@@ -15,8 +15,8 @@ from callboard.backends.store.sql.mariadb.errors import is_gone
 from callboard.backends.store.sql.mariadb.literals import Many
 from callboard.backends.store.sql.pace import LIVELY_S, POLL_MAX_S, POLL_MIN_S, Pace
 from callboard.backends.threads import started
-from callboard.core.due import DUE_TOPIC
 from callboard.core.errors import QueueError
+from callboard.core.leading.due import DUE_TOPIC
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence

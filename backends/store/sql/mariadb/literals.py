@@ -11,7 +11,7 @@ from math import isfinite
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.printable import quoted
+from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.bells import BellHandle, Bells
 from callboard.backends.forks import renew_in_children
-from callboard.core.standing import GIVEN
+from callboard.core.leading.standing import GIVEN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping

@@ -1,0 +1,163 @@
+"""The jobs of a push_many on their way to the store: made, checked, and written in batches.
+
+Those of a generator are never all in memory: it is read as the store takes them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sized
+from dataclasses import replace
+from itertools import islice
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.body import body_packer
+from callboard.core.errors import InvalidArgument
+from callboard.pushes.ids import new_job_ids
+from callboard.pushes.pushing import id_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from callboard.core.defining.definition import BoundJob, JobDefinition
+    from callboard.core.records import NewJob
+    from callboard.pushes.pushing import JobTemplate
+
+BATCH: Final = 500
+"""Jobs in one transaction of push_many: measured as fast as larger ones, and short for others who write."""
+AHEAD_MAX: Final = 10_000
+"""Jobs of a generator that are checked before the first of them is written: a shorter one is written whole or not at
+all if one of its jobs is none."""
+AHEAD_MAX_BYTES: Final = 16 << 20
+"""The same in arguments: with more, less is read ahead."""
+_AHEAD_MIN: Final = 2  # one that is written, and one that the store prepares meanwhile
+
+
+class Ids:
+    """An id for each job."""
+
+    def __init__(self, given: Iterable[str] | None) -> None:
+        """Given ones; None: new ones."""
+        self._given = None if given is None else iter(given)
+        self._taken = 0
+
+    def take(self, count: int, *, last: bool) -> list[str]:
+        """Those of the next jobs, checked. Raises InvalidArgument, also when ids are left behind the last."""
+        if self._given is None:
+            return new_job_ids(count)
+        found = [id_of(job_id) for job_id in islice(self._given, count)]
+        self._taken += len(found)
+        if len(found) < count:
+            raise InvalidArgument(f"push_many got more jobs than the {self._taken:,} ids: give one for each")
+        if last and any(True for _ in self._given):
+            raise InvalidArgument(f"push_many got more ids than the {self._taken:,} jobs: give one for each")
+        return found
+
+
+def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tuple[list[object], list[str]]]:
+    """Jobs and ids of what `around_push` hooks see as one push, as they are told how many jobs it has.
+
+    That is everything, but of a generator AHEAD_MAX jobs at a time.
+    """
+    most = len(jobs) + 1 if isinstance(jobs, Sized) else AHEAD_MAX
+    coming, each = iter(jobs), Ids(ids)
+    some = list(islice(coming, most))
+    yield some, each.take(len(some), last=len(some) < most)
+    while len(some) == most:
+        some = list(islice(coming, most))
+        numbers = each.take(len(some), last=len(some) < most)
+        if some:
+            yield some, numbers
+
+
+class _Checked(NamedTuple):
+    """A batch, but for the jobs themselves: half a million that wait would be looked through for garbage."""
+
+    ids: list[str]
+    templates: list[JobTemplate]
+    bodies: list[bytes]
+
+
+class Batches:
+    """What is to be written, batch by batch.
+
+    Attributes:
+        delays_s: of the jobs so far.
+    """
+
+    def __init__(self, jobs: Iterable[object], ids: Iterable[str] | None, bound: Callable[[object], BoundJob],
+                 template: Callable[[JobDefinition], JobTemplate], since: Callable[[], int] | None = None) -> None:
+        """Begin to read.
+
+        Args:
+            jobs: what was given; all of it is checked now, unless it is a generator.
+            ids: one for each; None: new ones.
+            bound: a job with its definition.
+            template: what makes the jobs of a definition.
+            since: the store's clock, if delays count from now on; None: from when each is written.
+        """
+        self._jobs = iter(jobs)
+        self._whole = isinstance(jobs, Sized)
+        self._ids = Ids(ids)
+        self._bound = bound
+        self._template = template
+        self._now_ms = since
+        self._began_ms = 0 if since is None else since()
+        self._passed_s = 0.0
+        self._templates: dict[int, tuple[JobTemplate, JobDefinition]] = {}
+        """By identity: a definition's hash is that of all its options. It is kept, as another may get its place."""
+        self._packer = body_packer()
+        self._ahead: deque[_Checked] = deque()
+        self._ahead_bytes = 0
+        self._more = True
+        self.delays_s: set[float] = set()
+        self.read_ahead()
+
+    def read_ahead(self) -> None:
+        """Read and check as many as may wait here.
+
+        To be called between two batches: the program's generator is free to use the store, too. Raises as Queue.push,
+        and what the generator raises.
+        """
+        while self._more and (self._whole or len(self._ahead) < _AHEAD_MIN or (
+                len(self._ahead) < AHEAD_MAX // BATCH and self._ahead_bytes < AHEAD_MAX_BYTES)):
+            jobs = list(islice(self._jobs, BATCH))
+            self._more = len(jobs) == BATCH
+            batch = _Checked(self._ids.take(len(jobs), last=not self._more), *self._check(jobs))
+            if jobs:
+                self._ahead.append(batch)
+                self._ahead_bytes += sum(map(len, batch.bodies))
+        if self._now_ms is not None:
+            self._passed_s = (self._now_ms() - self._began_ms) / 1000
+
+    def _check(self, jobs: list[object]) -> tuple[list[JobTemplate], list[bytes]]:
+        known, packer = self._templates, self._packer
+        templates: list[JobTemplate] = []
+        bodies: list[bytes] = []
+        for job in jobs:
+            bound = self._bound(job)
+            definition = bound.definition
+            found = known.get(id(definition))
+            if found is None:
+                found = known[id(definition)] = self._template(definition), definition
+                self.delays_s.add(found[0].delay_s)
+            templates.append(found[0])
+            bodies.append(found[0].body(bound, packer))
+        return templates, bodies
+
+    def __iter__(self) -> Iterator[list[NewJob]]:
+        """Itself."""
+        return self
+
+    def __next__(self) -> list[NewJob]:
+        """The next batch; a store may ask for one while it writes the one before."""
+        if not self._ahead:
+            self.read_ahead()  # a store took more than one before the last was written
+        if not self._ahead:
+            raise StopIteration
+        batch = self._ahead.popleft()
+        self._ahead_bytes -= sum(map(len, batch.bodies))
+        jobs = [template.job(job_id, body) for job_id, template, body in zip(*batch, strict=True)]
+        if not self._passed_s:
+            return jobs
+        return [replace(job, delay_s=max(0.0, job.delay_s - self._passed_s)) for job in jobs]

@@ -1,0 +1,39 @@
+"""A push within the program's `around_push` hooks."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.defining.hooks import Push, hooks
+from callboard.core.defining.options import headers_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.defining.jobspec import JobSpec
+
+
+def within_hooks(definitions: Callable[[], Sequence[JobDefinition | JobSpec]], queue: str, options: Mapping[str, Any],
+                 write: Callable[[Mapping[str, Any]], Sequence[str]]) -> Sequence[str]:
+    """Push; the jobs' ids.
+
+    Args:
+        definitions: of the jobs, one for each; asked only if there is a hook.
+        queue: where they go unless these or the options say otherwise.
+        options: of the push.
+        write: writes the jobs with these options, to which hooks may have added headers.
+    """
+    if not hooks.around_push:
+        return write(options)
+    jobs = definitions()
+    named = options.get("queue") or next((job.options.queue for job in jobs), None) or queue
+    given = options.get("headers")
+    push = Push(tuple(dict.fromkeys(job.name for job in jobs)), str(named), len(jobs),
+                {} if given is None else dict(headers_of(given) or {}))
+    with ExitStack() as stack:
+        for hook in hooks.around_push:
+            stack.enter_context(hook(push))
+        push.ids = tuple(write({**options, "headers": push.headers} if push.headers else options))
+    return push.ids

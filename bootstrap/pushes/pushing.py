@@ -1,0 +1,122 @@
+"""Pushing a job by its name: checked by its definition, or by what live nodes tell of it."""
+
+from __future__ import annotations
+
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
+
+from callboard.core.body import carried, encode_body, encode_instance, read_body
+from callboard.core.checks import name_of
+from callboard.core.defining.namedarguments import named_arguments
+from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
+from callboard.core.storing.waits import for_newer
+from callboard.pushes.ids import new_job_id
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from msgpack import Packer
+
+    from callboard.core.defining.annotations import Annotations
+    from callboard.core.defining.definition import BoundJob, JobDefinition
+    from callboard.core.defining.jobspec import JobSpec
+    from callboard.core.defining.options import JobOptions
+
+
+def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
+                texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None) -> NewJob:
+    """A checked job for the store, by what a node tells of it; as `queue.new_job` does by a definition.
+
+    Args:
+        spec: what the node tells.
+        arguments: by name; plain data.
+        given: the push's options, after `due_in`.
+        texts: further arguments, as typed into a shell.
+        definition: where this process has the code: it can say what is wrong before a node has to.
+
+    Raises:
+        InvalidArgument: Raised when an argument is missing, unknown or no plain data, or an option is out of range: a
+            node may tell what it likes.
+        UnknownOption: Raised when an option has no such name.
+    """
+    found, kinds = named_arguments(spec, arguments, texts)
+    check_options(spec.options, (*STORED, *CARRIED))
+    options = parse_options(given).over(spec.options)
+    template = JobTemplate(spec.name, options, "default", has_failed_hook=spec.has_failed_hook)
+    more = {**carried(options), "y": kinds} if kinds else carried(options)
+    body = encode_body(spec.name, found, more)
+    if definition is not None:
+        definition.typed(read_body(body))
+    return template.job(id_of(given.get("id")), body)
+
+
+@runtime_checkable
+class JobsTogether(Protocol):
+    """What is pushed as a whole; see `callboard.Workflow`."""
+
+    @property
+    def definitions(self) -> list[JobDefinition]:
+        """Of its jobs, one for each."""
+        ...
+
+    def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
+        """What a push writes: the workflow's own job, and behind it all others."""
+        ...
+
+
+_NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
+
+
+class JobTemplate:
+    """What all jobs of one name and the same options have in common: worked out once, however many are pushed."""
+
+    def __init__(self, name: str, options: JobOptions, queue: str, *, has_failed_hook: bool,
+                 annotations: Annotations | None = None) -> None:
+        """Of options that were merged and checked. `queue` where they name none; `annotations` of the job's code."""
+        unique = options.unique
+        self._name = name
+        self._queue = options.queue or queue
+        self._carried = carried(options)
+        self._annotations = annotations
+        self.delay_s = options.delay_s or 0.0
+        self._rest = (  # in the order of NewJob's fields: by name they take twice as long
+            options.priority or 0,
+            self.delay_s,
+            options.max_attempts,
+            options.timeout_s,
+            options.backoff,
+            None if unique is None else unique.key,
+            has_failed_hook,
+            UniqueUntil.DONE if unique is None else unique.holds,
+            None if unique is None else unique.period_s,
+            bool(options.at_most_once),
+            options.expires_s,
+            RESULT_TTL_S if options.result_ttl_s is None else options.result_ttl_s,
+            None if options.limit is None and options.tenant is None else pack_about(
+                About(self._queue, options.limit or (), options.tenant, options.priority or 0)),
+        )
+
+        self._stored = for_newer(name) if self.gated else name
+
+    @property
+    def gated(self) -> bool:
+        """Its jobs must be let in."""
+        return self._rest[-1] is not None
+
+    def body(self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = _NOTHING) -> bytes:
+        """The body of one job, and what `also` stands in it; see `encode_body`. Raises InvalidArgument."""
+        more = {**self._carried, "c": job.by_place, **also} if job.by_place or also else self._carried
+        if job.first is None or self._annotations is None:
+            return encode_body(self._name, job.arguments, more, self._annotations, packer)
+        return encode_instance(self._name, job.arguments, job.first, more, self._annotations, packer)
+
+    def job(self, job_id: str, body: bytes) -> NewJob:
+        """A job for the store."""
+        return NewJob(job_id, self._stored, self._queue, body, *self._rest)
+
+
+def id_of(given: object) -> str:
+    """The id that a push gave its job, checked; None: a new one. Raises InvalidArgument."""
+    return new_job_id() if given is None else name_of(given, "id")

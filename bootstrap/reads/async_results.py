@@ -1,0 +1,86 @@
+"""Waiting for what a job returned, for asyncio: apart from `results.py`, as only who awaits needs asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from callboard.backends.storethreads import threads_of
+from callboard.core.lifecycle import LIVE
+from callboard.reads.results import (
+    LOOK_S,
+    deadline_of,
+    ended_of,
+    look,
+    parts_of,
+    returned_by,
+    returned_by_each,
+    too_late,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from datetime import timedelta
+
+    from callboard.core.ports import Bell, JobStore
+    from callboard.core.records import JobRecord
+
+
+async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None) -> Any:  # noqa: ASYNC109 - as in wait_result, for callers of both
+    """As wait_result, for asyncio: the loop goes on meanwhile, and no thread waits."""
+    record = await _await_end(store, job_id, deadline_of(timeout), timeout)
+    return await threads_of(store).run(partial(returned_by, store, record))
+
+
+async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
+                        return_exceptions: bool = False) -> list[Any]:
+    """As wait_results, in the same way."""
+    deadline_s, run = deadline_of(timeout), threads_of(store).run
+    results: list[Any] = []
+    for part in parts_of(job_ids):
+        while isinstance(found := await run(partial(ended_of, store, part)), str):
+            await _await_end(store, found, deadline_s, timeout)
+        results += await run(partial(returned_by_each, store, found, return_exceptions=return_exceptions))
+    return results
+
+
+async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object) -> JobRecord:  # noqa: ASYNC109 - as above
+    """As wait_end."""
+    loop, rung = asyncio.get_running_loop(), asyncio.Event()
+    run = threads_of(store).run
+    bells: list[Bell] = []
+    over = threading.Event()
+
+    def listen() -> None:
+        bells.append(store.listen(f"job-{job_id}", _into(loop, rung)))
+        if over.is_set():  # cancelled meanwhile
+            bells[0].close()
+
+    try:
+        await run(listen)
+        while (record := await run(partial(look, store, job_id))).state in LIVE:
+            left_s = deadline_s - time.monotonic()
+            if left_s <= 0:
+                raise await run(partial(too_late, store, record, timeout))
+            try:
+                await asyncio.wait_for(rung.wait(), min(LOOK_S, left_s))
+            except TimeoutError:
+                continue
+            finally:
+                rung.clear()
+    finally:
+        over.set()
+        for bell in bells:
+            bell.close()  # at once, for it asks no server, and a thread might never come to it after a cancellation
+    return record
+
+
+def _into(loop: asyncio.AbstractEventLoop, rung: asyncio.Event) -> Callable[[], None]:
+    def ring() -> None:
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(rung.set)
+
+    return ring

@@ -1,0 +1,170 @@
+"""Waiting for what a job returned."""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.checks import seconds
+from callboard.core.errorrecord import decode_error
+from callboard.core.errors import CodecError, JobFailed, NotFound, QueueError, ResultLost, ResultTimeout
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import JobState
+from callboard.core.running.result import decode_result
+from callboard.core.text.printable import printable_lines
+from callboard.flowviews import flow_result, is_flow
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from datetime import timedelta
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+    Ended = list[tuple[str, JobRecord | None]]
+    """Jobs by their ids; None: the store does not know it."""
+
+_PART: Final = 100  # jobs in one read: each may carry a megabyte
+LOOK_S: Final = 1.0
+"""Between two looks that no bell asked for: bells are hints, and may be lost."""
+
+
+def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None) -> Any:
+    """What the job returned, waited for.
+
+    Args:
+        store: the job's store.
+        job_id: the job's id.
+        timeout: seconds or timedelta; None waits without an end, 0 only looks.
+
+    Raises:
+        NotFound: Raised when the store has no job of that id (any more).
+        JobFailed: Raised when it failed for good, or was cancelled.
+        ResultLost: Raised when it completed and its result is not kept, or not any more.
+        ResultTimeout: Raised when it has not ended in time.
+    """
+    record = wait_end(store, job_id, deadline_of(timeout), timeout)
+    return returned_by(store, record)
+
+
+def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object) -> JobRecord:
+    """The job, once it has ended. Raises NotFound, and ResultTimeout at the deadline, with `timeout` in its words."""
+    rung = threading.Event()
+    bell = store.listen(f"job-{job_id}", rung.set)  # before the look, so that no end falls between the two
+    try:
+        while (record := look(store, job_id)).state in LIVE:
+            left_s = deadline_s - time.monotonic()
+            if left_s <= 0:
+                raise too_late(store, record, timeout)
+            rung.wait(min(LOOK_S, left_s))
+            rung.clear()
+    finally:
+        bell.close()
+    return record
+
+
+def wait_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,
+                 return_exceptions: bool = False) -> list[Any]:
+    """What these jobs returned, in their order; waits until all of them have ended. See `Queue.results`."""
+    deadline_s = deadline_of(timeout)
+    results: list[Any] = []
+    for part in parts_of(job_ids):
+        while isinstance(found := ended_of(store, part), str):
+            wait_end(store, found, deadline_s, timeout)
+        results += returned_by_each(store, found, return_exceptions=return_exceptions)
+    return results
+
+
+def parts_of(job_ids: Iterable[str]) -> list[list[str]]:
+    """As many as are looked at together."""
+    ids = list(job_ids)
+    return [ids[start : start + _PART] for start in range(0, len(ids), _PART)]
+
+
+def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
+    """These jobs, if all have ended; else the id of one to wait for."""
+    known = {record.id: record for record in store.records(job_ids)}
+    live = next((record for record in known.values() if record.state in LIVE), None)
+    return [(job_id, known.get(job_id)) for job_id in job_ids] if live is None else live.id
+
+
+def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) -> list[Any]:
+    """What these jobs returned, or the errors of those that did not if that is wanted. Raises as `Queue.results`."""
+    results: list[Any] = []
+    for job_id, record in ended:
+        try:
+            results.append(returned_by(store, look(store, job_id) if record is None else record))
+        except QueueError as error:
+            if not return_exceptions:
+                raise
+            results.append(error)
+    return results
+
+
+def returned_by(store: JobStore, record: JobRecord) -> Any:
+    """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
+    if is_flow(record) and record.state is JobState.COMPLETED:
+        return flow_result(store, record)
+    return result_of(record, store.store_now_ms())
+
+
+def result_of(record: JobRecord, now_ms: int) -> Any:
+    """What an ended job returned that is no workflow. Raises as `returned_by`."""
+    if record.state is not JobState.COMPLETED:
+        raise _failure(record)
+    if record.result_until_ms is None:
+        raise ResultLost(f"job {record.id} completed and keeps no result: it was pushed with result_ttl=0", record.id)
+    if record.result is not None:
+        return decode_result(record.result)
+    if now_ms >= record.result_until_ms:
+        raise ResultLost(f"job {record.id} completed, and its result was kept for its result_ttl only, which is over",
+                         record.id)
+    return None
+
+
+def look(store: JobStore, job_id: str) -> JobRecord:
+    """The job now. Raises NotFound."""
+    record = store.await_end(job_id)
+    if record is None:
+        raise unknown(job_id)
+    return record
+
+
+def unknown(job_id: str) -> NotFound:
+    """What is raised for an id that the store does not know."""
+    return NotFound(f"no job has the id {job_id!r}: it was never pushed here, or was pruned, purged or forgotten",
+                    job_id)
+
+
+def _failure(record: JobRecord) -> JobFailed:
+    what = "was cancelled" if record.state is JobState.CANCELLED else "failed for good"
+    try:
+        error = None if record.error is None else decode_error(record.error)
+    except CodecError:
+        error = None
+    if error is None:
+        return JobFailed(f"job {record.id} ({record.name}) {what}", record.id)
+    said = printable_lines(error.message)  # who does not catch it shows it on a terminal
+    return JobFailed(f"job {record.id} ({record.name}) {what}: {error.kind}: {said}", record.id,
+                     kind=error.kind, traceback=error.traceback)
+
+
+def too_late(store: JobStore, record: JobRecord, timeout: object) -> ResultTimeout:
+    """What is raised when the time is over. Reads the store."""
+    from callboard.core.notes.hours import openings  # noqa: PLC0415 - time zones, which who only pushes does not need
+
+    state = record.state.name.lower()
+    with suppress(QueueError):  # the timeout is what the caller has to hear of
+        hours = openings(store, [record.queue]).get(record.queue)
+        if hours is not None and hours.closed and record.state is not JobState.RUNNING:
+            state += f", and queue {record.queue} is {hours.told(record.queue)}"
+    return ResultTimeout(f"job {record.id} ({record.name}) has not ended within {timeout} s: it is "
+                         f"{state}; `callboard why {record.id}` says what it waits for (with the "
+                         "--store of this program, unless that is the default one)", record.id)
+
+
+def deadline_of(timeout: float | timedelta | None) -> float:
+    """An instant of time.monotonic."""
+    return float("inf") if timeout is None else time.monotonic() + seconds(timeout, "timeout")

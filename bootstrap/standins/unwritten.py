@@ -1,0 +1,153 @@
+"""A store as a replay sees it: what a job reads is real, and what it would write is told and left out."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from callboard.core.errors import NotFound, QueueError
+from callboard.core.records import PushReceipt
+from callboard.core.running.steps import ADDED, OURS, steps_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord, NewJob, ScheduleRow, SessionView, Token
+
+READS: Final = frozenset({
+    "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_in_line",
+    "flow", "flows", "gated", "in_line", "in_order", "job", "job_states", "jobs", "key_limits", "listen", "minutes",
+    "notes", "opens", "records", "rings_surely", "schedules", "sealing", "shelves", "step_results", "store_now_ms",
+    "waiting", "workflows",
+})
+"""What goes through to the store as it is."""
+
+
+@dataclass(slots=True)
+class Left:
+    """What a replayed job would have written, over all stores that it came to.
+
+    Attributes:
+        tell: called with a line for a person, as it happens.
+        pushed: jobs, in the order of their pushes, without those whose id the store knew.
+        steps: names of the steps that were done here.
+    """
+
+    tell: Callable[[str], None]
+    pushed: list[NewJob] = field(default_factory=list["NewJob"])
+    steps: list[str] = field(default_factory=list[str])
+
+
+class _Unwritten:
+    """Before any store. What is neither read nor answered here is refused: a replay must not do it."""
+
+    def __init__(self, inner: JobStore, left: Left) -> None:
+        self._inner = inner
+        self._left = left
+        self._steps: dict[str, bytes] = {}
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "push_in_turn":  # a store need not have it, and `push` does
+            raise AttributeError(name)
+        found = getattr(self._inner, name)
+        if name in READS:
+            return found
+
+        def refuse(*_args: object, **_kwargs: object) -> None:
+            raise QueueError(f"this is a replay, which changes nothing in the store: `{name}` is refused")
+
+        return refuse
+
+    # Pushes
+
+    def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
+        known = {record.id for record in self._inner.records([job.id for job in jobs])}
+        known.update(job.id for job in self._left.pushed)
+        new = [job for job in jobs if job.id not in known]
+        self._left.pushed += new
+        for job in jobs:
+            why = "" if job.id not in known else ": the store has a job of this id already"
+            self._left.tell(f"not pushed: {job.name} to {job.queue} ({job.id}){why}")
+        return PushReceipt(tuple(job.id for job in jobs), len(new), rang=False)
+
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
+                  fresh: bool = False) -> bool:
+        del job_id, token, data, fresh
+        self.push(jobs)
+        return True
+
+    def ring(self, topic: str) -> None:
+        """Nobody has anything to look for."""
+
+    def throttle(self, job_id: str, after_s: float) -> None:
+        del job_id
+        self._left.tell(f"not held up: what else is under this job's keys, for {after_s:g} s")
+
+    def _refuse_pushed(self, job_ids: Sequence[str]) -> None:
+        for job in self._left.pushed:
+            if job.id in job_ids:
+                raise NotFound(f"job {job.id} ({job.name}) was pushed by a replay, which pushes nothing: it never runs",
+                               job.id)
+
+    def job(self, job_id: str) -> JobRecord | None:
+        self._refuse_pushed([job_id])
+        return self._inner.job(job_id)
+
+    def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
+        self._refuse_pushed(job_ids)
+        return self._inner.records(job_ids)
+
+    def await_end(self, job_id: str) -> JobRecord | None:
+        self._refuse_pushed([job_id])
+        return self._inner.await_end(job_id)
+
+    # Steps
+
+    def _kept(self, job_id: str) -> bytes | None:
+        return self._steps.get(job_id) or self._inner.remembered(job_id)
+
+    def remembered(self, job_id: str) -> bytes | None:
+        found = self._kept(job_id)
+        for name in steps_of(found):
+            if name.startswith(ADDED):
+                self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
+                                "workflow")
+            else:
+                self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
+        return found
+
+    def remember(self, job_id: str, token: Token, data: bytes) -> bool:
+        del token
+        for name in steps_of(data).keys() - steps_of(self._kept(job_id)).keys():
+            if name.startswith(OURS):  # its jobs were told of
+                continue
+            self._left.steps.append(name)
+            self._left.tell(f"step {name!r} was done here, and is not remembered")
+        self._steps[job_id] = data
+        return True
+
+    # Programs declare cron entries when they are imported; and nodes, if there were any, could be asked to write
+
+    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
+        del program, rows
+        return ()
+
+    def put_schedule(self, row: ScheduleRow) -> None:
+        del row
+
+    def sessions(self) -> tuple[SessionView, ...]:
+        return ()
+
+
+class _Joining(_Unwritten):
+    """Before a store that can push in a caller's transaction."""
+
+    def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
+        del connection
+        return self.push(jobs)
+
+
+def unwritten(store: JobStore, left: Left) -> JobStore:
+    """The store, with all that would be written to it left out."""
+    return cast("JobStore", (_Joining if hasattr(store, "push_within") else _Unwritten)(store, left))

@@ -1,0 +1,1 @@
+"""Between nodes: who leads, and which messages are let in."""

@@ -1,0 +1,193 @@
+"""Whether a command from outside a node may be carried out: names, numbers and bodies within their limits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import structs
+
+from callboard.core.checks import DELAY_MAX_S, name_of, seconds, text, whole
+from callboard.core.codec import FRAME_MAX_BYTES
+from callboard.core.defining.options import STORED, check_options
+from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
+from callboard.core.limits.gatewords import KEY_MAX
+from callboard.core.messages import (
+    ORDERS,
+    AskStatus,
+    CancelJob,
+    DrainNode,
+    ForgetFailed,
+    PauseSchedule,
+    PruneFinished,
+    PurgeQueue,
+    PushJobs,
+    RemoveSchedule,
+    RetryAllFailed,
+    RetryFailed,
+    RetryJobs,
+    RunSchedule,
+    Scale,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+    decode_message,
+)
+from callboard.core.running.runs import SLOTS_MAX
+from callboard.core.storing.waits import plain_name
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from callboard.core.messages import Message, OrderGiven
+    from callboard.core.records import NewJob
+
+PUSH_MAX: Final = 1_000
+"""Limit of the jobs in one PushJobs."""
+FORGET_MAX: Final = 500
+"""Limit of the jobs in one ForgetFailed or RetryJobs, so that nobody else waits long for its transaction."""
+DEPTH_MAX: Final = 2**53
+RECONCILED: Final = (Scale, SetPaused, CancelJob, DrainNode)
+"""Orders that nodes are to follow at once."""
+KEY_JOBS_MAX: Final = 1_000_000
+"""Limit of what a key's numbers may be."""
+ID_SAID_MAX: Final = 1_000
+"""Limit of what may be said to be an id, in characters."""
+BY_MAX: Final = 200
+"""Limit of the name of who gives an order, in characters."""
+TOLD_MAX: Final = 20
+"""Jobs that an event names; its count has them all."""
+_COUNTED: Final = (PurgeQueue, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
+_SILENT: Final = (AskStatus, PushJobs)
+_FIELD_NAMES: Final = {"job_id": "job", "job_ids": "jobs", "node": "of_node", "name": "schedule"}
+"""As events have them: `node` is the one that speaks, `name` a job's."""
+
+
+def check_command(message: Message) -> None:
+    """Check what a client sent, or is about to send.
+
+    Raises:
+        InvalidArgument: Raised when a part of it is out of its limits.
+    """
+    match message:
+        case PushJobs(jobs):
+            whole(len(jobs), "the number of jobs", 1, PUSH_MAX)
+            for job in jobs:
+                check_job(job)
+        case Scale(queue, slots, node):
+            name_of(queue, "queue")
+            if slots is not None:
+                whole(slots, "slots", 0, SLOTS_MAX)
+            if node is not None:
+                name_of(node, "node")
+        case SetPaused(queue=queue) | PurgeQueue(queue=queue):
+            name_of(queue, "queue")
+        case CancelJob(job_id):
+            _check_ids(job_id)
+        case SetHours(queue=queue):  # its hours are checked where they are read: `core.notes.hours.parse`
+            name_of(queue, "queue")
+        case DrainNode(node):
+            name_of(node, "node")
+        case _:
+            _check_lists(message)
+
+
+def _check_lists(message: Message) -> None:
+    match message:
+        case SetLimits():
+            _check_limits(message)
+        case SetKeyLimit():
+            _check_key(message)
+        case RetryFailed(job_id):
+            _check_ids(job_id)
+        case ForgetFailed(job_ids, queue):
+            whole(len(job_ids or ()), "the number of jobs", 0, FORGET_MAX)
+            _check_ids(*(job_ids or ()))
+            if queue is not None:
+                name_of(queue, "queue")
+        case RetryJobs():
+            _check_jobs(message)
+        case RetryAllFailed(queue):
+            if queue is not None:
+                name_of(queue, "queue")
+        case RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
+            _check_ids(name)
+        case _:
+            pass
+
+
+def _check_jobs(order: RetryJobs) -> None:
+    whole(len(order.job_ids), "the number of jobs", 1, FORGET_MAX)
+    _check_ids(*order.job_ids)
+    if len(order.tokens) not in {0, len(order.job_ids)}:
+        raise InvalidArgument(f"each of {len(order.job_ids):,} jobs must have its token, not {len(order.tokens):,} of "
+                              "them")
+
+
+def _check_limits(order: SetLimits) -> None:
+    name_of(order.queue, "queue")
+    if order.max_depth is not None:
+        whole(order.max_depth, "max_depth", 1, DEPTH_MAX)
+    if order.aging_s is not None:
+        seconds(min(order.aging_s, DELAY_MAX_S), "aging", above_zero=True)
+
+
+def _check_key(order: SetKeyLimit) -> None:
+    text(order.key, "a limit's key", KEY_MAX)
+    if "*" in order.key[:-1]:
+        raise InvalidArgument(f"a family of keys has its * at the end, not as in {quoted(order.key)}")
+    for number, what in ((order.running, "running"), (order.rate, "rate")):
+        if number is not None:
+            whole(number, what, 0, KEY_JOBS_MAX)
+    seconds(order.per_s, "per", above_zero=True)
+
+
+def _check_ids(*ids: str) -> None:
+    """What is no id is on no list, which the store says; only its length is bounded here."""
+    for one in ids:
+        whole(len(one), "the length of an id", 0, ID_SAID_MAX)
+
+
+def check_job(job: NewJob) -> None:
+    """Check a job that another process made. Its body is looked at where it runs, in a child: the node never reads it.
+
+    Raises:
+        InvalidArgument: Raised when a part of it is out of its limits.
+    """
+    name_of(job.id, "id")
+    name_of(plain_name(job.name), "job name")
+    check_options(job, STORED)
+    seconds(job.delay_s, "delay")
+    if job.unique_period_s is not None:
+        seconds(job.unique_period_s, "period", above_zero=True)
+    if len(job.body) > FRAME_MAX_BYTES:
+        raise PayloadTooLarge(f"the body of job {job.name!r} is {len(job.body):,} bytes, the limit is "
+                              f"{FRAME_MAX_BYTES:,}", job=job.id)
+
+
+def told_of(message: Message) -> dict[str, Any] | None:
+    """What an event says of a command; None of those that only ask, or are many."""
+    if isinstance(message, _SILENT):
+        return None
+    about = {_FIELD_NAMES.get(name, name): value[:TOLD_MAX] if name == "job_ids" and value else value
+             for name, value in structs.asdict(message).items() if name != "tokens"}
+    return {"command": type(message).__name__, **about}
+
+
+def order_event(order: Message, by: str, count: int) -> dict[str, Any]:
+    """The fields of `order.given`."""
+    return {"by": by, **(told_of(order) or {}), **({"count": count} if isinstance(order, _COUNTED) else {})}
+
+
+def order_of(given: OrderGiven) -> Message:
+    """The order that a client says it has carried out.
+
+    Raises:
+        CodecError: Raised when it is no order.
+        InvalidArgument: Raised when a part of it is out of its limits.
+    """
+    order = decode_message(given.order)
+    if not isinstance(order, ORDERS):
+        raise CodecError(f"{type(order).__name__} is no order")
+    check_command(order)
+    text(given.by, "by", BY_MAX)
+    return order

@@ -1,0 +1,1 @@
+"""What a program writes: jobs, their arguments, options and hooks."""

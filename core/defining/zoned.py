@@ -1,0 +1,93 @@
+"""Datetimes in msgpack: it knows instants alone, so their time zones travel beside them, in the order they come."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta, timezone
+from typing import TYPE_CHECKING, Any, Final
+
+import msgpack
+
+from callboard.core.codec import SMALL
+from callboard.core.errors import CodecError
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
+_EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_SECOND: Final = timedelta(seconds=1)
+
+
+class ZonedPacker:
+    """Packs plain data with aware datetimes.
+
+    Args:
+        exact: refuse what would come back as another type: a tuple, a subclass of int, str and so on.
+        naive: pack datetimes without a time zone as text, for a type to read.
+
+    Attributes:
+        zones: of the datetimes so far: an IANA name, seconds from UTC, or nothing for UTC itself.
+    """
+
+    def __init__(self, *, exact: bool = False, naive: bool = False) -> None:
+        """Begin without zones."""
+        self.zones: list[str | int] = []
+        self._naive = naive
+        self._packer = msgpack.Packer(default=self._other, strict_types=exact, **SMALL)
+
+    def pack(self, value: object) -> bytes:
+        """As msgpack. Raises TypeError and what else msgpack raises."""
+        data: bytes = self._packer.pack(value)
+        return data
+
+    def _other(self, value: object) -> object:
+        if isinstance(value, datetime):
+            if value.utcoffset() is not None:
+                self.zones.append(_zone_of(value))
+                since = value - _EPOCH
+                return msgpack.Timestamp(since // _SECOND, since.microseconds * 1000)
+            if self._naive:
+                return value.isoformat()
+        if isinstance(value, int):
+            raise OverflowError("an integer is out of range, which is 64 bits")
+        raise TypeError(f"can not serialize {type(value).__name__!r} object")
+
+
+def with_zones(value: Any, zones: Iterable[object]) -> Any:
+    """Decoded data, changed in place: its datetimes are in these zones again. Raises CodecError."""
+    whole, left = [value], iter(zones)
+    within: list[tuple[Any, Iterator[Any]]] = [(whole, iter((0,)))]  # no recursion: it may be nested deeply
+    while within:
+        holder, keys = within[-1]
+        for key in keys:
+            found = holder[key]
+            if isinstance(found, datetime):
+                holder[key] = _in_zone(found, next(left, ""))
+            elif isinstance(found, (list, dict)):
+                within.append((found, iter(list(found) if isinstance(found, dict) else range(len(found)))))
+                break
+        else:
+            within.pop()
+    if next(left, None) is not None:
+        raise CodecError("there are more time zones than datetimes")
+    return whole[0]
+
+
+def _zone_of(value: datetime) -> str | int:
+    name = getattr(value.tzinfo, "key", None) or getattr(value.tzinfo, "zone", None)  # zoneinfo has one, pytz the other
+    if isinstance(name, str) and name != "UTC":
+        return name
+    return (value.utcoffset() or timedelta()) // _SECOND or ""
+
+
+def _in_zone(value: datetime, zone: object) -> datetime:
+    if zone == "":
+        return value
+    try:
+        if isinstance(zone, int):
+            return value.astimezone(timezone(timedelta(seconds=zone)))
+        from zoneinfo import ZoneInfo  # noqa: PLC0415 - most jobs have no datetime
+
+        return value.astimezone(ZoneInfo(str(zone)))
+    except (KeyError, ValueError, OSError, OverflowError) as error:
+        raise CodecError(f"a datetime can't be in the time zone {quoted(zone)}: {error}", cause=error) from error

@@ -1,0 +1,1 @@
+"""What the leader decides: who gets which jobs, and whose session is over."""

@@ -1,0 +1,1 @@
+"""Limits by key and fair shares: docs/internals/limits.md."""

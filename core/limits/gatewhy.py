@@ -1,0 +1,61 @@
+"""What a job that must be let in waits for, in a sentence."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.limits.gates import BATCH, limit_of
+from callboard.core.limits.lines import key_of_line, tenant_of_line
+from callboard.core.limits.spent import Spent
+from callboard.core.records import LATER, LET_IN, OUTSIDE, GatedRow, KeyRow
+from callboard.core.text.printable import span
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+class InLine(NamedTuple):
+    """Where a job waits to be let in.
+
+    Attributes:
+        row: the job's.
+        keys: all that have numbers or have spent some.
+        ahead: who is before it in its line, as far as was counted.
+    """
+
+    row: GatedRow
+    keys: Sequence[KeyRow]
+    ahead: int
+
+
+def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
+    """A word for scripts, and the sentence."""
+    line = where.row.line
+    if line in {OUTSIDE, LET_IN}:
+        return "next", "the leader looks within a second whether there is room for it"
+    if line == LATER:
+        left_ms = max(0, where.row.place - now_ms)
+        return "delayed", f"it may begin in {span(left_ms)}, and needs room under its keys then"
+    before = f"{where.ahead:,}{' or more' if where.ahead >= BATCH else ''} wait before it"
+    tenant = tenant_of_line(line)
+    if tenant is not None:
+        return "tenant", (f"it waits for the turn of tenant {tenant}: the tenants of a queue have equal shares of it, "
+                          f"or shares by their weights; {before}")
+    key = key_of_line(line)
+    return "key", f"{_told_key(key, where.keys, now_ms)}; {before}"
+
+
+def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
+    known = {row.key: row for row in keys}
+    limit = limit_of(known, key)
+    spent = Spent.unpack(known[key].spent) if key in known else Spent()
+    if now_ms < spent.until_ms:
+        left_ms = spent.until_ms - now_ms
+        return f"a job of key {key} was told to come later: nothing begins under it for {span(left_ms)}"
+    if limit.rate is not None and spent.room(limit, now_ms) == 0:
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
+                f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
+    if limit.running is None:
+        return f"key {key} has room, and the leader looks within a second"
+    return (f"key {key} lets {limit.running:,} run at once, and so many do; `callboard limit --key {key} --running N` "
+            "changes that")

@@ -1,0 +1,98 @@
+"""What a job says of its keys and its tenant: checked, and as the bytes that stores keep beside it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+from callboard.core.checks import text
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError, InvalidArgument
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+KEYS_MAX: Final = 10
+"""Keys of one job."""
+KEY_MAX: Final = 100
+"""Characters of a key, and of a tenant's name."""
+WEIGHT_MAX: Final = 1_000.0
+_ABOUT_MAX_BYTES: Final = 8_192
+
+
+@dataclass(frozen=True, slots=True)
+class Tenant:
+    """Whom a job is for. Tenants of one queue get equal shares of it, or shares by their weights.
+
+    Args:
+        name: 1 to 100 printable characters.
+        weight: 0.001 to 1,000; a tenant of weight 3 gets three times as much as one of weight 1.
+
+    Raises:
+        InvalidArgument: Raised when a value is of the wrong type or out of range.
+    """
+
+    name: str
+    weight: float = 1.0
+
+    def __post_init__(self) -> None:
+        """Check the values."""
+        text(self.name, "the name of a Tenant", KEY_MAX)
+        weight = cast("object", self.weight)
+        fits = isinstance(weight, (int, float)) and not isinstance(weight, bool)
+        if not fits or not 1 / WEIGHT_MAX <= self.weight <= WEIGHT_MAX:
+            raise InvalidArgument(f"Tenant(weight=...) must be a number from 0.001 to 1,000, not {quoted(weight)}")
+
+
+class About(NamedTuple):
+    """What decides when a job is let in.
+
+    Attributes:
+        keys: it needs room under all of them.
+        tenant: whose it is; None: nobody's.
+        priority: higher first, within its line.
+    """
+
+    queue: str
+    keys: tuple[str, ...] = ()
+    tenant: Tenant | None = None
+    priority: int = 0
+
+
+def keys_of(value: object) -> tuple[str, ...] | None:
+    """Keys, one or a list of strings, each once; None where there are none. Raises InvalidArgument."""
+    many: Sequence[object] = [value] if isinstance(value, str) else cast("Sequence[object]", value)
+    if not isinstance(many, (list, tuple)) or len(many) > KEYS_MAX:
+        raise InvalidArgument(f"limit must be a key, or a list of at most {KEYS_MAX}, not {quoted(value)}")
+    found = tuple(sorted({text(key, "a limit's key", KEY_MAX) for key in many}))
+    if any("*" in key for key in found):
+        raise InvalidArgument(f"a job's key has no *: that is for the family's numbers, not {quoted(value)}")
+    return found or None
+
+
+def tenant_of(value: object) -> Tenant:
+    """A tenant, by its name or whole. Raises InvalidArgument."""
+    if isinstance(value, (list, tuple)):  # as it was encoded
+        return Tenant(*value)  # pyright: ignore[reportUnknownArgumentType]  # it checks them
+    return value if isinstance(value, Tenant) else Tenant(text(value, "tenant", KEY_MAX))
+
+
+def pack_about(about: About) -> bytes:
+    """As bytes."""
+    tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
+    return encode([about.queue, list(about.keys), tenant, about.priority], max_bytes=_ABOUT_MAX_BYTES, what="limits")
+
+
+def unpack_about(data: bytes) -> About:
+    """From bytes. Raises CodecError when they are none of ours."""
+    found: Any = decode(data, max_bytes=_ABOUT_MAX_BYTES)
+    try:
+        match found:
+            case [str(queue), list(keys), tenant, int(priority), *_]:
+                return About(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority)
+            case _:
+                pass
+    except (InvalidArgument, TypeError) as error:
+        raise CodecError(f"what a job says of its keys can't be read: {error}", cause=error) from error
+    raise CodecError("what a job says of its keys can't be read")

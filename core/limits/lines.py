@@ -1,0 +1,112 @@
+"""The lines in which jobs wait to be let in: their names, and where a job that is pushed stands.
+
+A line is that of a key, of a tenant in a queue, of a queue that gives nothing away, or of those that wait for their
+time.
+The store puts a new job into its line at once, and tells the leader how many joined which: a hundred thousand jobs
+are a few hundred pieces of news, so nobody waits behind them.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.defining.options import PRIORITY_MAX
+from callboard.core.errors import CodecError
+from callboard.core.limits.gatewords import About, unpack_about
+from callboard.core.records import LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+KEY, TENANT, RESTS = "k:", "t:", "q:"
+"""How the names of lines begin; what follows is a key; a queue, a line's end and a tenant; a queue."""
+_PRIORITY_MS: Final = 1 << 44
+"""More than any instant; and no place is beyond 2^53, as Redis has to keep it."""
+
+
+def about_of(gate: bytes) -> About:
+    """What a job says; what can't be read says nothing, and holds up nobody."""
+    try:
+        return unpack_about(gate)
+    except CodecError:
+        return About("")
+
+
+def line_of(about: About, key: str | None) -> str:
+    """The line for a key, or for the tenant."""
+    if key is not None:
+        return KEY + key
+    return f"{TENANT}{about.queue}\n{about.tenant.name if about.tenant else ''}"
+
+
+def key_of_line(line: str) -> str:
+    """The key that a line is for."""
+    return line.removeprefix(KEY)
+
+
+def tenant_of_line(line: str) -> str | None:
+    """The tenant that a line is for, if it is one's."""
+    return line.partition("\n")[2] if line.startswith(TENANT) else None
+
+
+def queue_of_line(line: str) -> str:
+    """The queue of a tenant's line."""
+    return line[len(TENANT):].partition("\n")[0]
+
+
+def resting_queue(line: str) -> str | None:
+    """The queue that a line waits for: it is paused, or no node serves it."""
+    return line.removeprefix(RESTS) if line.startswith(RESTS) else None
+
+
+def place_of(about: About, asked_ms: int) -> int:
+    """A job's place in its line, the lowest first: by priority, then by when it asked."""
+    return (PRIORITY_MAX - about.priority) * _PRIORITY_MS + asked_ms
+
+
+@lru_cache(maxsize=4096)
+def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
+    """Where a new job stands: its line, and its place behind the store's clock.
+
+    Args:
+        gate: what it says of its keys and its tenant, as `NewJob` has it.
+        delay_ms: until it may begin.
+    """
+    about = about_of(gate)
+    if delay_ms > 0 or not (about.keys or about.tenant):
+        return LATER, delay_ms
+    return line_of(about, None if about.tenant else about.keys[0]), place_of(about, 0)
+
+
+class Joined(NamedTuple):
+    """News of a line: so many new jobs stand in it.
+
+    Attributes:
+        place: the lowest of theirs.
+    """
+
+    jobs: int
+    place: int
+    line: str
+
+    def pack(self) -> bytes:
+        """As bytes, which the stores' scripts make, too."""
+        return f"{self.jobs} {self.place} {self.line}".encode()
+
+
+def joined(places: Iterable[tuple[str, int]]) -> list[Joined]:
+    """The news of these lines and places."""
+    found: dict[str, Joined] = {}
+    for line, place in places:
+        before = found.get(line)
+        jobs, first = (0, place) if before is None else before[:2]
+        found[line] = Joined(jobs + 1, min(place, first), line)
+    return list(found.values())
+
+
+def unpack_joined(data: bytes | None) -> Joined | None:
+    """From bytes; None where they are none of ours."""
+    jobs, _, rest = (data or b"").decode("utf-8", "replace").partition(" ")
+    place, _, line = rest.partition(" ")
+    return Joined(int(jobs), int(place), line) if jobs.isdecimal() and place.isdecimal() and line else None

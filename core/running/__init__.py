@@ -1,0 +1,1 @@
+"""What a node decides about the jobs that it runs."""

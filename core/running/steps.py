@@ -1,0 +1,132 @@
+"""Steps within one job: what they returned, as the bytes that stores keep for its later attempts.
+
+That is a result as `core/running/result.py` has it. Behind a value that is no plain data stands the type by which it
+becomes the same value again, with the annotation of the step's function; nodes that know no such types get the plain
+data.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from callboard.core.codec import decode, encode
+from callboard.core.defining.annotations import returned_by
+from callboard.core.defining.zoned import ZonedPacker, with_zones
+from callboard.core.errors import CodecError, InvalidArgument, PermanentError, Unserialisable
+from callboard.core.running.result import RESULT_MAX_BYTES, decode_result, encode_result
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+
+MEMORY_MAX_BYTES: Final = 256 << 10
+"""Limit of what one job remembers, in bytes."""
+OURS: Final = "\0"
+"""Begins the names of what is remembered beside steps, such as what a job has added to its workflow."""
+ADDED: Final = f"{OURS}added "
+"""Begins the names of those."""
+_NAME_MAX: Final = 200
+_NAMES_TOLD: Final = 5
+
+
+class FlowOfRun(Protocol):
+    """The workflow that a running job belongs to; see `JobContext.workflow`."""
+
+    id: str
+
+    def add(self, name: str, jobs: Any, **options: Any) -> None:
+        """Add a step that begins now."""
+        ...
+
+
+class Steps(Protocol):
+    """Does a job's steps; see `JobContext.step`."""
+
+    def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """What the function returned, now or at an earlier attempt."""
+        ...
+
+    async def acall(self, name: str, function: Callable[..., Awaitable[Any]], args: Sequence[Any],
+                    kwargs: Mapping[str, Any]) -> Any:
+        """The same of a coroutine function."""
+        ...
+
+    def workflow(self, queue: str) -> FlowOfRun:
+        """The workflow that the job is one of."""
+        ...
+
+
+def step_name(name: object) -> str:
+    """A step's name. Raises InvalidArgument."""
+    if not isinstance(name, str) or not 0 < len(name) <= _NAME_MAX or name.startswith(OURS):
+        raise InvalidArgument(f"a step's name is a text of 1 to {_NAME_MAX} characters, not {name!r}"[:300])
+    return name
+
+
+def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes:
+    """What a step's function returned. Raises Unserialisable, PayloadTooLarge."""
+    what = f"what step {name!r} returned"
+    try:
+        return encode_result(value, what)
+    except Unserialisable as error:
+        annotation, why = returned_by(function), error.cause or error
+    from callboard.core.defining.typedvalues import as_itself, to_plain  # noqa: PLC0415 - for such values alone
+
+    kind = type(value).__name__
+    try:
+        plain, label = to_plain(value, annotation)
+    except TypeError as error:
+        called = getattr(function, "__name__", "the function")
+        remedy = (f"annotate it (`def {called}(...) -> {kind}`)" if annotation is None and as_itself(value) else
+                  "return plain data (numbers, strings, bytes, lists, dicts, aware datetimes), such as an id")
+        raise Unserialisable(f"{what} can't be kept, a {kind}: {why if annotation is None else error}; {remedy}",
+                             cause=error) from error
+    packer = ZonedPacker(naive=True)
+    packer.pack(plain)
+    zones = packer.zones.copy() if any(packer.zones) else []
+    return encode([0, plain, zones, label], max_bytes=RESULT_MAX_BYTES, what=what, packer=packer)
+
+
+def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
+    """The same value again. Raises PermanentError where the function does not say any more what that is."""
+    match decode(data, max_bytes=RESULT_MAX_BYTES, array_max=RESULT_MAX_BYTES):
+        case [0, value, list(zones), str(label)]:
+            pass
+        case _:
+            return decode_result(data)
+    from callboard.core.defining.typedvalues import from_plain  # noqa: PLC0415 - as above
+
+    try:
+        return from_plain(with_zones(value, zones) if zones else value, returned_by(function), label)
+    except Exception as error:
+        raise PermanentError(f"step {name!r} was done by an earlier attempt and returned a {label}, which can't be "
+                             f"read by what its function is annotated with now: {error}", cause=error) from error
+
+
+def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
+    """What all steps returned, as stores keep it. Raises PayloadTooLarge, which names the newest."""
+    return encode(done, max_bytes=MEMORY_MAX_BYTES, what=f"what the job's steps returned, with {newest!r},")
+
+
+def steps_of(data: bytes | None) -> dict[str, bytes]:
+    """What each step returned, as `encode_step` has it. Raises CodecError when the bytes are none of ours."""
+    if data is None:
+        return {}
+    found: Any = decode(data, max_bytes=MEMORY_MAX_BYTES)
+    if isinstance(found, dict) and all(isinstance(name, str) and isinstance(value, bytes)
+                                       for name, value in found.items()):
+        return found
+    raise CodecError("what the job's steps returned can't be read: it is a map of names to results")
+
+
+def told_twice(name: str) -> str:
+    """Why a name that comes twice in a run ends the job."""
+    return (f"step {name!r} comes twice in this run, and a name stands for one thing that is done once: nothing was "
+            f'done for the second one; give each its own, such as f"{name[:50]} {{number}}"')
+
+
+def told_undone(names: Iterable[str]) -> str:
+    """Why a job has no further attempt: these steps were done, and what they returned is not kept."""
+    found = list(names)
+    shown = ", ".join(map(repr, found[:_NAMES_TOLD])) + (" and others" if len(found) > _NAMES_TOLD else "")
+    return (f"it fails for good, as step {shown} was done and the store has not kept what it returned: a retry does it "
+            "again")

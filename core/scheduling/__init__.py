@@ -1,0 +1,1 @@
+"""Cron lines, and which of their ticks fire."""

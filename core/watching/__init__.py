@@ -1,0 +1,1 @@
+"""What operators are told: health, history, causes, and why a job waits."""

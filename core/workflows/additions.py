@@ -1,0 +1,145 @@
+"""Jobs that a running job adds to its workflow: under which step they go, and which of them an earlier attempt added.
+
+A step of a plan never grows: the leader leaves one that exists as it is. What is added to a step becomes one of its
+own, whose name begins with that of the step. Who waits for the job that adds it waits for it, too, as for all that this
+adds; so it may only be added where everybody who waits for the step waits for that job.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from hashlib import blake2s
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import InvalidArgument
+from callboard.core.workflows.flowplan import JOBS_EVER_MAX, STEP_NAME_MAX, STEPS_MAX
+from callboard.core.workflows.flows import Stage, stages
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from callboard.core.records import NewJob
+    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
+
+MORE: Final = ","
+"""Stands in a step's name behind that of the one to which it belongs, and in no name that people give."""
+MARK_BYTES: Final = 6
+"""Of each job that a running one has added, so many bytes are remembered."""
+_SPARE: Final = 100
+"""Steps that running jobs leave free: others add some at the same time, and a plan with too many can't be read."""
+
+
+def name_of_more(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str:
+    """The name of a step that belongs to another one: always the same for what is the same.
+
+    Args:
+        name: the other one's.
+        by: id of the job that adds it.
+        before: how many that job has added to this step before; results stand in this order.
+        jobs: what it adds.
+
+    Raises:
+        InvalidArgument: Raised when the name is too long for that.
+    """
+    digest = blake2s(b"".join([by.encode(), marks_of(jobs)]), digest_size=4).hexdigest()
+    found = f"{name}{MORE}{before:05}{digest}"
+    if len(found) > STEP_NAME_MAX:
+        raise InvalidArgument(f"a running job can add jobs to steps whose names have up to "
+                              f"{STEP_NAME_MAX - len(found) + len(name)} characters, not to {name!r}")
+    return found
+
+
+def more_of(plan: FlowPlan, name: str) -> list[StepPlan]:
+    """The steps that belong to this one, in the order of their results."""
+    return sorted((step for step in plan.steps if step.name.startswith(name + MORE)), key=lambda step: step.name)
+
+
+def all_results(plan: FlowPlan, name: str, results: Callable[[str], Mapping[int, bytes]]) -> dict[int, bytes]:
+    """What the jobs of a step returned, by their place, and behind them those that were added to it.
+
+    Args:
+        plan: the workflow's.
+        name: the step's.
+        results: of the jobs of one step alone, by its name.
+    """
+    found, step = dict(results(name)), plan.step(name)
+    place = 0 if step is None else len(step.jobs)
+    for more in more_of(plan, name):
+        returned = results(more.name)
+        found.update((place + at, returned.get(at, b"")) for at in range(len(more.jobs)))
+        place += len(more.jobs)
+    return found
+
+
+def mark_of(job: NewJob) -> bytes:
+    """By what a later attempt knows a job again: its name and arguments."""
+    return blake2s(job.name.encode() + b"\0" + job.body, digest_size=MARK_BYTES).digest()
+
+
+def marks_of(jobs: Iterable[NewJob]) -> bytes:
+    """Those of all, behind each other."""
+    return b"".join(map(mark_of, jobs))
+
+
+def marks_in(data: bytes) -> Counter[bytes]:
+    """What `marks_of` gave."""
+    return Counter(data[at : at + MARK_BYTES] for at in range(0, len(data), MARK_BYTES))
+
+
+def not_yet(jobs: Iterable[NewJob], added: Counter[bytes]) -> list[NewJob]:
+    """Jobs that an earlier attempt did not add; those that it did are taken from `added`: the same job twice is two."""
+    new: list[NewJob] = []
+    for job in jobs:
+        if added[mark := mark_of(job)] > 0:
+            added[mark] -= 1
+        else:
+            new.append(job)
+    return new
+
+
+def check_room(plan: FlowPlan, steps: int, jobs: int) -> None:
+    """Refuse what would make a workflow too large. Raises InvalidArgument."""
+    if len(plan.steps) + steps > STEPS_MAX - _SPARE:
+        raise InvalidArgument(f"the workflow has {len(plan.steps):,} steps, and running jobs may add to it until it "
+                              f"has {STEPS_MAX - _SPARE:,}; each call of add() makes one: give it many jobs at once")
+    if (there := sum(len(step.jobs) for step in plan.steps)) + jobs > JOBS_EVER_MAX:
+        raise InvalidArgument(f"the workflow has {there:,} jobs, and {jobs:,} more don't fit: it may have "
+                              f"{JOBS_EVER_MAX:,}; let a job do more, or push another workflow")
+
+
+def check_more(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
+    """Refuse a list of jobs for a step where they would be forgotten.
+
+    Args:
+        plan: as the workflow is now.
+        first: as it was pushed.
+        by: the step of the job that adds them.
+        name: the step that is to have them.
+
+    Raises:
+        InvalidArgument: Raised when it is too late, or too early; says what to do.
+    """
+    step = plan.step(name)
+    if step is None or not step.many:
+        raise InvalidArgument(f"the workflow has a step {name!r} already, and no list of jobs in it: give this one "
+                              "another name")
+    before = _before(plan, by)
+    declared = first.step(name)
+    for one in first.steps if declared is not None else ():
+        if name in one.after and by not in _before(plan, one.name):
+            raise InvalidArgument(f"step {one.name!r} waits for {name!r} and not for {by!r}, whose job adds to it: it "
+                                  f"may begin, or have begun, without what is added; give it after={by!r}, too")
+    found = stages(plan)
+    for other in () if declared is None else declared.after:
+        if other != by and other not in before and found.get(other) is not Stage.DONE:
+            raise InvalidArgument(f"step {name!r} waits for {other!r}, and what a running job adds begins at once: "
+                                  f"give it a name of its own, or add it in a job of {other!r}")
+
+
+def _before(plan: FlowPlan, name: str) -> set[str]:
+    """All steps that this one waits for, however far before it."""
+    found: set[str] = set()
+    for step in reversed(plan.steps):  # none waits for a later one
+        if step.name == name or step.name in found:
+            found.update(step.after)
+    return found
