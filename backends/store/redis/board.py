@@ -26,12 +26,10 @@ class BoardPart(Part):
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
     ) -> JobsInOrder:
-        """See the port."""
         refusals.check_order(state, queue, limit)
         return self._page(state, queue, limit, after, flows=False)
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """See the port."""
         refusals.check_workflows(state, limit)
         if state is JobState.WAITING and after is None:
             after = PageMark(LINES_FROM_MS, 0)
@@ -54,20 +52,17 @@ class BoardPart(Part):
                 return JobsInOrder(tuple(page), after, looked_at)
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        """See the port."""
         (found,) = self._call("waiting", WAITS_FROM_MS, LINES_FROM_MS, SHELVES_FROM_MS)
         return tuple(sorted(WaitingCount(shown_text(queue), min(int(others), WAITING_MAX), min(int(lines), WAITING_MAX))
                             for queue, others, lines in found))
 
     def due_times(self, limit: int) -> tuple[DueTime, ...]:
-        """See the port."""
         refusals.check_page(limit)
         (found,) = self._call("due_times", limit, WAITS_FROM_MS)
         times = ((int(due_ms), shown_text(queue)) for queue, *row in found for due_ms in row)
         return tuple(DueTime(queue, due_ms) for due_ms, queue in nsmallest(limit, times))
 
     def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
-        """See the port."""
         names = list(dict.fromkeys(queues))
         (found,) = self._call("first_in_line", *names)
         return {name: int(due_ms) for name, due_ms in zip(names, found, strict=True) if due_ms >= 0}

@@ -27,7 +27,6 @@ class OperatorPart(NotePart):
     """Orders of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
-        """See the port."""
         epoch, seq = (-1, 0) if token is None else token
         try:
             self._call("retry", stored_id(job_id), epoch, seq)
@@ -40,7 +39,6 @@ class OperatorPart(NotePart):
             raise refusals.ran_again(job_id, Token(now_epoch, now_seq)) from None
 
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        """See the port."""
         asked = [[stored_id(job_id), *(token or (-1, 0))] for job_id, token in jobs.items()]
         (done,) = self._call("retry_these", asked)
         return Retried(done, len(jobs) - done)
@@ -48,7 +46,7 @@ class OperatorPart(NotePart):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         retried = kept = place = 0
         more, last_ms = True, until_ms or 0
         while more:
@@ -62,7 +60,7 @@ class OperatorPart(NotePart):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         if job_ids is not None:
             ids = list(map(stored_id, dict.fromkeys(job_ids)))
             return sum(self._call("forget", ids[at : at + _AT_ONCE], queue or "", 0, 0, 0)[0]
@@ -76,7 +74,7 @@ class OperatorPart(NotePart):
         return went
 
     def prune_finished(self, *, until_ms: int | None = None, told: Told | None = None) -> int:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         last_ms = self.notes(()).now_ms if until_ms is None else until_ms
         gone, went = 0, _AT_ONCE
         while went == _AT_ONCE:
@@ -87,7 +85,6 @@ class OperatorPart(NotePart):
         return gone
 
     def cancel(self, job_id: str) -> CancelResult:
-        """See the port."""
         try:
             (what,) = self._call("cancel", stored_id(job_id))
         except Refusal:
@@ -95,7 +92,7 @@ class OperatorPart(NotePart):
         return CancelResult(what)
 
     def purge(self, queue: str, told: Told | None = None) -> int:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         went, last, gone = 0, 0, _AT_ONCE
         while gone == _AT_ONCE:
             gone, last = self._call("purge", queue, _AT_ONCE, last)
@@ -113,10 +110,8 @@ class OperatorPart(NotePart):
         self._call("set_queue", queue, bool(paused), paused is not None, numbers)
 
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """See the port."""
         write = draining_put(node) if draining else Drop(DRAINING, node)
         self._call("drain", node, [pack_change(Change([write]))])
 
     def adopt(self, cluster_id: str, backend: str) -> None:
-        """See the port."""
         self._call("adopt", cluster_id, backend)

@@ -29,7 +29,6 @@ class ReadPart(Part):
     """Reads of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def counts(self, queues: Sequence[str] | None = None) -> tuple[QueueCounts, ...]:
-        """See the port."""
         (found,) = self._call("counts", False if queues is None else list(queues))
         return tuple(
             QueueCounts(shown_text(name), delayed, ready, assigned, running, failed, completed, cancelled, paused,
@@ -37,12 +36,10 @@ class ReadPart(Part):
             for name, delayed, ready, assigned, running, failed, completed, cancelled, paused, depth, aging_ms in found)
 
     def sessions(self) -> tuple[SessionView, ...]:
-        """See the port."""
         (found,) = self._call("sessions")
         return tuple(map(view, found))
 
     def shelves(self) -> Shelves:
-        """See the port."""
         found, known = self._call("shelves", SHELVES_FROM_MS, SHELVES_MAX, SHELF_COUNT_MAX)
         shelves = tuple(Shelf(shown_text(queue), name_of(options), int(at_ms), jobs, bool(paused))
                         for queue, at_ms, jobs, options, paused in found)
@@ -50,11 +47,9 @@ class ReadPart(Part):
                                  for session, text in known})
 
     def job(self, job_id: str) -> JobRecord | None:
-        """See the port."""
         return self._job(job_id, awaited=False)
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """See the port."""
         found, now_ms = self._call("known", *map(stored_id, dict.fromkeys(job_ids)))
         return tuple(job_record(one, now_ms) for one in found)
 
@@ -64,13 +59,12 @@ class ReadPart(Part):
         return {job_id: JobState(state) for job_id, state in zip(job_ids, found, strict=True) if state >= 0}
 
     def await_end(self, job_id: str) -> JobRecord | None:
-        """See the port."""
         return self._job(job_id, awaited=True)
 
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:
-        """See the port. It looks at 10,000 rows at a time: where there are more, some may move meanwhile."""
+        """It looks at 10,000 rows at a time: where there are more, some may move meanwhile."""
         refusals.check_page(limit)
         newest: list[bytes] = []
         place, more = 0, True

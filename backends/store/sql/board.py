@@ -28,7 +28,6 @@ class BoardPart(Part):
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
     ) -> JobsInOrder:
-        """See the port."""
         refusals.check_order(state, queue, limit)
         with self._look() as tx:
             if state is JobState.READY:
@@ -40,7 +39,6 @@ class BoardPart(Part):
             return _in_order(tx, page, last if more else None, looked_at)
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """See the port."""
         refusals.check_workflows(state, limit)
         if state is JobState.WAITING and after is None:
             after = PageMark(LINES_FROM_MS, 0)
@@ -55,7 +53,6 @@ class BoardPart(Part):
             return _in_order(tx, page, last if more else None, looked_at)
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        """See the port."""
         kinds = (WAITS_FROM_MS, LINES_FROM_MS), (LINES_FROM_MS, SHELVES_FROM_MS)
         calls = [("board.waiting", *kind, WAITING_MAX) for kind in kinds]
         with self._look(*calls) as tx:
@@ -64,14 +61,12 @@ class BoardPart(Part):
                      for queue in sorted({*others, *lines}))
 
     def due_times(self, limit: int) -> tuple[DueTime, ...]:
-        """See the port."""
         refusals.check_page(limit)
         call = ("operator.delayed_after", *_FIRST, limit)
         with self._look(call) as tx:
             return tuple(DueTime(queue, due_ms) for due_ms, _, queue in tx.run(*call) if not timeless(due_ms))
 
     def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
-        """See the port."""
         calls = [("board.first_ready", queue) for queue in dict.fromkeys(queues)]
         with self._look(*calls) as tx:
             found = {call[1]: tx.run(*call).fetchone() for call in calls}

@@ -44,7 +44,6 @@ class DamagedPart(Part):
     """What nodes take goes through here."""
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
-        """See the port."""
         raise NotImplementedError
 
     def _sound(self, session: SessionId, jobs: tuple[TakenJob, ...]) -> tuple[TakenJob, ...]:

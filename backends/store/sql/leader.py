@@ -40,14 +40,14 @@ class LeaderPart(Part):
 
     @again
     def begin_term(self, claim: TermClaim) -> Epoch:
-        """See the port. Synced to the disk before this returns, for an epoch must never go back."""
+        """Synced to the disk before this returns, for an epoch must never go back."""
         with self._act(durable=True, fence=Fence.MOVE) as tx:
             number = _next_epoch(tx.row, claim)
             tx.do("store.set_fence", number, claim.owner, claim.cluster_id, claim.backend, claim.number)
             return Epoch(number, claim.owner)
 
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
-        """See the port. All sessions are read at once, which costs little more than to find those that changed."""
+        """All sessions are read at once, which costs little more than to find those that changed."""
         del known
         with self._look(("leader.ready", ready_limit), ("leader.isolated",), *VIEWS) as tx:
             tx.fenced(epoch)
@@ -56,7 +56,6 @@ class LeaderPart(Part):
             return Survey(session_views(tx), ready, isolated)
 
     def look(self, epoch: Epoch) -> Look:
-        """See the port."""
         last_due: Call = "leader.next_shelf", SHELVES_FROM_MS - 1
         comes: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
         with self._look(("leader.ready", 1), ("leader.isolated",), *comes, last_due, ("leader.entries",), *VIEWS) as tx:
@@ -75,7 +74,6 @@ class LeaderPart(Part):
 
     @again
     def promote_due(self, epoch: Epoch, limit: int) -> Promoted:
-        """See the port."""
         if self._backlog is not None:
             self._read_ahead(self._backlog)
         with self._fenced(epoch, ("leader.next_expiry",), ("leader.next_due",)) as tx:
@@ -117,7 +115,6 @@ class LeaderPart(Part):
 
     @again
     def end_session(self, epoch: Epoch, session: SessionId, reason: str, counter: int | None = None) -> Released:
-        """See the port."""
         with self._fenced(epoch, *release_reads(session)) as tx:
             return release(tx, session, reason, reason, counter)
 

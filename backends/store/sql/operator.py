@@ -40,7 +40,6 @@ class OperatorPart(Part):
 
     @again
     def retry_failed(self, job_id: str, token: Token | None) -> None:
-        """See the port."""
         with self._act() as tx:
             row = _row(tx, job_id)
             if row is None or row.state != JobState.FAILED:
@@ -54,7 +53,6 @@ class OperatorPart(Part):
 
     @again
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        """See the port."""
         with self._act() as tx:
             rows = [JobRow(*row) for row in tx.run("changes.rows_by_id", tx.array(sorted(jobs)))]
             free = [row for row in rows if row.state == JobState.FAILED and jobs[row.id] in {None, row.token}
@@ -65,7 +63,7 @@ class OperatorPart(Part):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """See the port. In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each."""
         retried = kept = 0
         for found in self._failed(queue, until_ms, told):
             done = self._retry(found)
@@ -83,7 +81,7 @@ class OperatorPart(Part):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """See the port. In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each."""
         if job_ids is None:
             return sum(self._move(found, JobState.FAILED, Event.FORGET)
                        for found in self._failed(queue, until_ms, told))
@@ -105,7 +103,6 @@ class OperatorPart(Part):
 
     @again
     def cancel(self, job_id: str) -> CancelResult:
-        """See the port."""
         with self._act() as tx:
             row = _row(tx, job_id)
             if row is None or row.state == JobState.FORGOTTEN:
@@ -119,7 +116,7 @@ class OperatorPart(Part):
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: Told | None = None) -> int:
-        """See the port. In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each."""
         with self._look() as tx:
             last = int(tx.run("operator.last_n").fetchone()[0] or 0)
         gone = sum(self._move(found, JobState.DELAYED, Event.PURGE)
@@ -145,7 +142,6 @@ class OperatorPart(Part):
 
     @again
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """See the port."""
         with self._act() as tx:
             tx.lock("operator.lock_node", node)
             if draining:
@@ -157,7 +153,6 @@ class OperatorPart(Part):
 
     @again
     def adopt(self, cluster_id: str, backend: str) -> None:
-        """See `LifeStore`."""
         with self._act(durable=True, fence=Fence.MOVE) as tx:
             tx.run("store.set_fence", tx.row.epoch, tx.row.owner, cluster_id, backend, _ANY_TERM)
 
