@@ -40,7 +40,8 @@ class NotePart(Part):
         """Read notes, news and the lengths of lines."""
         calls = [self._call_for(ask) for ask in asks]
         news, lengths = ("news.first", news_max), ("notes.lengths", lengths_of)
-        reads = dict.fromkeys([*calls, *([news] if news_max else []), *([lengths] if lengths_of else [])])
+        more: list[Call] = [*([news] if news_max else []), *([lengths] if lengths_of else [])]
+        reads = list(dict.fromkeys(calls + more))
         with self._look(*reads) as tx:
             if epoch is not None:
                 tx.fenced(epoch)
