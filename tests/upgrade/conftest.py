@@ -66,7 +66,7 @@ def old_url(kind, release, empty_url):
 @pytest.fixture
 def url(old_url):
     """The same after `callboard migrate`."""
-    say("migrate")
+    assert say("migrate")["migrated"]
     return old_url
 
 
@@ -74,9 +74,3 @@ def url(old_url):
 def env_of(tmp_path_factory):
     """From a release to the variables that make a Python run it."""
     return cache(lambda release: old_version.unpack(tmp_path_factory.mktemp(release), release))
-
-
-@pytest.fixture(scope="session")
-def old_version_env(env_of):
-    """Those of the first one."""
-    return env_of(old_version.FIRST)
