@@ -25,7 +25,7 @@ APP = """
 import callboard
 
 @callboard.job
-def work():
+def night_shift():
     return "done"
 """
 
@@ -48,7 +48,7 @@ def test_a_node_starts_jobs_only_within_the_hours_and_so_does_the_next_leader(ki
     flags = ("--queue", "night,day:2", "--executor", "thread", "--lease-ttl", "10", "--session-ttl", "10")
     with address(kind, tmp_path) as url, callboard.Client(url) as client, closing(client.queue):
         def push(queue, **options):
-            return client.push_named("work", {}, queue=queue, **options)
+            return client.push_named("night_shift", {}, queue=queue, **options)
 
         def runs(job_id):
             return client.queue.result(job_id, timeout=30) == "done"
