@@ -166,7 +166,7 @@ def test_workflows_and_steps_go_on_where_they_were(client):
     queue = client.queue
     assert queue.result("over", 0) == [0, 2, 4]
     assert queue.steps("chord")["parts"].result() == [10, None, 12, None, 14]
-    for job_id in ("broken", "steps-failed"):
+    for job_id in ("broken", "broken~b", "steps-failed"):  # the step by itself, or a leader prunes it after a year
         client.failed.retry(job_id)
     Path("mended").touch()
     with leading("today", "flows=1,slow=1:2"):
