@@ -12,7 +12,7 @@ import pytest
 import servers
 from browser import board
 from clikit import Place
-from kit import eventually
+from kit import eventually, hours_from
 from prometheus_client.parser import text_string_to_metric_families
 
 from callboard.core.errors import InvalidArgument
@@ -103,6 +103,8 @@ def test_the_scale_counts_what_could_run(place):
         place.push("boom", "--queue", "waits", "--in", "1h")
         assert json.loads(ask(port, "/scale")[1]) == {"jobs": 2}
         assert json.loads(ask(port, "/scale?queue=held&queue=unknown")[1]) == {"jobs": 0}
+        client.limit_hours("waits", hours_from(2, 3))
+        assert json.loads(ask(port, "/scale")[1]) == {"jobs": 0}
 
 
 def test_without_its_store_a_node_lives_and_is_not_ready(place):
