@@ -1,4 +1,4 @@
-"""The leader's part in limits by key and fair shares: it lets jobs in; `core/gates.py` decides whom."""
+"""The leader's part in limits by key and fair shares: it lets jobs in; `core/limits/gates.py` decides whom."""
 
 from __future__ import annotations
 
@@ -7,11 +7,12 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.gates import Gates
 from callboard.core.lifecycle import LIVE
-from callboard.core.lines import unpack_joined
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.lines import unpack_joined
+from callboard.core.notes.hours import closed_of, openings
 from callboard.core.records import GONE, LET_IN, OUTSIDE, GatedRow, GateStep, JobState
-from callboard.core.waits import GATE
+from callboard.core.storing.waits import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -20,7 +21,8 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, GateReceipt, News
 
 LOOK_S: Final = 60.0
-"""Between two looks for jobs that hold keys and are over: what an older version ended is no news."""
+"""Between two looks for jobs that hold keys and are over or gone: pruning is no news, and a migrated store may hold
+ends that were never told."""
 SLOTS_S: Final = 5.0
 """For so long it goes by what was read of the nodes' slots; for a second while jobs wait for somebody to serve them."""
 _PART: Final = 1_000
@@ -152,7 +154,7 @@ class Gating:
                     yield row, state
 
     def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
-        """Slots by queue, of all nodes; 0 of a paused one."""
+        """Slots by queue, of all nodes; 0 of a paused or closed one."""
         if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
             self._slots_ms = now_ms
             slots: Counter[str] = Counter()
@@ -161,7 +163,7 @@ class Gating:
                     for share in pool.report.queues:
                         slots[share.queue] += pool.report.slots
             paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
-            self._slots = dict(slots) | dict.fromkeys(paused, 0)
+            self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
         return self._slots
 
 

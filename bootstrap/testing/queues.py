@@ -18,9 +18,9 @@ from callboard.testing.report import Report
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
 
-    from callboard.core.definition import BoundJob
+    from callboard.core.defining.definition import BoundJob
     from callboard.core.job import Job
-    from callboard.pushing import JobsTogether
+    from callboard.pushes.pushing import JobsTogether
 
 MAX_JOBS: Final = 100_000
 """Jobs that may wait at once in a queue for tests."""
@@ -64,7 +64,7 @@ def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False) -
     Args:
         queue: of `memory_queue`; after `named`, the jobs of that name alone.
         max_jobs: stop after so many runs.
-        delayed: run also what is due later; the queue's clock is moved on to it.
+        delayed: run also what is due later, or waits for opening hours; the queue's clock is moved on to it.
 
     Returns:
         What ran, and what became of it.

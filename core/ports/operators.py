@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
+from callboard.core.notes.queues import QueueStore
+
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.records import (
         CancelResult,
-        Desired,
         FenceView,
         JobRecord,
         JobState,
         QueueCounts,
         Retried,
-        ScheduleRow,
         SessionView,
         Shelves,
         Token,
@@ -27,7 +27,7 @@ Told = Callable[[int], None]
 """Called after each slice of a long order, with how many jobs it dealt with."""
 
 
-class OperatorStore(Protocol):
+class OperatorStore(QueueStore, Protocol):
     """What operators read and order.
 
     Each is one transaction, but for those "in slices": they may concern millions of jobs, so all others get their turn
@@ -47,7 +47,7 @@ class OperatorStore(Protocol):
         ...
 
     def shelves(self) -> Shelves:
-        """Jobs that wait for a node that knows them, and what each live session's node knows; see `core/shelves.py`."""
+        """Jobs that wait for a node that knows them, and what each live session's node knows."""
         ...
 
     def job(self, job_id: str) -> JobRecord | None:
@@ -56,6 +56,10 @@ class OperatorStore(Protocol):
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
         """These jobs, 1,000 at most, in any order; those that are unknown are left out."""
+        ...
+
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """The states of these jobs, 1,000 at most; those that are gone are left out."""
         ...
 
     def jobs(
@@ -114,49 +118,9 @@ class OperatorStore(Protocol):
         """Forget the queue's delayed, ready and assigned jobs; running ones are left alone. How many. In slices."""
         ...
 
-    def set_paused(self, queue: str, *, paused: bool) -> None:
-        """Pause or resume a queue: while paused nothing is assigned; pausing withdraws what is assigned, uncharged."""
-        ...
-
-    def set_desired(self, desired: Desired) -> None:
-        """Order a number of slots for a queue, per node or for all ("*"): that replaces the orders for single nodes."""
-        ...
-
-    def lift_desired(self, queue: str, node: str) -> None:
-        """Forget the order for a queue on this node, or all orders for the queue ("*"): nodes' own settings hold."""
-        ...
-
-    def desired(self) -> tuple[Desired, ...]:
-        """The orders for slots that hold, the newest last."""
-        ...
-
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """Order that a node gets nothing new; durable by node name."""
-        ...
+        """Order that a node gets nothing new, by its name: write or drop the note `core.notes.slots.draining_put`.
 
-    def schedules(self, names: Sequence[str] | None = None) -> tuple[ScheduleRow, ...]:
-        """Cron entries by name; None: all."""
-        ...
-
-    def put_schedule(self, row: ScheduleRow) -> None:
-        """Add or replace an entry by name.
-
-        It keeps its last_tick where line and time zone stay, and starts from row's where they don't.
+        It is no mere note, for the act waits for an assign to that node, and rings nodes and leader.
         """
-        ...
-
-    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
-        """Make these the program's entries, all in one act: put each, and remove what else is the program's.
-
-        Returns:
-            The names of those that were removed.
-        """
-        ...
-
-    def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
-        """Let an entry rest, or go on from now; whether there is one that can be read. See `ScheduleRow.set_paused`."""
-        ...
-
-    def remove_schedule(self, name: str) -> bool:
-        """Remove an entry; whether it was there."""
         ...

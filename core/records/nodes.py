@@ -111,7 +111,8 @@ class Look(NamedTuple):
         ready: a job that is ready could be given away, if there is room.
         due_s: seconds until the next delayed job is due, or a job expires; infinite: neither.
         shelved: jobs wait for a node that knows them.
-        entries: another value than before when a cron entry was written, removed or fired.
+        entries: another value than before when a cron entry was written, paused or removed: the version of
+            the guard `WRITTEN` of `core/notes/cron.py`.
         number: as in `Survey`.
     """
 
@@ -141,12 +142,13 @@ class IsolatedAssignment(NamedTuple):
 
 
 class Shelf(NamedTuple):
-    """Jobs of one queue and name that wait for a node that knows them: see `core/shelves.py`.
+    """Jobs of one queue and name that wait for a node that knows them: see `core/leading/shelves.py`.
 
     Attributes:
         shelf_ms: the instant that stands for the shelf.
         jobs: how many, counted up to 1,000.
-        need: what their arguments need of a node's function, once one of them was looked at: see `core/needs.py`.
+        need: what their arguments need of a node's function, once one of them was looked at: see
+            `core/defining/needs.py`.
     """
 
     queue: str
@@ -180,7 +182,7 @@ class ShelfAssignment(NamedTuple):
 
 
 class StandingOrder(NamedTuple):
-    """Give a lone job of the queue to a session's pool as soon as it is pushed: see `core/standing.py`.
+    """Give a lone job of the queue to a session's pool as soon as it is pushed: see `core/leading/standing.py`.
 
     Attributes:
         most: how many jobs the pool holds then, at most, that one included.
@@ -285,6 +287,7 @@ class BeatReply(NamedTuple):
         cancels: running jobs of this session to be stopped.
         waiting: rows assigned to this session and not taken yet.
         running: rows that it runs, as far as the store knows.
+        unreadable: which orders for this node's slots are left out, and why; empty: none.
     """
 
     desired: tuple[Desired, ...]
@@ -292,3 +295,4 @@ class BeatReply(NamedTuple):
     cancels: tuple[CancelRequest, ...]
     waiting: int
     running: int
+    unreadable: str = ""

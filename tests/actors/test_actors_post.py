@@ -10,8 +10,9 @@ import pytest
 from kit import eventually
 
 from callboard.actors import post
+from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
+from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
 from callboard.core.codec import encode
-from callboard.core.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
 from callboard.core.errors import ClusterUnavailable, CodecError
 from callboard.core.messages import (
     AskEvents,
@@ -30,7 +31,6 @@ from callboard.core.messages import (
     encode_message,
 )
 from callboard.core.records import NodeInfo
-from callboard.core.socketmessages import AskJobs, KnownJobs
 
 KEY = "k" * 32
 
@@ -105,7 +105,7 @@ def test_what_a_client_asks_is_carried_out_and_answered(bench, listening):
     assert refused.error == "InvalidArgument"
     known = caller.ask(node, AskJobs())
     assert isinstance(known, KnownJobs)
-    assert [job.name for job in known.jobs] == ["work"]
+    assert [job.name for job in known.specs] == ["work"]
     page = caller.ask(node, AskEvents(FollowEvents(event="worker.scaled")))
     assert isinstance(page, EventPage)
     assert [line for came in page.lines if "worker.scaled" in (line := came.line)]

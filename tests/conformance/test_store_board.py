@@ -9,11 +9,11 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.actors import flows
 from callboard.core.errors import InvalidArgument
-from callboard.core.flowplan import At, StepPlan
-from callboard.core.flows import pack_body
-from callboard.core.gatewords import About, pack_about
+from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import DueTime, JobState, MinuteNote, NewJob, OutcomeKind, WaitingCount
-from callboard.core.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_body
 
 MINUTE = 60.0
 
@@ -249,8 +249,6 @@ def test_notes_of_minutes_are_kept_for_a_day(rig: Rig):
 
 
 def test_older_notes_go(rig: Rig):
-    if rig.place.name == "redis":
-        pytest.skip("they expire by the server's own clock: test_redis_board.py")
     minute = (rig.store.store_now_ms() + 30_000) // 60_000
     rig.store.note_minute("1:q", 0, b"old")
     rig.clock.advance(MINUTE)

@@ -32,6 +32,8 @@ from storeoperators import OperatorActs
 from storeplaces import PLACES, rigs
 
 from callboard.core.errors import QueueFull, SessionEnded, StaleEpoch, TermRefused
+from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.surveys import Kept, merge
 from callboard.core.records import (
     Assignment,
     Epoch,
@@ -45,8 +47,6 @@ from callboard.core.records import (
     Progress,
     ShelfAssignment,
 )
-from callboard.core.shelves import shelf_ms
-from callboard.core.surveys import Kept, merge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -143,7 +143,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         limit, late = draw(st.integers(1, 3)), [one for one in self.model.jobs.values() if self.model.expired(one)]
         done = self.store.promote_due(self.epochs[-1], limit)
         assert self.expire(late) == done.expired == min(limit, len(late))
-        assert done.moved == self.model.promote(limit)
+        assert done.moved == self.model.promote(limit, lambda one: self.rig.state(one) is JobState.READY)
 
     def expire(self, late: list[ModelJob]) -> int:
         """Of jobs that may have expired in the act just now, see which have; how many."""

@@ -27,7 +27,6 @@ from callboard.core.errors import (
 )
 from callboard.core.records import (
     Assignment,
-    Desired,
     Held,
     JobState,
     NodeInfo,
@@ -59,17 +58,6 @@ def test_a_store_that_a_newer_callboard_made_is_refused(server: RedisServer):
         admin.hset(key, "schema", 9_999)
     with pytest.raises(SchemaTooNew, match="upgrade callboard"):
         open_redis(server.url)
-
-
-def test_an_older_versions_order_for_one_node_stands_over_that_for_all(server: RedisServer):
-    with opened(server.url) as store, client(server) as admin:
-        _, session = lead(store)
-        orders = Desired("q", "*", 5), Desired("q", "n", 2)
-        for order in orders:
-            store.set_desired(order)
-        (key,) = [key for key in admin.keys("*") if key.endswith(b":ordered")]
-        admin.delete(key)  # it wrote none
-        assert store.beat(session, POOL).desired == orders
 
 
 # Restarts -------------------------------------------------------------------------------------------------------------
@@ -204,13 +192,27 @@ def test_after_a_rewind_no_token_or_session_is_given_again(server: RedisServer):
 def test_an_emptied_cluster_is_noticed(server: RedisServer):
     cluster = open_redis_cluster(server.url)
     try:
-        assert cluster.campaign("A", 30.0) is not None
+        term = cluster.campaign("A", 30.0)
         with client(server) as admin:
             admin.flushall()
-        with pytest.raises(ClusterUnavailable, match="emptied"):
-            cluster.campaign("A", 30.0)
+        for call in (lambda: cluster.renew(term, 30.0), lambda: cluster.campaign("A", 30.0), cluster.nodes):
+            with pytest.raises(ClusterUnavailable, match="emptied"):
+                call()
     finally:
         cluster.close()
+
+
+def test_a_cluster_that_lost_its_last_writes_goes_on(server: RedisServer):
+    with closing(open_redis_cluster(server.url)) as cluster, client(server) as admin:
+        term = cluster.campaign("A", 30.0)
+        old = {key: admin.dump(key) for key in admin.keys("*")}
+        assert cluster.renew(term, 30.0)
+        cluster.broadcast(b"lost")
+        admin.flushall()
+        for key, data in old.items():  # a replica takes over
+            admin.restore(key, 0, data)
+        assert cluster.renew(term, 30.0)
+        assert cluster.leader() == term
 
 
 # Settings of the server -----------------------------------------------------------------------------------------------

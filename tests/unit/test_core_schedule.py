@@ -9,12 +9,12 @@ from cronsim import CronSim
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core import cron
 from callboard.core.checks import NAME_MAX, name_of
-from callboard.core.cron import parse, ticks_between
 from callboard.core.errors import InvalidSchedule
 from callboard.core.records import NewJob, ScheduleRow
-from callboard.core.schedule import DEFAULT_WINDOW_S, MISSED_MAX, STEPS_MAX, TickStep, due, tick_job_id
+from callboard.core.scheduling import cron
+from callboard.core.scheduling.cron import parse, ticks_between
+from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S, MISSED_MAX, STEPS_MAX, TickStep, due, tick_job_id
 
 MINUTE = 60_000
 START = 1_750_000_020_000  # a whole minute
@@ -49,7 +49,7 @@ def test_looking_again_searches_no_tick_again(monkeypatch):
 def test_what_comes_due_while_it_is_paused_never_fires(policy):
     paused = row(policy, window_s=86_400.0).set_paused(paused=True, now_ms=START + 5 * MINUTE)
     assert due(paused, START + 9 * MINUTE) == ((), 0, None)
-    assert paused.decided_ms == START
+    assert paused.last_tick_ms == START
     again = paused.set_paused(paused=False, now_ms=START + 9 * MINUTE)
     assert fired(due(again, START + 10 * MINUTE)) == [10]
     back = paused.set_paused(paused=False, now_ms=START - MINUTE)

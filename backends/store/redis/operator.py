@@ -5,26 +5,28 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
+from callboard.core.notes.slots import DRAINING, draining_put
+from callboard.core.notes.values import Change, Drop
 from callboard.core.records import CancelResult, Retried, Token
 
-from .part import Part, Refusal
+from .notes import NotePart, pack_change
+from .part import Refusal
 from .rows import shown_text, stored_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.ports.operators import Told
-    from callboard.core.records import Desired, QueueLimits
+    from callboard.core.records import QueueLimits
 
 _AT_ONCE: Final = 2_000
 """Rows that one script forgets: more go in several, so that none keeps the server for long."""
 
 
-class OperatorPart(Part):
+class OperatorPart(NotePart):
     """Orders of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
-        """See the port."""
         epoch, seq = (-1, 0) if token is None else token
         try:
             self._call("retry", stored_id(job_id), epoch, seq)
@@ -37,7 +39,6 @@ class OperatorPart(Part):
             raise refusals.ran_again(job_id, Token(now_epoch, now_seq)) from None
 
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        """See the port."""
         asked = [[stored_id(job_id), *(token or (-1, 0))] for job_id, token in jobs.items()]
         (done,) = self._call("retry_these", asked)
         return Retried(done, len(jobs) - done)
@@ -45,7 +46,7 @@ class OperatorPart(Part):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         retried = kept = place = 0
         more, last_ms = True, until_ms or 0
         while more:
@@ -59,7 +60,7 @@ class OperatorPart(Part):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         if job_ids is not None:
             ids = list(map(stored_id, dict.fromkeys(job_ids)))
             return sum(self._call("forget", ids[at : at + _AT_ONCE], queue or "", 0, 0, 0)[0]
@@ -73,8 +74,8 @@ class OperatorPart(Part):
         return went
 
     def prune_finished(self, *, until_ms: int | None = None, told: Told | None = None) -> int:
-        """See the port. More than 2,000 go in several acts."""
-        last_ms = self._call("now")[0] if until_ms is None else until_ms
+        """More than 2,000 go in several acts."""
+        last_ms = self.notes(()).now_ms if until_ms is None else until_ms
         gone, went = 0, _AT_ONCE
         while went == _AT_ONCE:
             (went,) = self._call("prune", 0, "", _AT_ONCE, 0, 0, 0, 0, 0, 0, last_ms)
@@ -84,7 +85,6 @@ class OperatorPart(Part):
         return gone
 
     def cancel(self, job_id: str) -> CancelResult:
-        """See the port."""
         try:
             (what,) = self._call("cancel", stored_id(job_id))
         except Refusal:
@@ -92,7 +92,7 @@ class OperatorPart(Part):
         return CancelResult(what)
 
     def purge(self, queue: str, told: Told | None = None) -> int:
-        """See the port. More than 2,000 go in several acts."""
+        """More than 2,000 go in several acts."""
         went, last, gone = 0, 0, _AT_ONCE
         while gone == _AT_ONCE:
             gone, last = self._call("purge", queue, _AT_ONCE, last)
@@ -101,28 +101,17 @@ class OperatorPart(Part):
                 told(gone)
         return went
 
-    def set_paused(self, queue: str, *, paused: bool) -> None:
-        """See the port."""
-        self._call("pause", queue, paused)
-
-    def set_desired(self, desired: Desired) -> None:
-        """See the port."""
-        self._call("desired", *desired)
-
-    def lift_desired(self, queue: str, node: str) -> None:
-        """See the port."""
-        self._call("desired", queue, node, False)  # noqa: FBT003 - for the script
+    def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
+        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        numbers: list[int] = []
+        if limits is not None:
+            max_depth, aging_s = refusals.checked_limits(limits)
+            numbers = [-1 if max_depth is None else max_depth, -1 if aging_s is None else round(aging_s * 1000)]
+        self._call("set_queue", queue, bool(paused), paused is not None, numbers)
 
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """See the port."""
-        self._call("drain", node, draining)
-
-    def set_limits(self, queue: str, limits: QueueLimits) -> None:
-        """See the port."""
-        max_depth, aging_s = refusals.checked_limits(limits)
-        self._call("limits", queue, -1 if max_depth is None else max_depth,
-                   -1 if aging_s is None else round(aging_s * 1000))
+        write = draining_put(node) if draining else Drop(DRAINING, node)
+        self._call("drain", node, [pack_change(Change([write]))])
 
     def adopt(self, cluster_id: str, backend: str) -> None:
-        """See the port."""
         self._call("adopt", cluster_id, backend)

@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.errors import StoreError
-from callboard.core.records import Desired, JobState, QueueCounts, SessionId, Shelf, Shelves
-from callboard.core.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
-from callboard.core.waits import SHELVES_FROM_MS
+from callboard.core.leading.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
+from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
+from callboard.core.storing.waits import SHELVES_FROM_MS
 
 from .part import Part
 from .rows import job_record, name_of, shown_text, stored_id
 from .sessions import view
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.records import JobRecord, SessionView
 
@@ -29,7 +29,6 @@ class ReadPart(Part):
     """Reads of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def counts(self, queues: Sequence[str] | None = None) -> tuple[QueueCounts, ...]:
-        """See the port."""
         (found,) = self._call("counts", False if queues is None else list(queues))
         return tuple(
             QueueCounts(shown_text(name), delayed, ready, assigned, running, failed, completed, cancelled, paused,
@@ -37,40 +36,35 @@ class ReadPart(Part):
             for name, delayed, ready, assigned, running, failed, completed, cancelled, paused, depth, aging_ms in found)
 
     def sessions(self) -> tuple[SessionView, ...]:
-        """See the port."""
         (found,) = self._call("sessions")
         return tuple(map(view, found))
 
     def shelves(self) -> Shelves:
-        """See the port."""
         found, known = self._call("shelves", SHELVES_FROM_MS, SHELVES_MAX, SHELF_COUNT_MAX)
         shelves = tuple(Shelf(shown_text(queue), name_of(options), int(at_ms), jobs, bool(paused))
                         for queue, at_ms, jobs, options, paused in found)
         return Shelves(shelves, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
                                  for session, text in known})
 
-    def desired(self) -> tuple[Desired, ...]:
-        """See the port."""
-        (found,) = self._call("orders")
-        return tuple(Desired(shown_text(queue), shown_text(node), slots) for queue, node, slots, _ordered in found)
-
     def job(self, job_id: str) -> JobRecord | None:
-        """See the port."""
         return self._job(job_id, awaited=False)
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """See the port."""
         found, now_ms = self._call("known", *map(stored_id, dict.fromkeys(job_ids)))
         return tuple(job_record(one, now_ms) for one in found)
 
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """States by id, without the jobs' arguments."""
+        (found,) = self._call("job_states", *job_ids)
+        return {job_id: JobState(state) for job_id, state in zip(job_ids, found, strict=True) if state >= 0}
+
     def await_end(self, job_id: str) -> JobRecord | None:
-        """See the port."""
         return self._job(job_id, awaited=True)
 
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:
-        """See the port. It looks at 10,000 rows at a time: where there are more, some may move meanwhile."""
+        """It looks at 10,000 rows at a time: where there are more, some may move meanwhile."""
         refusals.check_page(limit)
         newest: list[bytes] = []
         place, more = 0, True

@@ -5,12 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
-from callboard.core.minutes import DAY_MINUTES, minute_of
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import DueTime, JobsInOrder, JobState, MinuteNote, PageMark, WaitingCount
-from callboard.core.waits import FLOW_NAME, LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS, timeless, waits
+from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
+from callboard.core.storing.waits import FLOW_NAME, LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS, timeless, waits
 
-from .again import again
 from .reads import record_of
 from .tx import Part, Tx
 
@@ -30,7 +28,6 @@ class BoardPart(Part):
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
     ) -> JobsInOrder:
-        """See the port."""
         refusals.check_order(state, queue, limit)
         with self._look() as tx:
             if state is JobState.READY:
@@ -42,7 +39,6 @@ class BoardPart(Part):
             return _in_order(tx, page, last if more else None, looked_at)
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """See the port."""
         refusals.check_workflows(state, limit)
         if state is JobState.WAITING and after is None:
             after = PageMark(LINES_FROM_MS, 0)
@@ -57,7 +53,6 @@ class BoardPart(Part):
             return _in_order(tx, page, last if more else None, looked_at)
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        """See the port."""
         kinds = (WAITS_FROM_MS, LINES_FROM_MS), (LINES_FROM_MS, SHELVES_FROM_MS)
         calls = [("board.waiting", *kind, WAITING_MAX) for kind in kinds]
         with self._look(*calls) as tx:
@@ -66,33 +61,16 @@ class BoardPart(Part):
                      for queue in sorted({*others, *lines}))
 
     def due_times(self, limit: int) -> tuple[DueTime, ...]:
-        """See the port."""
         refusals.check_page(limit)
         call = ("operator.delayed_after", *_FIRST, limit)
         with self._look(call) as tx:
             return tuple(DueTime(queue, due_ms) for due_ms, _, queue in tx.run(*call) if not timeless(due_ms))
 
     def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
-        """See the port."""
         calls = [("board.first_ready", queue) for queue in dict.fromkeys(queues)]
         with self._look(*calls) as tx:
             found = {call[1]: tx.run(*call).fetchone() for call in calls}
         return {queue: row[0] for queue, row in found.items() if row is not None}
-
-    @again
-    def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """See the port."""
-        with self._act() as tx:
-            minute = minute_of(tx.now_ms, ago_ms)
-            tx.do("board.note_minute", minute, part, data)
-            if not part:
-                tx.do("board.drop_minutes", minute - DAY_MINUTES)
-
-    def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
-        """See the port."""
-        call = ("board.minutes", first, last)
-        with self._look(call) as tx:
-            return tuple(MinuteNote(minute, part, bytes(data)) for minute, part, data in tx.run(*call))
 
 
 def _in_order(tx: Tx, page: Sequence[PageMark], goes_on: PageMark | None, looked_at: int) -> JobsInOrder:

@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
-from callboard.core.backlog import READ_MAX, Backlog
+from callboard.core.leading.backlog import READ_MAX, Backlog
 from callboard.core.records import (
     Epoch,
     IsolatedJob,
@@ -20,7 +20,7 @@ from callboard.core.records import (
     SessionView,
     Survey,
 )
-from callboard.core.waits import SHELVES_FROM_MS, timeless
+from callboard.core.storing.waits import SHELVES_FROM_MS, timeless
 
 from .again import again
 from .columns import unpack_queues
@@ -40,14 +40,14 @@ class LeaderPart(Part):
 
     @again
     def begin_term(self, claim: TermClaim) -> Epoch:
-        """See the port. Synced to the disk before this returns, for an epoch must never go back."""
+        """Synced to the disk before this returns, for an epoch must never go back."""
         with self._act(durable=True, fence=Fence.MOVE) as tx:
             number = _next_epoch(tx.row, claim)
             tx.do("store.set_fence", number, claim.owner, claim.cluster_id, claim.backend, claim.number)
             return Epoch(number, claim.owner)
 
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
-        """See the port. All sessions are read at once, which costs little more than to find those that changed."""
+        """All sessions are read at once, which costs little more than to find those that changed."""
         del known
         with self._look(("leader.ready", ready_limit), ("leader.isolated",), *VIEWS) as tx:
             tx.fenced(epoch)
@@ -56,7 +56,6 @@ class LeaderPart(Part):
             return Survey(session_views(tx), ready, isolated)
 
     def look(self, epoch: Epoch) -> Look:
-        """See the port."""
         last_due: Call = "leader.next_shelf", SHELVES_FROM_MS - 1
         comes: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
         with self._look(("leader.ready", 1), ("leader.isolated",), *comes, last_due, ("leader.entries",), *VIEWS) as tx:
@@ -68,14 +67,13 @@ class LeaderPart(Part):
                 sessions=session_views(tx), ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
                 shelved=tx.run(*last_due).fetchone()[0] is not None,
-                entries=" ".join(map(str, tx.run("leader.entries").fetchone())))
+                entries="".join(str(version) for (version,) in tx.run("leader.entries")))
 
     _backlog: Backlog | None = None
     """Where more jobs are due than one act moves."""
 
     @again
     def promote_due(self, epoch: Epoch, limit: int) -> Promoted:
-        """See the port."""
         if self._backlog is not None:
             self._read_ahead(self._backlog)
         with self._fenced(epoch, ("leader.next_expiry",), ("leader.next_due",)) as tx:
@@ -117,7 +115,6 @@ class LeaderPart(Part):
 
     @again
     def end_session(self, epoch: Epoch, session: SessionId, reason: str, counter: int | None = None) -> Released:
-        """See the port."""
         with self._fenced(epoch, *release_reads(session)) as tx:
             return release(tx, session, reason, reason, counter)
 

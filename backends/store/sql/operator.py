@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.store import refusals
 from callboard.core.lifecycle import LIVE, Event
+from callboard.core.notes.slots import DRAINING
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
 
 from .again import again
 from .changes import Changes, JobRow
+from .columns import new_version
 from .dialect import Fence
 from .producer import take_key
 from .tx import Part, Tx
@@ -18,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.ports.operators import Told
-    from callboard.core.records import Desired, QueueLimits, Token
+    from callboard.core.records import QueueLimits, Token
 
 T = TypeVar("T")
 
@@ -38,7 +40,6 @@ class OperatorPart(Part):
 
     @again
     def retry_failed(self, job_id: str, token: Token | None) -> None:
-        """See the port."""
         with self._act() as tx:
             row = _row(tx, job_id)
             if row is None or row.state != JobState.FAILED:
@@ -52,9 +53,8 @@ class OperatorPart(Part):
 
     @again
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        """See the port."""
         with self._act() as tx:
-            rows = [JobRow(*row) for row in tx.run("flows.rows", tx.array(sorted(jobs)))]
+            rows = [JobRow(*row) for row in tx.run("changes.rows_by_id", tx.array(sorted(jobs)))]
             free = [row for row in rows if row.state == JobState.FAILED and jobs[row.id] in {None, row.token}
                     and key_holder(tx, row) is None]
             done = _change(tx, free, Event.OPERATOR_RETRY)
@@ -63,7 +63,7 @@ class OperatorPart(Part):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """See the port. In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each."""
         retried = kept = 0
         for found in self._failed(queue, until_ms, told):
             done = self._retry(found)
@@ -81,7 +81,7 @@ class OperatorPart(Part):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """See the port. In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each."""
         if job_ids is None:
             return sum(self._move(found, JobState.FAILED, Event.FORGET)
                        for found in self._failed(queue, until_ms, told))
@@ -103,7 +103,6 @@ class OperatorPart(Part):
 
     @again
     def cancel(self, job_id: str) -> CancelResult:
-        """See the port."""
         with self._act() as tx:
             row = _row(tx, job_id)
             if row is None or row.state == JobState.FORGOTTEN:
@@ -117,7 +116,7 @@ class OperatorPart(Part):
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: Told | None = None) -> int:
-        """See the port. In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each."""
         with self._look() as tx:
             last = int(tx.run("operator.last_n").fetchone()[0] or 0)
         gone = sum(self._move(found, JobState.DELAYED, Event.PURGE)
@@ -130,58 +129,30 @@ class OperatorPart(Part):
         return gone
 
     @again
-    def set_paused(self, queue: str, *, paused: bool) -> None:
-        """See the port."""
+    def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
+        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        checked = None if limits is None else refusals.checked_limits(limits)
         with self._act() as tx:
             tx.many("node.know_queue", [(queue,)])
-            tx.lock("operator.lock_queue", queue)
-            tx.run("operator.set_paused", int(paused), queue)
-            if paused:
-                assigned = [n for (n,) in tx.run("operator.assigned_of_queue", queue)]
-                _change(tx, _rows(tx, assigned), Event.WITHDRAW)
-            tx.freed()
-            tx.rings.add("nodes")
-
-    @again
-    def set_desired(self, desired: Desired) -> None:
-        """See the port."""
-        with self._act() as tx:
-            (last,) = tx.run("operator.last_desired").fetchone()
-            if desired.node == "*":
-                tx.run("operator.forget_desired", desired.queue)
-            tx.run("operator.put_desired", *desired, last + 1)
-            tx.rings.add("nodes")
-
-    @again
-    def lift_desired(self, queue: str, node: str) -> None:
-        """See the port."""
-        with self._act() as tx:
-            if node == "*":
-                tx.run("operator.forget_desired", queue)
-            else:
-                tx.run("operator.forget_desired_of", queue, node)
-            tx.rings.add("nodes")
+            if paused is not None:
+                _set_paused(tx, queue, paused=paused)
+            if checked is not None:
+                max_depth, aging_s = checked
+                tx.run("operator.set_limits", max_depth, None if aging_s is None else round(aging_s * 1000), queue)
 
     @again
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """See the port."""
         with self._act() as tx:
             tx.lock("operator.lock_node", node)
-            tx.run("operator.drain" if draining else "operator.undrain", node)
+            if draining:
+                tx.many("notes.put", [(DRAINING, node, new_version(), "", 0, b"")])
+            else:
+                tx.do("notes.drop", DRAINING, tx.array([node]))
             tx.freed()
             tx.rings.add("nodes")
 
     @again
-    def set_limits(self, queue: str, limits: QueueLimits) -> None:
-        """See `LifeStore`."""
-        max_depth, aging_s = refusals.checked_limits(limits)
-        with self._act() as tx:
-            tx.many("node.know_queue", [(queue,)])
-            tx.run("operator.set_limits", max_depth, None if aging_s is None else round(aging_s * 1000), queue)
-
-    @again
     def adopt(self, cluster_id: str, backend: str) -> None:
-        """See `LifeStore`."""
         with self._act(durable=True, fence=Fence.MOVE) as tx:
             tx.run("store.set_fence", tx.row.epoch, tx.row.owner, cluster_id, backend, _ANY_TERM)
 
@@ -219,6 +190,16 @@ class OperatorPart(Part):
         with self._act() as tx:
             found = [n for (n,) in tx.run(select, queue, last, BATCH_ROWS)]
             return _change(tx, _rows(tx, found), Event.PURGE)
+
+
+def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
+    tx.lock("operator.lock_queue", queue)
+    tx.run("operator.set_paused", int(paused), queue)
+    if paused:
+        assigned = [n for (n,) in tx.run("operator.assigned_of_queue", queue)]
+        _change(tx, _rows(tx, assigned), Event.WITHDRAW)
+    tx.freed()
+    tx.rings.add("nodes")
 
 
 def ask_cancel(tx: Tx, row: JobRow) -> None:

@@ -10,14 +10,15 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from callboard.core.notes.flows import RESULT
 from callboard.core.records import JobState
-from callboard.core.waits import flow_of, is_member, step_of
+from callboard.core.storing.waits import flow_of, is_member, step_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.flowplan import StepPlan
+    from callboard.core.workflows.flowplan import StepPlan
 
     from .seen import Seen
 
@@ -67,12 +68,6 @@ class FlowChecks:
         if is_member(job_id) or job_id in self.offered:
             self._changed.append((job_id, old, new))
 
-    def untold(self, news: Collection[int]) -> None:
-        """These were never written: an earlier version did what they tell of."""
-        for n in news:
-            del self._store._table.news[n]
-        self._off = {flow: n for flow, n in self._off.items() if n not in news}
-
     # What must hold
 
     def after_act(self) -> None:
@@ -115,9 +110,9 @@ class FlowChecks:
         else:
             early = [one for before in step.after for one in self._undone(steps, before)]
             need(not early, "{} begins before {} are done", ids, early)
-        kept = self._store._table.results
+        kept = self._store._table.notes.of_kind(RESULT)
         lost = [one for before in step.after for one in steps[before].ids if self._state(one) is S.COMPLETED
-                and kept.get(step_of(one)[0], {}).get(step_of(one)[1]) != one.encode()]
+                and (one not in kept or kept[one].data != one.encode())]
         need(not lost, "{} begins without what {} returned", ids, lost)
 
     def _ended(self, flow: str, state: JobState) -> None:

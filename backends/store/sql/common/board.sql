@@ -13,7 +13,7 @@ ORDER BY rank, n LIMIT ?4
 SELECT finished_ms, n, queue, name FROM callboard_jobs {by callboard_jobs_over}
 WHERE state >= 4 AND state = ?1 AND (finished_ms, n) < (?2, ?3) ORDER BY finished_ms DESC, n DESC LIMIT ?4
 
--- Those that wait for something else than time; see core/waits.py.
+-- Those that wait for something else than time; see core/storing/waits.py.
 -- name: waiting_before
 SELECT due_ms, n, queue, name FROM callboard_jobs {by callboard_jobs_delayed}
 WHERE state = 0 AND due_ms >= 100000000000000 AND (due_ms, n) < (?1, ?2) ORDER BY due_ms DESC, n DESC LIMIT ?3
@@ -25,7 +25,7 @@ SELECT queue, count(*) FROM (
 GROUP BY queue ORDER BY queue
 
 -- name: flows
-SELECT id FROM callboard_plans LIMIT ?
+SELECT id FROM callboard_notes {by callboard_notes_line} WHERE kind = 'plan' LIMIT ?
 
 -- name: ended_flows
 SELECT finished_ms, n FROM callboard_jobs WHERE id {texts ?1} AND state = ?2 ORDER BY finished_ms DESC, n DESC
@@ -33,13 +33,3 @@ SELECT finished_ms, n FROM callboard_jobs WHERE id {texts ?1} AND state = ?2 ORD
 -- name: first_ready
 SELECT due_ms FROM callboard_jobs {by callboard_jobs_ready}
 WHERE queue = ? AND state = 1 AND losses < 2 ORDER BY rank LIMIT 1
-
--- name: note_minute
-INSERT INTO callboard_minutes (minute, part, data) VALUES (?1, ?2, ?3)
-ON CONFLICT (minute, part) DO UPDATE SET data = ?3
-
--- name: drop_minutes
-DELETE FROM callboard_minutes WHERE minute <= ?
-
--- name: minutes
-SELECT minute, part, data FROM callboard_minutes WHERE minute >= ? AND minute <= ? ORDER BY minute, part

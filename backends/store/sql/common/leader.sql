@@ -1,6 +1,6 @@
 -- name: sessions
 SELECT s.session, s.node, s.boot_id, s.host, s.pid, s.version, s.socket, s.started_ms, s.counter, s.ttl_s,
-    EXISTS (SELECT 1 FROM callboard_draining d WHERE d.node = s.node),
+    EXISTS (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node),
     EXISTS (SELECT 1 FROM callboard_jobs j {by callboard_jobs_alone}
         WHERE j.session = s.session AND j.state IN (2, 3) AND j.losses >= 2)
 FROM callboard_sessions s WHERE s.ended_ms IS NULL ORDER BY s.session
@@ -29,7 +29,7 @@ SELECT n, id, queue FROM (
 WHERE place <= 4 AND queue IN (SELECT queue FROM callboard_queues WHERE paused = 0)
 
 -- name: session_for
-SELECT EXISTS (SELECT 1 FROM callboard_draining d WHERE d.node = s.node),
+SELECT EXISTS (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node),
     EXISTS (SELECT 1 FROM callboard_jobs j {by callboard_jobs_alone}
         WHERE j.session = s.session AND j.state IN (2, 3) AND j.losses >= 2), s.node
 FROM callboard_sessions s WHERE s.session = ? AND s.ended_ms IS NULL
@@ -104,8 +104,9 @@ SELECT min(due_ms) FROM callboard_jobs {by callboard_jobs_delayed} WHERE state =
 -- name: next_shelf
 SELECT min(due_ms) FROM callboard_jobs {by callboard_jobs_delayed} WHERE state = 0 AND due_ms > ?
 
+-- The guard WRITTEN of core/notes/cron.py.
 -- name: entries
-SELECT count(*), sum(version), sum(last_tick_ms) FROM callboard_schedules
+SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'
 
 -- name: shelf
 SELECT first.queue, first.name, count(*), max(q.paused) FROM (

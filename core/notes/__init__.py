@@ -1,0 +1,1 @@
+"""What few jobs need, composed of notes, a file for each feature: see docs/internals/notes.md."""

@@ -1,0 +1,28 @@
+"""All that is composed of notes and is called as a method of a store. Each store inherits it."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from callboard.core.notes.clock import StoreTime
+from callboard.core.notes.cron import CronEntries
+from callboard.core.notes.flows import FlowStore
+from callboard.core.notes.gates import GateStore
+from callboard.core.notes.minutes import Minutes
+from callboard.core.notes.queues import QueueSettings
+from callboard.core.notes.slots import Slots
+from callboard.core.notes.store import NoteStore
+
+
+class Composed(
+    CronEntries,
+    Minutes,
+    QueueSettings,
+    Slots,
+    FlowStore,
+    GateStore,
+    StoreTime,
+    NoteStore,
+    Protocol,
+):
+    """No method is added here any more: a new feature is a file of functions over `NoteStore`."""
