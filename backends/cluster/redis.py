@@ -91,7 +91,7 @@ def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
     renewals = RedisClient(address, connect_s=timeout_s, answer_s=timeout_s, most=1)
     try:
         with guarded("on"):
-            store = _Notes(client, renewals, _OPTIONS, b"{%b}:store" % address.name.encode(), inspect(client))
+            store = _Notes(client, renewals, _OPTIONS, address.store_key, inspect(client))
         return RedisCluster(address.shown, store, store.apart())
     except BaseException:
         client.close()

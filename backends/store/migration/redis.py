@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import secrets
 from typing import TYPE_CHECKING, Any
 
@@ -39,10 +38,10 @@ class OldRedis(NotePart):
         self.name = address.shown
         self._options = RedisStoreOptions()
         self._client = RedisClient(address, connect_s=self._options.connect_s, answer_s=WAIT_S, most=1)
-        self._key = b"{%b}:store" % address.name.encode()
+        self._key = address.store_key
         self._keys = Keys(self._client, self._key.removesuffix(b"store"))
         text = files(__package__ or "").joinpath("marks.lua").read_text(encoding="utf-8")
-        self._script = Script("marks", text, hashlib.sha1(text.encode()).hexdigest())  # noqa: S324 - Redis names it so
+        self._script = Script.of("marks", text)
         self._seen = 0
 
     def stage(self) -> Stage:

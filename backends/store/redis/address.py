@@ -48,6 +48,11 @@ class RedisAddress:
     servers: tuple[tuple[str, int], ...] = ()
     service: str = ""
 
+    @property
+    def store_key(self) -> bytes:
+        """The key of the store's own row, from which scripts make all others."""
+        return b"{%b}:store" % self.name.encode()
+
 
 def parse_address(url: str) -> RedisAddress:
     """Read an address: redis:// for TCP, rediss:// for TLS, redis+unix:// (or unix://) for a socket.
