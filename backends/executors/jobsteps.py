@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import sys
 import threading
 import time
 from contextlib import suppress
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+from callboard.backends.executors.imported import imported
 from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
@@ -200,7 +200,7 @@ class JobSteps:
 
 def _in_loop() -> bool:
     """Whether this thread runs an event loop now, which may be that of other jobs, too."""
-    asyncio = sys.modules.get("asyncio")
+    asyncio = imported("asyncio")
     return asyncio is not None and asyncio._get_running_loop() is not None  # noqa: SLF001 - the public one raises
 
 

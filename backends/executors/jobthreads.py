@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import functools
-import sys
 import threading
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.executors.imported import imported
 from callboard.core.job import job_here, lend_job, run_for_job
 
 if TYPE_CHECKING:
@@ -45,9 +45,9 @@ def follow_threads() -> None:
 def _follow_pools() -> None:
     """Those that are imported by now."""
     for module, (name, methods) in _POOLS.items():
-        if module in sys.modules and module not in _followed:
+        if module not in _followed and (found := imported(module)) is not None:
             _followed.add(module)
-            pool = getattr(sys.modules[module], name)
+            pool = getattr(found, name)
             for method in methods:
                 setattr(pool, method, _for_job(getattr(pool, method)))
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 import sys
 from typing import Any
 
+from callboard.backends.executors.imported import imported
+
 
 def forget_running() -> bool:
     """Take back that a loop runs in the calling thread. Returns True if one was left so: part of it may still be there.
 
     Playwright's sync API leaves one, unless it is stopped: in a greenlet, which comes back when Python collects it.
     """
-    events: Any = sys.modules.get("asyncio.events")
+    events = imported("asyncio.events")
     if events is None or events._get_running_loop() is None:  # noqa: SLF001 - the public one raises, and nobody else asks for less
         return False
     events._set_running_loop(None)  # noqa: SLF001 - made for those who write loops
@@ -20,7 +22,7 @@ def forget_running() -> bool:
 
 def forget_closed() -> None:
     """Have asyncio.get_event_loop() find in this thread what it finds in a new one, not what a job has closed there."""
-    events: Any = sys.modules.get("asyncio.events")
+    events = imported("asyncio.events")
     local = None if events is None else getattr(events._event_loop_policy, "_local", None)  # noqa: SLF001 - see below
     if local is None or (local._loop is None and not getattr(local, "_set_called", False)):  # noqa: SLF001 - see below
         return
