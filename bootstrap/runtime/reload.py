@@ -26,7 +26,12 @@ if TYPE_CHECKING:
 class _Changed(NamedTuple):
     """Somebody has saved these files."""
 
-    names: str
+    paths: frozenset[str]
+
+    @property
+    def names(self) -> str:
+        """As the user knows them."""
+        return ", ".join(sorted(os.path.relpath(path) for path in self.paths))
 
 
 class _Ended(NamedTuple):
@@ -98,6 +103,18 @@ def serve_reloading(args: Sequence[str], folders: Sequence[Path], say: Callable[
                 if not isinstance(found, _Changed):
                     return 0
                 say(f"{found.names} changed: the node starts again")
+                cause = found
+            _forget_compiled(cause.paths, say)
+
+
+def _forget_compiled(paths: Iterable[str], say: Callable[[str], None]) -> None:
+    """Python takes a file of the same size and the same second for the one that it has compiled."""
+    for path in paths:
+        if path.endswith(".py"):
+            try:
+                Path(importlib.util.cache_from_source(path)).unlink(missing_ok=True)
+            except OSError as error:
+                say(f"The node may run the old code of {os.path.relpath(path)}: {error}")
 
 
 def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
@@ -112,12 +129,13 @@ def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
                 return code, cause
             case _Asked(number) as cause:
                 _signal(node, number)
-            case _Changed(names) as change if cause is None:
-                say(f"{names} changed: the node stops and starts again")
+            case _Changed() as change if cause is None:
+                say(f"{change.names} changed: the node stops and starts again")
                 _signal(node, signal.SIGTERM)  # a normal stop: what runs has its grace
                 cause = change
-            case _Changed():
-                pass
+            case _Changed(paths):
+                if isinstance(cause, _Changed):
+                    cause = _Changed(cause.paths | paths)
 
 
 def _next(news: SimpleQueue[_News]) -> _Changed | _Ended | _Asked:
@@ -158,7 +176,7 @@ def _watching(folders: Sequence[Path], news: SimpleQueue[_News]) -> Generator[No
         try:
             for changes in watchfiles.watch(*folders, watch_filter=ours, stop_event=ended, debounce=200,
                                             raise_interrupt=False, ignore_permission_denied=True):
-                news.put(_Changed(", ".join(sorted({os.path.relpath(path) for _, path in changes}))))
+                news.put(_Changed(frozenset(path for _, path in changes)))
         except Exception as error:  # noqa: BLE001 - the package's own, of what the system refuses; told by the main thread
             news.put(_Blind(error))
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import py_compile
 import signal
 import subprocess
 import sys
@@ -71,6 +73,24 @@ def test_each_saved_change_is_served_by_a_new_node(place):
         node.signal(signal.SIGINT)
         assert node.wait() == 0
         assert node.events[-1]["event"] == "node.stopped"
+        queue.close()
+
+
+def test_a_change_of_the_same_size_within_the_same_second_is_served(place):
+    """Python tells by size and whole seconds whether what it has compiled is still good."""
+    app, path = (place.folder / "shop.py").read_text(), place.folder / "shop.py"
+    edit(place, app + FRESH.format(1))
+    before = path.stat()
+    py_compile.compile(path, doraise=True)
+    with place.node("--reload", program=REAL) as node:
+        queue = callboard.connect(f"sqlite:///{place.folder}/callboard.db")
+        assert queue.result(place.push("version"), timeout=WAIT_S) == 1
+        new = place.folder / "shop.py.new"
+        new.write_text(app + FRESH.format(2))
+        os.utime(new, ns=(before.st_atime_ns, before.st_mtime_ns))
+        new.replace(path)
+        lives(node, 2)
+        assert queue.result(place.push("version"), timeout=WAIT_S) == 2
         queue.close()
 
 
