@@ -49,6 +49,13 @@ def test_a_job_whose_process_dies_under_it_is_charged_and_the_next_one_runs(rig,
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+def test_a_mistake_of_ours_around_a_job_ends_its_process_and_leaves_no_job_running(rig):
+    end = rig.run("breaks_what_comes_after_it")
+    assert (end.kind, end.error.kind) == (EndKind.CHILD_DIED, "ChildDied")
+    assert "exit status 1" in end.error.message
+    assert rig.run("nothing").kind == EndKind.COMPLETED
+
+
 def test_a_child_killed_from_outside_takes_nobody_elses_jobs_along(rig, kind, tmp_path):
     go, started = tmp_path / "go", tmp_path / "started"
     tokens = [rig.start("gate", path=str(go), started=str(started)) for _ in range(2)]
