@@ -242,6 +242,10 @@ class History:
             wrong = [run for run in again if run.end_s is not None and run.token not in self.dropped]
             hold(not wrong, promise, f"{job} ran again though it had ended and its node lived: {runs}")
 
+    def _marked_ahead(self, job):
+        """Its runs on nodes that died after one had died with it: these are marked before they start."""
+        return set([death.running[job] for death in self.deaths if job in death.running][1:])
+
     def check_charges(self, promise):
         """Each start cost what its end was: a loss where its node died under it, else an attempt; nothing else did.
 
@@ -249,15 +253,16 @@ class History:
         only assigned or had taken ahead costs nothing. A start whose mark was still under way costs nothing either, and
         only once: after that doubt the job is marked before it starts. On a server, an end or a mark that the dead node
         had sent may land after its rows were looked at: the job is completed then, by that very run, or that start is
-        charged after all.
+        charged after all. Two kinds of runs may be charged without having reached their first line, as G3's limit says:
+        one that was being called, and one that was marked ahead.
         """
         for row in self.rows.values():
             started = {run.token for run in self.by_job.get(row.id, [])}
             landed = {row.token} if self._file.lands_late and row.state == COMPLETED else set()
             dropped = {death.running[row.id] for death in self.deaths if row.id in death.running} - landed
             lost = {death.lost[row.id] for death in self.deaths if row.id in death.lost} - landed
-            hold(lost <= started, promise, f"{row.id} is charged for a run that never started: {lost - started}; of "
-                 f"these were called: {(lost - started) & self.called}")
+            wrong = lost - started and lost - started - self.called - self._marked_ahead(row.id)
+            hold(not wrong, promise, f"{row.id} is charged for a run that never started: {wrong}; {row}")
             free = (started & dropped) - lost
             late = row.losses - len(lost) if self._file.lands_late else 0
             hold(0 <= late <= len(free) and row.losses == len(lost) + late, promise,

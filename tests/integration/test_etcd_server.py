@@ -173,7 +173,7 @@ def test_a_call_that_is_sent_again_is_done_once(opened, monkeypatch, what):
 
 
 def test_a_renewal_by_a_leader_that_etcd_had_deposed_is_made_again(opened, monkeypatch):
-    cluster, kept = opened(), []
+    cluster, kept = opened(timeout_s=WAIT_S), []
     term = cluster.campaign("A", 60.0)
     keep = cluster._renewals.keep
     monkeypatch.setattr(cluster._renewals, "keep", lambda lease: keep(lease) - (kept.append(lease) or len(kept) == 1))
