@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.actors.base import DISPATCHER
 from callboard.actors.gates import Gating
 from callboard.core.records import FlowEnd
-from callboard.core.storing.waits import GATE
+from callboard.core.storing.news import GATE
 from callboard.core.workflows.flows import AGAIN_S, all_to_look_at, moves_of
 
 if TYPE_CHECKING:

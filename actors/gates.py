@@ -11,8 +11,8 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.lines import unpack_joined
 from callboard.core.notes.hours import closed_of, openings
-from callboard.core.records import GONE, LET_IN, OUTSIDE, GatedRow, GateStep, JobState
-from callboard.core.storing.waits import GATE
+from callboard.core.records import GatedRow, GateStep, JobState
+from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -36,8 +36,8 @@ class Gating:
         self._store = store
         self._gates: Gates | None = None
         self._unanswered: Callable[[], GateReceipt] | None = None
-        self._doubtful: dict[str, int] = {}
-        """Jobs that hold keys and don't run, it seems, and the version of their rows."""
+        self._doubtful: set[str] = set()
+        """Jobs that hold keys and don't run, it seems."""
         self._slots: dict[str, int] = {}
         self._slots_ms = self._looked_ms = -math.inf
         self.next_s: float | None = None
@@ -71,15 +71,19 @@ class Gating:
             return self._carry_out(gates, epoch, waiting, steps, now_ms), True
         steps = _heard(gates, rows, news, now_ms)
         steps += [] if more else self._look(gates, steps, now_ms)
+        lines = gates.lines
         for line, jobs in gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting)):
             steps += self._admit(gates, line, jobs, steps, now_ms)
         if idle := gates.idle()[:_PART]:
             unheld = {job_id for job_id, state in store.job_states(idle).items() if state is JobState.READY}
-            steps += [gates.stand_back(row) for row in store.gated(sorted(unheld))]
+            steps += [gates.stand_back(row) for row in store.holders(sorted(unheld))]
         ready = self._carry_out(gates, epoch, news, steps, now_ms)
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
-        return ready, bool(steps or self._doubtful)
+        if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
+            self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
+            return ready, True
+        return ready, bool(steps or self._doubtful) or gates.lines < lines  # an empty line may have had others' turns
 
     def _carry_out(
         self, gates: Gates, epoch: Epoch, news: Sequence[News], steps: Sequence[GateStep], now_ms: int
@@ -88,10 +92,11 @@ class Gating:
         spent, ready = gates.spent(), 0
         if news or steps or spent:
             receipt = self._answered(partial(
-                self._store.advance_gates, epoch, [one.n for one in news], steps, spent))
+                self._store.advance_gates, epoch, gates.version, [one.n for one in news], steps, spent))
             ready = receipt.ready
-            if len(receipt.moved) < len({step.id for step in steps}):
+            if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
+            gates.version = receipt.version
             if gates.rated:
                 gates.began(now_ms, self._store.store_now_ms())
         self._gates = gates
@@ -112,46 +117,39 @@ class Gating:
         rows = self._store.in_line(line, jobs)
         if all(step.line != line for step in decided):  # else some are on their way into it
             gates.seen(line, jobs, len(rows))
-        moved = {step.id for step in decided}
+        moved = {step.row.id for step in decided}
         return gates.admit([row for row in rows if row.id not in moved], now_ms)
 
     def _rows(self, ids: Iterable[str]) -> dict[str, GatedRow]:
-        """What the store has of these jobs; ids as news have them."""
+        """Those of these jobs that hold their keys; ids as news have them."""
         names = list(dict.fromkeys(job_id.removeprefix(GATE) for job_id in ids if job_id != GATE))
         return {row.id: row for start in range(0, len(names), _PART)
-                for row in self._store.gated(names[start : start + _PART])}
+                for row in self._store.holders(names[start : start + _PART])}
 
     def _look(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
         """Now and then: who holds keys and does not run, or is gone without a word.
 
         It may be that this is only not heard yet. So they are looked at once more after all news that there were.
         """
-        moved, doubtful = {step.id for step in decided}, self._doubtful
-        steps: list[GateStep] = []
-        for row, state in self._not_running(doubtful):
-            if row.version == doubtful[row.id] and row.id not in moved:
-                again = state is JobState.WAITING
-                step = gates.asks_again(row, now_ms) if again else gates.heard(row, state, 0, now_ms)
-                steps += [step] if step else []
-        self._doubtful = {}
+        moved = {step.row.id for step in decided}
+        found = (gates.heard(row, JobState.FORGOTTEN, 0, now_ms) for row in self._not_running(self._doubtful - moved))
+        steps = [step for step in found if step]
+        self._doubtful = set()
         if now_ms - self._looked_ms >= LOOK_S * 1000:
             self._looked_ms = now_ms
-            self._doubtful = {row.id: row.version for row, _ in self._not_running(gates.inside)}
-            failed = self._store.in_line(OUTSIDE, _PART)
-            there = self._store.job_states([row.id for row in failed]) if failed else {}
-            steps += [GateStep(row.id, row.version, GONE, 0) for row in failed if row.id not in there]
+            self._doubtful = {row.id for row in self._not_running(gates.inside)}
         return steps
 
-    def _not_running(self, job_ids: Iterable[str]) -> Iterator[tuple[GatedRow, JobState]]:
-        """Of jobs that were let in, those that are over or wait to be let in."""
-        ids = list(job_ids)
+    def _not_running(self, job_ids: Iterable[str]) -> Iterator[GatedRow]:
+        """Of jobs that were let in, those that are over, or wait to be let in once more."""
+        ids = sorted(job_ids)
         for start in range(0, len(ids), _PART):
             part = ids[start : start + _PART]
             states = self._store.job_states(part)
-            for row in self._store.gated(part):
+            for row in self._store.holders(part):
                 state = states.get(row.id, JobState.FORGOTTEN)
-                if row.line == LET_IN and (state is JobState.WAITING or state not in LIVE):
-                    yield row, state
+                if state is JobState.WAITING or state not in LIVE:
+                    yield row
 
     def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
         """Slots by queue, of all nodes; 0 of a paused or closed one."""
@@ -167,8 +165,12 @@ class Gating:
         return self._slots
 
 
-def _heard(gates: Gates, rows: dict[str, GatedRow], news: Sequence[News], now_ms: int) -> list[GateStep]:
-    """One step for each job: what the last of its news makes of it."""
+def _ended_in_line(one: News, holders: Mapping[str, GatedRow]) -> bool:
+    return one.state not in LIVE and one.job_id.removeprefix(GATE) not in holders
+
+
+def _heard(gates: Gates, rows: Mapping[str, GatedRow], news: Sequence[News], now_ms: int) -> list[GateStep]:
+    """One step for each job that holds its keys: what the first news that take them away make of it."""
     steps: dict[str, GateStep] = {}
     for one in news:
         if one.job_id == GATE and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
@@ -179,7 +181,6 @@ def _heard(gates: Gates, rows: dict[str, GatedRow], news: Sequence[News], now_ms
         instant_ms = int(one.data or b"0")
         if one.state is JobState.RUNNING:
             gates.throttled(row, instant_ms)
-        elif step := gates.heard(row, one.state, instant_ms, now_ms):
+        elif row.id not in steps and (step := gates.heard(row, one.state, instant_ms, now_ms)):
             steps[row.id] = step
-            rows[row.id] = row._replace(line=step.line, place=step.place)
     return list(steps.values())

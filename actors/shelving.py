@@ -40,11 +40,11 @@ class Shelving:
         self._assigner = assigner
         self._pause_s = max(pause_s, AGAIN_S)
         self._look_at_s = -math.inf
-        self._told: frozenset[int] = frozenset()
+        self._told: frozenset[str] = frozenset()
         self._wait_s = AGAIN_S
-        self._given: dict[int, int] = {}
-        self._needs: dict[int, str] = {}
-        self._offered_s: dict[int, float] = {}
+        self._given: dict[str, int] = {}
+        self._needs: dict[str, str] = {}
+        self._offered_s: dict[str, float] = {}
 
     def begin(self) -> None:
         """A new term: look at once."""
@@ -88,21 +88,21 @@ class Shelving:
 
     def _again_s(self, found: Shelves, plan: Plan) -> float:
         """A moment; twice as long each time that a shelf is no emptier than before something was given from it."""
-        jobs = {shelf.shelf_ms: shelf.jobs for shelf in found.shelves}
-        given = {order.shelf_ms: jobs[order.shelf_ms] for order in plan.shelved}
-        back = any(self._given.get(at_ms, shelves.SHELF_COUNT_MAX) <= count < shelves.SHELF_COUNT_MAX
-                   for at_ms, count in given.items())
+        jobs = {shelf.line: shelf.jobs for shelf in found.shelves}
+        given = {order.line: jobs[order.line] for order in plan.shelved}
+        back = any(self._given.get(line, shelves.SHELF_COUNT_MAX) <= count < shelves.SHELF_COUNT_MAX
+                   for line, count in given.items())
         self._wait_s = min(2 * self._wait_s, self._pause_s) if back else AGAIN_S
         if len(self._given) > _GIVEN_MAX:
             self._given = {}
         self._given |= given  # of earlier looks, too: a job may go round by several shelves
         return self._wait_s
 
-    def _offers(self, found: Shelves, now_s: float) -> frozenset[int]:
+    def _offers(self, found: Shelves, now_s: float) -> frozenset[str]:
         """Shelves of jobs that fit nowhere, which any node that defines them is to try now."""
-        unfit = {shelf.shelf_ms for shelf in found.shelves if shelf.need}
-        self._offered_s = {at_ms: self._offered_s.get(at_ms, now_s) for at_ms in unfit}
-        offers = frozenset(at_ms for at_ms, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S)
+        unfit = {shelf.line for shelf in found.shelves if shelf.need}
+        self._offered_s = {line: self._offered_s.get(line, now_s) for line in unfit}
+        offers = frozenset(line for line, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S)
         self._offered_s |= dict.fromkeys(offers, now_s)
         return offers
 
@@ -110,16 +110,16 @@ class Shelving:
         """One event for each shelf that nobody can empty, until somebody could."""
         unknown = shelves.unknown(found, survey.sessions)
         for shelf in unknown:
-            if shelf.shelf_ms not in self._told:
+            if shelf.line not in self._told:
                 what = shelves.missing(found, survey.sessions, shelf)
                 more = {"needs": f"{A_FUNCTION}{in_words(shelf.need)}"} if what == "unfit" else {}
                 self._parts.emit(DISPATCHER, _MISSING[what], name=shelf.name, queue=shelf.queue,
                                  jobs=shelf.jobs, **more)
-        self._told = frozenset(shelf.shelf_ms for shelf in unknown)
+        self._told = frozenset(shelf.line for shelf in unknown)
 
 
 def with_needs(store: JobStore, found: Shelves, sessions: Iterable[SessionView],
-               seen: dict[int, str] | None = None) -> Shelves:
+               seen: dict[str, str] | None = None) -> Shelves:
     """The same, with what those need whose arguments no session's function takes: a job of each is read for that.
 
     Args:
@@ -129,15 +129,15 @@ def with_needs(store: JobStore, found: Shelves, sessions: Iterable[SessionView],
         seen: needs by shelf, from looks before this one; new ones are added, and empty where it is none.
     """
     seen = {} if seen is None else seen
-    needs: dict[int, str] = {}
+    needs: dict[str, str] = {}
     for shelf in shelves.unexplained(found, sessions):
-        at_ms = shelf.shelf_ms
-        if at_ms not in seen:
-            page = store.in_order(JobState.DELAYED, shelf.queue, 1, PageMark(at_ms, 0)).jobs
-            if not page or page[0].due_ms != at_ms:  # they have just gone
+        line = shelf.line
+        if line not in seen:
+            page = store.in_order(JobState.DELAYED, shelf.queue, 1, PageMark(0, 0, line)).jobs
+            if not page or page[0].line != line:  # they have just gone
                 continue
-            seen[at_ms] = awaited(page[0])
-        needs[at_ms] = seen[at_ms]
+            seen[line] = awaited(page[0])
+        needs[line] = seen[line]
     if not any(needs.values()):
         return found
-    return found._replace(shelves=tuple(shelf._replace(need=needs.get(shelf.shelf_ms, "")) for shelf in found.shelves))
+    return found._replace(shelves=tuple(shelf._replace(need=needs.get(shelf.line, "")) for shelf in found.shelves))

@@ -24,7 +24,7 @@ from callboard.client import Client
 from callboard.core.body import encode_body
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind
-from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_body
 
@@ -51,8 +51,8 @@ def workflow(name: str) -> list[NewJob]:
     steps = [StepPlan(one, tuple(names[max(0, at - 1) : at]), always=False, many=False, delay_s=0.0,
                       jobs=bytearray([At.WAITS])) for at, one in enumerate(names)]
     body = encode_body("work", {"to": "somebody"}, {})
-    return [NewJob(name, FLOW_NAME, "emails", pack_body(steps), delay_s=WAIT_S),
-            *(NewJob(step.job_id(name, 0), "work", "emails", body, delay_s=WAIT_S) for step in steps)]
+    return [NewJob(name, FLOW_NAME, "emails", pack_body(steps), waits=True),
+            *(NewJob(step.job_id(name, 0), "work", "emails", body, waits=True) for step in steps)]
 
 
 class Place(growth.Place):

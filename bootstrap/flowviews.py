@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import CodecError, NotFound
-from callboard.core.storing.waits import FLOW_NAME, MEMBER
+from callboard.core.storing.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.additions import MORE, all_results, more_of
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import Stage, first_plan, plan_of, stages

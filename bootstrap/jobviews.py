@@ -13,7 +13,6 @@ from callboard.core.errors import CodecError, InvalidArgument, Unsealed
 from callboard.core.records import ErrorRecord, JobState
 from callboard.core.running.result import decode_result, is_lost
 from callboard.core.storing.storeclock import instant
-from callboard.core.storing.waits import timeless
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -131,7 +130,7 @@ def view_of(record: JobRecord) -> JobView:
         attempts=record.attempts, losses=record.losses, max_attempts=record.max_attempts,
         progress=None if progress is None else (progress.fraction, progress.message),
         error_kind=error.kind, error=error.message, traceback=error.traceback, result=_result(record),
-        pushed_at=instant(record.pushed_ms), due_at=None if timeless(record.due_ms) else instant(record.due_ms),
+        pushed_at=instant(record.pushed_ms), due_at=instant(record.due_ms) if record.due_ms else None,
         started_at=None if record.started_ms is None else instant(record.started_ms),
         finished_at=None if record.finished_ms is None else instant(record.finished_ms), node=record.node,
     )

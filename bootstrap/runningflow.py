@@ -16,7 +16,7 @@ from callboard.core.errors import (
     StoreUnavailable,
 )
 from callboard.core.records import RESULT_TTL_S
-from callboard.core.storing.waits import MEMBER, WAIT_S, flow_of, step_of
+from callboard.core.storing.ids import MEMBER, flow_of, step_of
 from callboard.core.workflows.additions import (
     MARK_BYTES,
     check_more,
@@ -99,7 +99,7 @@ class RunningWorkflow:
         """
         flow = Workflow().add(name, jobs, **options)
         _, *new = flow.jobs(self.id, self._context.queue, {})
-        new = [replace(job, delay_s=WAIT_S, result_ttl_s=job.result_ttl_s or RESULT_TTL_S) for job in new]
+        new = [replace(job, delay_s=0.0, waits=True, result_ttl_s=job.result_ttl_s or RESULT_TTL_S) for job in new]
         steps = flow.plan(waits=True)
         with self._lock:
             if isinstance(jobs, Workflow) or not steps[0].many:
@@ -172,7 +172,7 @@ class RunningWorkflow:
         if self._context.attempt == 1 and not self._context.losses and not self._unsure:
             return []
         ids = [job.id for job in jobs]
-        found = {row.id: (row.stored_name, row.body) for start in range(0, len(ids), _READ_MAX)
+        found = {row.id: (row.name, row.body) for start in range(0, len(ids), _READ_MAX)
                  for row in self._store.records(ids[start : start + _READ_MAX])}
         return [job for job in jobs if found.get(job.id) == (job.name, job.body)]
 

@@ -10,7 +10,6 @@ from callboard.core.defining.needs import A_FUNCTION, in_words
 from callboard.core.leading.shelves import missing, serves, takes
 from callboard.core.notes.hours import Opening, excused_of
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.storing.waits import plain_name
 from callboard.core.watching.health import judge, stats_of, unserved
 
 if TYPE_CHECKING:
@@ -267,7 +266,7 @@ def _ahead(rows: Sequence[JobRecord], told: Mapping[str, NodeStatus]) -> dict[st
 def _unknown(shelf: Shelf, shelves: Shelves, sessions: Sequence[SessionView]) -> UnknownView:
     serving = [view for view in sessions if serves(view, shelf.queue)]
     nodes = sorted(view.info.node for view in serving if takes(shelves, view.session, shelf))
-    return UnknownView(plain_name(shelf.name), shelf.queue, shelf.jobs, tuple(nodes),
+    return UnknownView(shelf.name, shelf.queue, shelf.jobs, tuple(nodes),
                        "" if nodes else _missing(shelves, serving, shelf))
 
 

@@ -13,7 +13,7 @@ from callboard.core.defining.options import parse_options
 from callboard.core.errors import InvalidArgument
 from callboard.core.job import Job
 from callboard.core.records import RESULT_TTL_S
-from callboard.core.storing.waits import FLOW_NAME, LONE, MEMBER, WAIT_S, for_newer, id_in_step
+from callboard.core.storing.ids import FLOW_NAME, LONE, MEMBER, id_in_step
 from callboard.core.workflows.flowplan import JOBS_MAX, STEP_NAME_MAX, STEPS_MAX, At, StepPlan
 from callboard.core.workflows.flows import pack_body
 from callboard.core.workflows.inputs import StepResult
@@ -201,7 +201,7 @@ class Workflow:
         options = parse_options({name: value for name, value in given.items() if name != "id"})
         body = pack_body(self.plan(), self.name, carried(options))
         template = JobTemplate(FLOW_NAME, options, queue, has_failed_hook=False)
-        return replace(template.job(flow_id, body), delay_s=WAIT_S)
+        return replace(template.job(flow_id, body), delay_s=0.0, waits=True)
 
     def _jobs_of(self, step: _Step, flow_id: str, queue: str, shared: Mapping[str, Any]) -> Iterator[NewJob]:
         given = {**shared, **step.options}
@@ -223,9 +223,9 @@ class Workflow:
                 raise InvalidArgument(f"job {definition.name!r} is unique by its own settings, and no job of a workflow"
                                       " can be: it would leave a step without it; push the workflow with unique=")
             kept_s = new.result_ttl_s or (RESULT_TTL_S if step.name in self._taken else 0.0)
-            yield replace(new, id=id_in_step(step_id, place if step.many else LONE), name=for_newer(new.name),
-                          result_ttl_s=kept_s,
-                          delay_s=WAIT_S if step.after or new.gate is not None else new.delay_s)
+            waits = bool(step.after) or new.gate is not None
+            yield replace(new, id=id_in_step(step_id, place if step.many else LONE), result_ttl_s=kept_s, waits=waits,
+                          delay_s=0.0 if waits else new.delay_s)
 
     def _input(self, flow_id: str, of: StepResult) -> list[object]:
         source = self._source(of.step)

@@ -14,7 +14,7 @@ from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
 from callboard.core.running.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
-from callboard.core.storing.waits import LONE, MEMBER
+from callboard.core.storing.ids import LONE, MEMBER
 
 if TYPE_CHECKING:
     import asyncio

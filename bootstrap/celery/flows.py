@@ -14,7 +14,7 @@ from callboard.celery.exceptions import InvalidTaskError, Unsupported
 from callboard.celery.publish import Call, prepared, push_with_retries
 from callboard.celery.result import AsyncResult, GroupResult
 from callboard.core.defining.options import parse_options
-from callboard.core.storing.waits import LONE, MEMBER, id_in_step
+from callboard.core.storing.ids import LONE, MEMBER, id_in_step
 from callboard.core.workflows.flowplan import STEP_NAME_MAX
 from callboard.workflows import Workflow, result
 

@@ -11,7 +11,7 @@ from callboard.celery import states
 from callboard.celery.exceptions import TaskError, TaskRevokedError, WorkerLostError
 from callboard.celery.values import original
 from callboard.core.errors import NotFound, TimeLimitExceeded
-from callboard.core.storing.waits import FLOW_NAME, LONE, MEMBER, id_in_step
+from callboard.core.storing.ids import FLOW_NAME, LONE, MEMBER, id_in_step
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import plan_of
 

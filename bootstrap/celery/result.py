@@ -19,7 +19,7 @@ from callboard.connections import default_queue
 from callboard.control.orders import Orders, broadcasts_to
 from callboard.core.errors import JobFailed, NotFound, ResultTimeout
 from callboard.core.messages import CancelJob, ForgetFailed
-from callboard.core.storing.waits import flow_of, is_member
+from callboard.core.storing.ids import flow_of, is_member
 from callboard.reads.results import LOOK_S
 
 if TYPE_CHECKING:

@@ -75,7 +75,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """The job, with arguments that may be run. Raises NotFound, and CodecError where they can't be read."""
     from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
-    from callboard.core.storing.waits import FLOW_NAME  # noqa: PLC0415 - as in replay
+    from callboard.core.storing.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
     from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
 
     row = store.job(job_id)

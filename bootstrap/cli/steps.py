@@ -39,7 +39,7 @@ def steps_of(store: JobStore, row: JobRecord) -> dict[str, StepView]:
 
 def step_of(store: JobStore, step_id: str) -> Step | None:
     """The step of this id, if it has a list of jobs."""
-    from callboard.core.storing.waits import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
+    from callboard.core.storing.ids import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
     from callboard.core.workflows.flows import plan_of  # noqa: PLC0415 - as in options.client_of
 
     flow = flow_of(step_id)

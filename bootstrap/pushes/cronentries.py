@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.records import ScheduleRow
-from callboard.core.scheduling.schedule import entry_job, overdue
+from callboard.core.scheduling.schedule import overdue
 from callboard.pushes.pushing import job_of_spec
 
 if TYPE_CHECKING:
@@ -54,5 +54,5 @@ def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[Sche
 
 def rows_of(specs: Iterable[JobSpec]) -> list[ScheduleRow]:
     """The entries that stand at an app's jobs."""
-    return [ScheduleRow(*entry, entry_job(job_of_spec(spec, {}, {"id": entry.name})), 0)
+    return [ScheduleRow(*entry, job_of_spec(spec, {}, {"id": entry.name}), 0)
             for spec in specs for entry in spec.cron]

@@ -11,7 +11,6 @@ from callboard.core.defining.namedarguments import named_arguments
 from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
-from callboard.core.storing.waits import for_newer
 from callboard.pushes.ids import new_job_id
 
 if TYPE_CHECKING:
@@ -98,8 +97,6 @@ class JobTemplate:
                 About(self._queue, options.limit or (), options.tenant, options.priority or 0)),
         )
 
-        self._stored = for_newer(name) if self.gated else name
-
     @property
     def gated(self) -> bool:
         """Its jobs must be let in."""
@@ -114,7 +111,7 @@ class JobTemplate:
 
     def job(self, job_id: str, body: bytes) -> NewJob:
         """A job for the store."""
-        return NewJob(job_id, self._stored, self._queue, body, *self._rest)
+        return NewJob(job_id, self._name, self._queue, body, *self._rest)
 
 
 def id_of(given: object) -> str:

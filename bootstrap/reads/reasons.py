@@ -11,8 +11,9 @@ from callboard.core.leading.shelves import shelved
 from callboard.core.limits.gates import BATCH
 from callboard.core.limits.gatewhy import InLine
 from callboard.core.notes.hours import openings
-from callboard.core.records import OUTSIDE, JobState, Shelves
-from callboard.core.storing.waits import flow_of, is_member
+from callboard.core.records import JobState, Shelves
+from callboard.core.storing.ids import flow_of
+from callboard.core.storing.lines import FOR_GATE
 from callboard.core.watching.why import Surroundings, why
 from callboard.core.workflows.flows import plan_of
 from callboard.reads.backlogs import backlogs_s
@@ -29,7 +30,7 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     """What the job waits for, or that it does not wait; `history`: see `backlogs_s`. Raises StoreUnavailable."""
     store = client.store
     (counts,) = store.counts([row.queue])
-    shelves = store.shelves() if row.state is JobState.DELAYED and shelved(row.due_ms) else Shelves()
+    shelves = store.shelves() if row.state is JobState.DELAYED and shelved(row.line) else Shelves()
     now_ms = store.store_now_ms()
     ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
     flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
@@ -47,14 +48,11 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
 
 
 def _line_of(store: JobStore, row: JobRecord) -> InLine | None:
-    """Where it waits to be let in. A workflow's job first waits for its step: it is in no line then."""
-    if row.state is not JobState.WAITING:
+    """Where it waits to be let in. A workflow's job first waits for its step: it is in the line of steps then."""
+    if not row.line.startswith(FOR_GATE):
         return None
-    found = store.gated([row.id])
-    if not found or (found[0].line == OUTSIDE and is_member(row.id)):
-        return None
-    first = [one.id for one in store.in_line(found[0].line, BATCH)] if found[0].line else []
-    return InLine(found[0], store.key_limits(), first.index(row.id) if row.id in first else len(first))
+    first = [one.id for one in store.in_line(row.line, BATCH)]
+    return InLine(row.line, row.place, store.key_limits(), first.index(row.id) if row.id in first else len(first))
 
 
 def _last_step_down(client: Client) -> str:

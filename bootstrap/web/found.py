@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
+from callboard.core.notes.values import LINE_MAX
 from callboard.core.records import JobState, PageMark
 from callboard.core.watching.search import Term, fits, terms_of
 from callboard.jobviews import STATES, view_of
@@ -145,7 +147,7 @@ def _by_queue(store: JobStore, queues: Sequence[str], most: int, after: str,
         while left > 0:
             page = store.in_order(JobState.READY, queue, min(_SLICE, left), mark)
             mark, left = page.next, left - len(page.jobs)
-            yield page.jobs, following if mark is None else f"{mark.place}.{mark.ref}@{queue}"
+            yield page.jobs, following if mark is None else f"{mark_text(mark)}@{queue}"
             if mark is None:
                 break
 
@@ -155,7 +157,7 @@ def _in_order(store: JobStore, state: JobState, queue: str | None, size: int, ma
     while True:
         page = store.in_order(state, queue, size, mark)
         mark = page.next
-        yield page.jobs, "" if mark is None else f"{mark.place}.{mark.ref}"
+        yield page.jobs, "" if mark is None else mark_text(mark)
         if mark is None:
             return
 
@@ -169,15 +171,22 @@ def _newest(store: JobStore, state: JobState, queue: str | None, size: int, befo
             return
 
 
+def mark_text(mark: PageMark) -> str:
+    """For a page's address. The line may have a tenant's name in it, so it is not written out."""
+    return f"{mark.place}.{mark.ref}.{mark.line.encode().hex()}".rstrip(".")
+
+
 def mark_of(text: str) -> PageMark | None:
     """From a page's address. Raises InvalidArgument."""
     if not text:
         return None
-    place, _, ref = text.partition(".")
-    try:
-        return PageMark(int(place), int(ref))
-    except ValueError:
-        raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}") from None
+    place, _, rest = text.partition(".")
+    ref, _, line = rest.partition(".")
+    with suppress(ValueError):
+        mark = PageMark(int(place), int(ref), bytes.fromhex(line).decode())
+        if len(mark.line) <= LINE_MAX and "\0" not in mark.line:
+            return mark
+    raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
 
 
 def _matches(job: JobRecord, terms: Sequence[Term], *, sees: bool) -> bool:

@@ -8,7 +8,7 @@ from callboard.core.checks import NAME_MAX
 from callboard.core.errors import NotFound
 from callboard.core.leading.shelves import shelved
 from callboard.core.records import JobState
-from callboard.core.storing.waits import LINES_FROM_MS
+from callboard.core.storing.lines import FOR_GATE
 from callboard.core.text.printable import span
 from callboard.core.watching.causes import error_of
 from callboard.flowviews import is_flow
@@ -155,10 +155,11 @@ def _said(look: Look, job: JobRecord) -> tuple[str, str]:
     now_ms, day = look.now.now_ms, look.times.day
     error = error_of(job).kind
     if job.state is JobState.WAITING:
-        what = "its steps" if is_flow(job) else "room, or its turn" if job.due_ms >= LINES_FROM_MS else "other steps"
+        gated = job.line.startswith(FOR_GATE)
+        what = "its steps" if is_flow(job) else "room, or its turn" if gated else "other steps"
         return what, span(max(0, now_ms - job.pushed_ms))
     if job.state is JobState.DELAYED:
-        if shelved(job.due_ms):
+        if shelved(job.line):
             return f"no node knows {job.name}", ""
         why = f"attempt {job.attempts:,} failed: {error}" if job.attempts else "pushed with a delay"
         return why, day(job.due_ms, now_ms)

@@ -12,7 +12,7 @@ from callboard.core.errors import CodecError, NotFound, QueueError
 from callboard.core.leading.shelves import shelved
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
-from callboard.core.storing.waits import flow_of, is_member
+from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.text.printable import span
 from callboard.core.watching.causes import error_of, own_lines
 from callboard.core.watching.forecast import ends_ms
@@ -165,7 +165,7 @@ def _last(look: Look, record: JobRecord, number: int, before_ms: int, scale: Sca
 
 def _to_come(look: Look, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
     waits = strips.lane([strips.Stretch(scale.at(before_ms), 100, "waits")])
-    if record.state is not JobState.DELAYED or shelved(record.due_ms) or record.due_ms <= scale.end_ms:
+    if record.state is not JobState.DELAYED or shelved(record.line) or record.due_ms <= scale.end_ms:
         return Run(f"{number}", "waits", "", waits, "", strips.lane([]))
     guess = strips.lane([strips.Stretch(0, AHEAD, "waits"), strips.Stretch(AHEAD, AHEAD, "due")])
     return Run(f"{number}", f"due at {look.times.at(record.due_ms, '%H:%M:%S')}", "", waits, "", guess)

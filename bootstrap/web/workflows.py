@@ -9,7 +9,7 @@ from callboard.core.records import JobState, PageMark
 from callboard.core.text.printable import span
 from callboard.core.watching.causes import error_of
 from callboard.core.workflows.flows import Stage, plan_of, stages
-from callboard.web.found import mark_of
+from callboard.web.found import mark_of, mark_text
 from callboard.web.jobs import SEARCH_EVERY_S
 from callboard.web.workflow import SAID_MAX, name_of
 
@@ -64,7 +64,7 @@ def page(look: Look) -> dict[str, Any]:
             (name, look.to.page("workflows", state=name), name == chosen) for name in STATES)],
         "sentence": _sentence(parts), "under": "" if rows else "Programs push them: chains, groups, and steps by name.",
         "every": SEARCH_EVERY_S, "older": "" if following is None else look.to.page(
-            "workflows", state=chosen, after=f"{following.place}.{following.ref}"),
+            "workflows", state=chosen, after=mark_text(following)),
     }
 
 

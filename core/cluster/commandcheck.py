@@ -34,7 +34,6 @@ from callboard.core.messages import (
     decode_message,
 )
 from callboard.core.running.runs import SLOTS_MAX
-from callboard.core.storing.waits import plain_name
 from callboard.core.text.printable import quoted
 
 if TYPE_CHECKING:
@@ -154,7 +153,9 @@ def check_job(job: NewJob) -> None:
         InvalidArgument: Raised when a part of it is out of its limits.
     """
     name_of(job.id, "id")
-    name_of(plain_name(job.name), "job name")
+    name_of(job.name, "job name")
+    if job.waits:
+        raise InvalidArgument(f"job {job.id!r} is of no workflow, and can't wait for other jobs", job=job.id)
     check_options(job, STORED)
     seconds(job.delay_s, "delay")
     if job.unique_period_s is not None:

@@ -9,8 +9,7 @@ from callboard.core.body import read_body
 from callboard.core.defining.fitting import just_these
 from callboard.core.defining.needs import AS, FIELD, PLACES, mark
 from callboard.core.errors import QueueError
-from callboard.core.leading.shelves import shelf_ms
-from callboard.core.storing.waits import plain_name
+from callboard.core.leading.shelves import shelf_line
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,9 +27,8 @@ def awaited(job: JobRecord) -> str:
         body = read_body(job.body)
     except QueueError:
         return ""
-    stored = job.stored_name or job.name
     return next((need for need in _possible(body)
-                 if job.due_ms == shelf_ms(job.queue, stored, mark(plain_name(stored), need))), "")
+                 if job.line == shelf_line(job.queue, job.name, mark(job.name, need))), "")
 
 
 def _possible(body: Body) -> Iterator[str]:

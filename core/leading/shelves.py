@@ -1,8 +1,8 @@
 """Shelves: where jobs wait that a node was given and does not know, for one that does.
 
 A job whose name its node's app does not define is handed back, uncharged, and put on the shelf of its queue and name:
-it is a delayed job that is due in the year 8307. So counters, cancelling, expiry and purging go on as for each delayed
-job, and what is ready costs no more than before. A shelf is one instant: its jobs are found by it. The leader gives
+a line of delayed jobs that are due at no time. So counters, cancelling, expiry and purging go on as for each delayed
+job, and what is ready costs no more than before. The leader gives
 them to sessions whose nodes know the name (by its digest, which they registered), and to nobody else: rolling deploys
 burn no attempts, and nothing goes round in circles.
 
@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Final, Literal
 from callboard.core.defining.needs import is_need, of_job
 from callboard.core.leading.waterfill import fill
 from callboard.core.records import Plan, ShelfAssignment
+from callboard.core.storing.lines import SHELF
 from callboard.core.storing.seals import UNSEALED, is_mark
-from callboard.core.storing.waits import SHELVES_FROM_MS, plain_name
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -42,16 +42,14 @@ DIGEST_CHARS: Final = 2 * _DIGEST_BYTES
 """Characters of a name's digest."""
 
 
-@lru_cache(maxsize=4096)
-def shelf_ms(queue: str, name: str, mark: str = "") -> int:
-    """The instant that stands for the shelf of this queue and name; with a mark, of those that only its nodes open."""
-    place = f"{queue}\0{name}\0{mark}" if mark else f"{queue}\0{name}"
-    return SHELVES_FROM_MS + int.from_bytes(sha256(place.encode()).digest()[:_DIGEST_BYTES], "big")
+def shelf_line(queue: str, name: str, mark: str = "") -> str:
+    """The shelf of this queue and name; with a mark, of those that only its nodes can open or call."""
+    return f"{SHELF}{queue} {digest(name)} {mark}".rstrip()
 
 
-def shelved(due_ms: int) -> bool:
-    """Whether a delayed job that is due then waits on a shelf."""
-    return due_ms >= SHELVES_FROM_MS
+def shelved(line: str) -> bool:
+    """Whether the line is a shelf."""
+    return line.startswith(SHELF)
 
 
 @lru_cache(maxsize=4096)
@@ -82,7 +80,7 @@ def unpack_known(text: str | None) -> frozenset[str]:
 @lru_cache(maxsize=1024)
 def _marks(known: frozenset[str], name: str) -> tuple[str, ...]:
     """Those that jobs of this name can wait for."""
-    return (*(one for one in known if is_mark(one) and not is_need(one)), *of_job(known, plain_name(name)))
+    return (*(one for one in known if is_mark(one) and not is_need(one)), *of_job(known, name))
 
 
 def knows(shelves: Shelves, session: SessionId, name: str) -> bool:
@@ -92,24 +90,24 @@ def knows(shelves: Shelves, session: SessionId, name: str) -> bool:
 
 def takes(shelves: Shelves, session: SessionId, shelf: Shelf) -> bool:
     """Whether the session's node can run what waits on this shelf: it has the job, its key, and takes its arguments."""
-    queue, name, at_ms, *_ = shelf
-    return knows(shelves, session, name) and (at_ms == shelf_ms(queue, name) or any(
-        at_ms == shelf_ms(queue, name, mark) for mark in _marks(shelves.known[session], name)))
+    queue, name, line, *_ = shelf
+    return knows(shelves, session, name) and (line == shelf_line(queue, name) or any(
+        line == shelf_line(queue, name, mark) for mark in _marks(shelves.known[session], name)))
 
 
 def missing(shelves: Shelves, serving: Iterable[SessionView], shelf: Shelf) -> Missing:
     """What is missing where none of these sessions takes what waits on the shelf."""
-    if shelf.shelf_ms == shelf_ms(shelf.queue, shelf.name) or not any(
+    if shelf.line == shelf_line(shelf.queue, shelf.name) or not any(
             knows(shelves, view.session, shelf.name) for view in serving):
         return "unknown_job"
     if shelf.need:
         return "unfit"
-    return "not_sealed" if shelf.shelf_ms == shelf_ms(shelf.queue, shelf.name, UNSEALED) else "no_key"
+    return "not_sealed" if shelf.line == shelf_line(shelf.queue, shelf.name, UNSEALED) else "no_key"
 
 
 def unshelve(
     shelves: Shelves, sessions: Iterable[SessionView], closed: Collection[SessionId], *, max_batch: int,
-    offered: Collection[int] = (),
+    offered: Collection[str] = (),
 ) -> tuple[Plan, bool]:
     """Decide which sessions get jobs from the shelves.
 
@@ -118,7 +116,7 @@ def unshelve(
         sessions: those that may be given something.
         closed: sessions that are kept free for an isolated job.
         max_batch: jobs to assign at most.
-        offered: shelves, by their instants, that go to whoever knows the name: it may take what others refused.
+        offered: shelves, by their lines, that go to whoever knows the name: it may take what others refused.
 
     Returns:
         The plan for the store; and whether jobs stay on a shelf that a session takes from, for want of room.
@@ -132,7 +130,7 @@ def unshelve(
             continue
         places = [(view.session, pool) for view in views
                   if takes(shelves, view.session, shelf)
-                  or (shelf.shelf_ms in offered and knows(shelves, view.session, shelf.name))
+                  or (shelf.line in offered and knows(shelves, view.session, shelf.name))
                   for pool in view.pools if any(share.queue == shelf.queue for share in pool.report.queues)]
         held = [pool.held + taken.get((session, pool.report.name), 0) for session, pool in places]
         slots = [max(1, pool.report.slots) for _, pool in places]
@@ -144,7 +142,7 @@ def unshelve(
             if count:
                 name = pool.report.name
                 taken[session, name] = taken.get((session, name), 0) + count
-                orders.append(ShelfAssignment(session, name, shelf.queue, shelf.shelf_ms, count))
+                orders.append(ShelfAssignment(session, name, shelf.queue, shelf.line, count))
         given = sum(counts)
         max_batch -= given
         more = more or (bool(places) and given < shelf.jobs)
@@ -162,7 +160,7 @@ def unexplained(shelves: Shelves, sessions: Iterable[SessionView]) -> tuple[Shel
     """Those of them whose jobs some session knows: one of the jobs has to tell what it waits for."""
     views = tuple(sessions)
     return tuple(shelf for shelf in unknown(shelves, views) if not shelf.need
-                 and shelf.shelf_ms not in {shelf_ms(shelf.queue, shelf.name, mark) for mark in ("", UNSEALED)}
+                 and shelf.line not in {shelf_line(shelf.queue, shelf.name, mark) for mark in ("", UNSEALED)}
                  and any(knows(shelves, view.session, shelf.name) for view in views))
 
 

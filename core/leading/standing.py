@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.leading.headstart import head_start
 from callboard.core.leading.suspicion import SUSPECT_SHARE
 from callboard.core.records import StandingOrder, UniqueUntil
-from callboard.core.storing.waits import is_member, pushed_delay_s
+from callboard.core.storing.ids import is_member
+from callboard.core.storing.placing import ready_at_once
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
@@ -50,7 +51,7 @@ def may_be_given(jobs: Sequence[NewJob]) -> bool:
         return False
     job = jobs[0]
     frees = job.unique is not None and job.unique_until is UniqueUntil.STARTED
-    return not frees and not is_member(job.id) and pushed_delay_s(job) <= 0 and len(job.body) <= BODY_MAX_BYTES
+    return not frees and not is_member(job.id) and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
 
 
 def given_topic(session: SessionId, pool: str) -> str:

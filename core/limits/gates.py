@@ -19,19 +19,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.lines import KEY, RESTS, TENANT, about_of, line_of, place_of, queue_of_line
 from callboard.core.limits.spent import Spent
-from callboard.core.records import (
-    GONE,
-    LATER,
-    LET_IN,
-    OUTSIDE,
-    GateAct,
-    GatedRow,
-    GateStep,
-    GateView,
-    JobState,
-    KeyLimit,
-    KeyRow,
-)
+from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
+from callboard.core.storing.lines import GATE_LATER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -68,6 +57,7 @@ class Gates:
 
     def __init__(self, view: GateView) -> None:
         """As the store has it."""
+        self.version = view.version
         self._keys = {row.key: row for row in view.keys}
         self._spent = {row.key: Spent.unpack(row.spent) for row in view.keys if row.spent}
         self._changed: set[str] = set()
@@ -80,7 +70,7 @@ class Gates:
         self._weights: dict[str, float] = {}
         self._now: dict[str, float] = {}  # by queue: the clock of the tenant that had its turn last
         self._slots: Mapping[str, int] = {}
-        self._later_ms = 0 if self._lines[LATER] else None
+        self._later_ms = 0 if self._lines[GATE_LATER] else None
         for row in view.let_in:
             self._enter(row.id, about_of(row.about))
 
@@ -94,8 +84,8 @@ class Gates:
                   if jobs > 0 and line.startswith(KEY)]
         if self.resting:  # the first of a line may be of such a queue, and there may be many
             wanted = [(line, BATCH) for line, room in wanted if room > 0]
-        if self._lines[LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
-            wanted.append((LATER, BATCH))
+        if self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
+            wanted.append((GATE_LATER, BATCH))
         return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted, *self._turns(slots)) if jobs > 0]
 
     @property
@@ -130,7 +120,7 @@ class Gates:
         waiting = [line[len(KEY):] for line, jobs in self._lines.items() if jobs > 0 and line.startswith(KEY)]
         instants = [self._spent[key].next_ms(now_ms) for key in waiting
                     if key in self._spent and self._spent[key].room(limit_of(self._keys, key), now_ms) == 0]
-        if self._lines[LATER] > 0 and self._later_ms is not None:
+        if self._lines[GATE_LATER] > 0 and self._later_ms is not None:
             instants.append(self._later_ms)
         if self.resting:
             instants.append(now_ms + _RESTS_MS)
@@ -144,37 +134,38 @@ class Gates:
         self._lines[new.line] += new.jobs
 
     def seen(self, line: str, asked: int, found: int) -> None:
-        """So many jobs were found in a line, of which so many were asked for."""
+        """So many jobs were found in a line, of which so many were asked for.
+
+        A job that ends in a line is counted there until this is told, for no news say where it stood.
+        """
         if found == 0:
             self._lines.pop(line, None)
         elif found < asked:
             self._lines[line] = found
 
     def heard(self, row: GatedRow, state: JobState, due_ms: int, now_ms: int) -> GateStep | None:
-        """What becomes of a job of which there is news; None: nothing.
+        """What becomes of a job that holds its keys, and of which there is news; None: nothing.
 
         Args:
             row: the job as the store has it now.
-            state: what it became.
-            due_ms: for DELAYED and WAITING: when it may begin.
+            state: what it became: DELAYED, or it was over.
+            due_ms: for DELAYED: when it may begin.
             now_ms: the store's clock.
         """
-        if state is JobState.DELAYED:
-            if due_ms - now_ms < _KEEPS_MS or row.line != LET_IN:
-                return None
-            self._leave(row)
-            return self._line_up(row, LATER, due_ms, GateAct.BACK)
-        if state is JobState.WAITING:
-            if row.line != OUTSIDE:
-                return None
-            return self._line_up(row, LATER, due_ms) if due_ms > now_ms else self._look(row, now_ms)
+        if state is JobState.DELAYED and due_ms - now_ms < _KEEPS_MS:
+            return None
         self._leave(row)
-        return GateStep(row.id, row.version, OUTSIDE if state is JobState.FAILED else GONE, 0)
+        return self._line_up(row, GATE_LATER, due_ms) if state is JobState.DELAYED else GateStep(row, GONE)
 
     @property
     def empty(self) -> bool:
         """Nobody waits, and nobody was let in."""
         return not self._inside and not self._lines
+
+    @property
+    def lines(self) -> int:
+        """How many lines are taken to have jobs."""
+        return len(self._lines)
 
     @property
     def inside(self) -> tuple[str, ...]:
@@ -184,12 +175,7 @@ class Gates:
     def stand_back(self, row: GatedRow) -> GateStep:
         """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
         self._leave(row)
-        return self._line_up(row, RESTS + about_of(row.about).queue, 0, GateAct.BACK)
-
-    def asks_again(self, row: GatedRow, now_ms: int) -> GateStep:
-        """A job that was let in waits once more: it had ended and was retried, and no news of that came."""
-        self._leave(row)
-        return self._look(row._replace(line=OUTSIDE), now_ms)
+        return self._line_up(row, RESTS + about_of(row.about).queue, 0)
 
     def throttled(self, row: GatedRow, until_ms: int) -> None:
         """A job was told to come later: nobody needs to try before."""
@@ -202,15 +188,17 @@ class Gates:
         """What becomes of the first jobs of a line, in their order."""
         steps: list[GateStep] = []
         for row in rows:
-            if row.line == LATER and row.place > now_ms:
+            if row.line == GATE_LATER and row.place > now_ms:
                 self._later_ms = row.place
                 break
+            if row.id in self._inside:  # it was retried, and the news of its end are yet to be heard
+                continue
             step = self._look(row, now_ms, had_turn=row.line.startswith((KEY, TENANT, RESTS)))
             if step.line == row.line:  # it has no room, and so have those behind it
                 break
             steps.append(step)
         else:
-            self._later_ms = self._later_ms if self._later_ms is None or self._lines[LATER] else None
+            self._later_ms = self._later_ms if self._later_ms is None or self._lines[GATE_LATER] else None
         return steps
 
     def _look(self, row: GatedRow, now_ms: int, *, had_turn: bool = False) -> GateStep:
@@ -224,7 +212,7 @@ class Gates:
         lacks = next((key for key in about.keys if self._room(key, now_ms) <= 0), None)
         if lacks is not None:
             if row.line == line_of(about, lacks):
-                return GateStep(row.id, row.version, row.line, row.place)
+                return GateStep(row, row.line, row.place)
             return self._line_up(row, line_of(about, lacks), place)
         self._out_of(row)
         self._enter(row.id, about)
@@ -234,7 +222,7 @@ class Gates:
                 self._spent.setdefault(key, Spent()).spend(limit, now_ms)
                 self._changed.add(key)
                 self._just[key] += 1
-        return GateStep(row.id, row.version, LET_IN, 0, GateAct.LET_IN)
+        return GateStep(row, LET_IN)
 
     def _serves(self, queue: str) -> bool:
         """Whether jobs of a queue begin anywhere; where no node tells of slots, all wait for the first one."""
@@ -270,15 +258,15 @@ class Gates:
 
     # What is known
 
-    def _line_up(self, row: GatedRow, line: str, place: int, act: GateAct = GateAct.NOTHING) -> GateStep:
+    def _line_up(self, row: GatedRow, line: str, place: int) -> GateStep:
         self._out_of(row)
         self._meet(line, place)
         self._lines[line] += 1
-        return GateStep(row.id, row.version, line, place, act)
+        return GateStep(row, line, place)
 
     def _meet(self, line: str, place: int) -> None:
         """Somebody joins a line."""
-        if line == LATER:
+        if line == GATE_LATER:
             self._later_ms = place if self._later_ms is None else min(place, self._later_ms)
         elif line.startswith(TENANT) and not self._lines[line]:  # who had nothing to do gains nothing by it
             self._clocks[line] = max(self._clocks.get(line, 0.0), self._now.get(queue_of_line(line), 0.0))
@@ -304,11 +292,9 @@ class Gates:
             self._held.setdefault(key, set()).add(job_id)
 
     def _leave(self, row: GatedRow) -> None:
-        """The job has its keys no more, or waits no more."""
+        """The job has its keys no more."""
         about = self._inside.pop(row.id, None)
         if about is None:
-            if row.line not in (LET_IN, OUTSIDE):
-                self._out_of(row)
             return
         self._ready[about.queue] -= about.tenant is not None
         for key in about.keys:

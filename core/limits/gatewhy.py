@@ -7,34 +7,37 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.limits.gates import BATCH, limit_of
 from callboard.core.limits.lines import key_of_line, tenant_of_line
 from callboard.core.limits.spent import Spent
-from callboard.core.records import LATER, LET_IN, OUTSIDE, GatedRow, KeyRow
+from callboard.core.storing.lines import GATE_LATER
 from callboard.core.text.printable import span
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
+
+    from callboard.core.records import KeyRow
 
 
 class InLine(NamedTuple):
     """Where a job waits to be let in.
 
     Attributes:
-        row: the job's.
+        line, place: the job's.
         keys: all that have numbers or have spent some.
         ahead: who is before it in its line, as far as was counted.
     """
 
-    row: GatedRow
+    line: str
+    place: int
     keys: Sequence[KeyRow]
     ahead: int
 
 
 def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
     """A word for scripts, and the sentence."""
-    line = where.row.line
-    if line in {OUTSIDE, LET_IN}:
+    line = where.line
+    if line == GATE_LATER and where.place <= now_ms:
         return "next", "the leader looks within a second whether there is room for it"
-    if line == LATER:
-        left_ms = max(0, where.row.place - now_ms)
+    if line == GATE_LATER:
+        left_ms = where.place - now_ms
         return "delayed", f"it may begin in {span(left_ms)}, and needs room under its keys then"
     before = f"{where.ahead:,}{' or more' if where.ahead >= BATCH else ''} wait before it"
     tenant = tenant_of_line(line)

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.defining.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
 from callboard.core.limits.gatewords import About, unpack_about
-from callboard.core.records import LATER
+from callboard.core.storing.lines import FOR_GATE, GATE_LATER
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-KEY, TENANT, RESTS = "k:", "t:", "q:"
-"""How the names of lines begin; what follows is a key; a queue, a line's end and a tenant; a queue."""
+KEY, TENANT, RESTS = f"{FOR_GATE}key ", f"{FOR_GATE}tenant ", f"{FOR_GATE}rests "
+"""How the names of lines begin; what follows is a key; a queue, a space and a tenant; a queue."""
 _PRIORITY_MS: Final = 1 << 44
 """More than any instant; and no place is beyond 2^53, as Redis has to keep it."""
 
@@ -37,7 +37,7 @@ def line_of(about: About, key: str | None) -> str:
     """The line for a key, or for the tenant."""
     if key is not None:
         return KEY + key
-    return f"{TENANT}{about.queue}\n{about.tenant.name if about.tenant else ''}"
+    return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
 
 
 def key_of_line(line: str) -> str:
@@ -47,12 +47,12 @@ def key_of_line(line: str) -> str:
 
 def tenant_of_line(line: str) -> str | None:
     """The tenant that a line is for, if it is one's."""
-    return line.partition("\n")[2] if line.startswith(TENANT) else None
+    return line[len(TENANT):].partition(" ")[2] if line.startswith(TENANT) else None
 
 
 def queue_of_line(line: str) -> str:
     """The queue of a tenant's line."""
-    return line[len(TENANT):].partition("\n")[0]
+    return line[len(TENANT):].partition(" ")[0]
 
 
 def resting_queue(line: str) -> str | None:
@@ -75,7 +75,7 @@ def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
     """
     about = about_of(gate)
     if delay_ms > 0 or not (about.keys or about.tenant):
-        return LATER, delay_ms
+        return GATE_LATER, delay_ms
     return line_of(about, None if about.tenant else about.keys[0]), place_of(about, 0)
 
 

@@ -8,8 +8,10 @@ from callboard.core.notes.clock import StoreTime
 from callboard.core.notes.cron import CronEntries
 from callboard.core.notes.flows import FlowStore
 from callboard.core.notes.gates import GateStore
+from callboard.core.notes.lines import LineReads
 from callboard.core.notes.minutes import Minutes
 from callboard.core.notes.queues import QueueSettings
+from callboard.core.notes.runs import RunNotes
 from callboard.core.notes.slots import Slots
 from callboard.core.notes.store import NoteStore
 
@@ -21,6 +23,8 @@ class Composed(
     Slots,
     FlowStore,
     GateStore,
+    RunNotes,
+    LineReads,
     StoreTime,
     NoteStore,
     Protocol,

@@ -37,7 +37,7 @@ _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "id": (str,), "name": (str,), "queue": (str,), "body": (bytes,), "priority": (int,), "delay_s": _NUMBER,
     "max_attempts": (int, _NONE), "timeout_s": (*_NUMBER, _NONE), "backoff": (list, _NONE), "unique": (str, _NONE),
     "unique_period_s": (*_NUMBER, _NONE), "expires_s": (*_NUMBER, _NONE), "result_ttl_s": _NUMBER,
-    "gate": (bytes, _NONE),
+    "gate": (bytes, _NONE), "waits": (bool,),
 }
 _JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob))
 

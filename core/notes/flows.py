@@ -14,7 +14,8 @@ from callboard.core.lifecycle import Event
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
 from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
-from callboard.core.storing.waits import MEMBER, flows_in, step_of
+from callboard.core.storing.ids import MEMBER, step_of
+from callboard.core.storing.news import flows_in
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -97,7 +98,7 @@ class FlowStore(NoteStore, Protocol):
     def step_results(self, step_id: str) -> Mapping[int, bytes]:
         """What the jobs of a step, `FLOW~step`, returned, as far as they completed; empty bytes: nothing.
 
-        They are by their place; that of an only job is `core.storing.waits.LONE`.
+        They are by their place; that of an only job is `core.storing.ids.LONE`.
         """
         (results,) = self.notes([InLine(RESULT, step_id)]).notes
         return {note.place: note.data for note in results}

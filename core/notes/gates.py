@@ -1,8 +1,7 @@
 """What is kept of limits by key and fair shares; `core/limits/gates.py` decides whom to let in.
 
-A job that was pushed with `NewJob.gate` waits as the lifecycle says. Once let in it is as any other, until it ends or
-waits for another attempt: that is news, with GATE in front of its id. So is a push, and an operator's retry, after
-which it must be let in again.
+A job that was pushed with `NewJob.gate` waits in a line (`core/limits/lines.py`), which is news. Once let in it has a
+note, and is as any other, until it ends or waits for another attempt: that is news, with GATE in front of its id.
 """
 
 from __future__ import annotations
@@ -13,13 +12,14 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
+from callboard.core.notes.guarded import GUARD, ask_guard, hold_guard, move_guard
+from callboard.core.notes.lines import LineStore
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import Change, Drop, Expect, InLine, Move, Put, These
 from callboard.core.records import (
     GONE,
     LET_IN,
-    OUTSIDE,
-    GateAct,
+    Front,
     GatedRow,
     GateReceipt,
     GateView,
@@ -27,7 +27,8 @@ from callboard.core.records import (
     KeyLimit,
     KeyRow,
 )
-from callboard.core.storing.waits import GATE
+from callboard.core.storing.lines import FOR_GATE
+from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -35,44 +36,47 @@ if TYPE_CHECKING:
     from callboard.core.notes.values import Note
     from callboard.core.records import Epoch, GateStep
 
-GATED: Final = "gated"
-"""A job that must be let in, with the fields of `GatedRow`. Its push writes it."""
+HOLDS: Final = "holds"
+"""A job that was let in, and has its keys; its data are `GatedRow.about`."""
 LIMIT: Final = "limit"
 """A key's or a family's numbers."""
 SPENT: Final = "spent"
 """What the leader notes of a key: `KeyRow.spent`."""
 _KEYS: Final = InLine(LIMIT), InLine(SPENT)
-_EVENTS: Final = {GateAct.LET_IN: Event.LET_IN, GateAct.BACK: Event.STAND_BACK}
+_GUARD: Final = "gates"
+"""Each advance moves it. So one that arrives late, or twice, does nothing."""
 
 
-class GateStore(NoteStore, Protocol):
+class GateStore(NoteStore, LineStore, Protocol):
     """Jobs that wait until the leader lets them in, and the numbers of keys."""
 
     def gates(self, epoch: Epoch) -> GateView:
         """Read who was let in, how long the lines are, and the keys' numbers: once a term."""
-        found = self.notes([InLine(GATED, LET_IN), *_KEYS], epoch, lengths_of=GATED)
-        let_in, limits, spent = found.notes
-        lines = {line: jobs for line, jobs in found.lengths.items() if line not in {LET_IN, OUTSIDE}}
-        return GateView(_rows(let_in), lines, _keys(limits, spent))
+        guard, let_in, limits, spent = self.notes([ask_guard(_GUARD), InLine(HOLDS), *_KEYS], epoch).notes
+        return GateView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), _keys(limits, spent),
+                        hold_guard(_GUARD, guard).version)
 
     def in_line(self, line: str, limit: int) -> tuple[GatedRow, ...]:
         """The first jobs of a line."""
-        return _rows(*self.notes([InLine(GATED, line, limit)]).notes)
+        (first,) = self.lines([Front(line, limit)]).fronts
+        return tuple(GatedRow(one.id, line, one.place, one.gate or b"") for one in first)
 
-    def gated(self, job_ids: Sequence[str]) -> tuple[GatedRow, ...]:
-        """These jobs, 1,000 at most, in any order; those that need not be let in are left out."""
-        return _rows(*self.notes([These(GATED, job_ids)]).notes)
+    def holders(self, job_ids: Sequence[str]) -> tuple[GatedRow, ...]:
+        """Those of these jobs, 1,000 at most, that hold their keys; in any order."""
+        return _rows(*self.notes([These(HOLDS, job_ids)]).notes)
 
     def advance_gates(
-        self, epoch: Epoch, heard: Sequence[int], steps: Sequence[GateStep], spent: Mapping[str, bytes]
+        self, epoch: Epoch, version: int, heard: Sequence[int], steps: Sequence[GateStep], spent: Mapping[str, bytes]
     ) -> GateReceipt:
-        """Carry out each step whose job has the version that it was decided by; the news that were heard are over.
+        """Carry out each step whose job is where it was taken to be; the news that were heard are over.
 
-        `spent` is kept beside the keys.
+        `spent` is kept beside the keys. `version` is that of the view, or of the advance before.
         """
-        noted = self.note([*map(_change, steps), Change(hears=heard),
-                           Change([put_spent(key, data) for key, data in spent.items()])], epoch)
-        return GateReceipt(frozenset(step.id for step in compress(steps, noted.done)), noted.ready)
+        guard = (Expect(GUARD, _GUARD, version),)
+        own = Change([move_guard(_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
+        noted = self.note([*(_change(step, guard) for step in steps), Change(expects=guard, hears=heard), own], epoch)
+        return GateReceipt(frozenset(step.row.id for step in compress(steps, noted.done)), noted.ready,
+                           noted.version if noted.done[-1] else None)
 
     def throttle(self, job_id: str, after_s: float) -> None:
         """A job was told to come later: nothing begins under its keys for so long. That is news."""
@@ -89,9 +93,9 @@ class GateStore(NoteStore, Protocol):
         self.note([Change([write], tells=[(GATE, JobState.RUNNING, None)])], durable=True)
 
 
-def put_gated(job_id: str, line: str, place: int, about: bytes) -> Put:
-    """The note of a job that must be let in; the arguments are fields of `GatedRow`."""
-    return Put(GATED, job_id, about, line, place)
+def put_holds(job_id: str, about: bytes) -> Put:
+    """The note of a job that has its keys."""
+    return Put(HOLDS, job_id, about)
 
 
 def put_limit(key: str, limit: KeyLimit) -> Put:
@@ -104,14 +108,18 @@ def put_spent(key: str, spent: bytes) -> Put:
     return Put(SPENT, key, spent)
 
 
-def _change(step: GateStep) -> Change:
-    write = Drop(GATED, step.id) if step.line == GONE else Put(GATED, step.id, None, step.line, step.place)
-    moves = () if step.act is GateAct.NOTHING else (Move(step.id, _EVENTS[step.act], needed=True),)
-    return Change((write,), (Expect(GATED, step.id, step.version),), moves=moves)
+def _change(step: GateStep, guard: Sequence[Expect]) -> Change:
+    job_id, was, _, about = step.row
+    if step.line == GONE:
+        return Change([Drop(HOLDS, job_id)], guard)
+    if step.line == LET_IN:
+        return Change([put_holds(job_id, about)], guard, moves=[Move(job_id, Event.LET_IN, needed=True, leaves=was)])
+    back = Move(job_id, Event.STAND_BACK, needed=True, leaves=was, line=step.line, place=step.place)
+    return Change([Drop(HOLDS, job_id)] if was == LET_IN else [], guard, moves=[back])
 
 
 def _rows(notes: Sequence[Note]) -> tuple[GatedRow, ...]:
-    return tuple(map(GatedRow._make, notes))
+    return tuple(GatedRow(note.id, LET_IN, 0, note.data) for note in notes)
 
 
 def _keys(limits: Sequence[Note], spent: Sequence[Note]) -> tuple[KeyRow, ...]:

@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.lifecycle import Event, transition
+from callboard.core.notes.runs import OF_A_JOB
 from callboard.core.notes.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, Drop, Heard, Put, Sweep
 from callboard.core.records import JobState
-from callboard.core.storing.waits import GATE
+from callboard.core.storing.lines import FOR_GATE, STEP
+from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -21,17 +23,19 @@ MOVES: Final = frozenset({
     Event.CANCEL,
 })
 """The events that a change may order: none of them needs a token."""
+_OF_GATES: Final = frozenset({Event.LET_IN, Event.STAND_BACK})
 OTHERS_MAX: Final = 2_000
 """News that are looked through for `Change.unless_news_of`. Only a leader that is behind has more, and it waits."""
 _PLACE_MAX: Final = NUMBER_MAX >> 1  # the store's time may be added
 
 
 class Standing(NamedTuple):
-    """What decides whether an event can happen to a job."""
+    """What decides whether an event can happen to a job; `line` is empty where it stands in none."""
 
     state: JobState
     step: Step
     token: Token | None
+    line: str
 
 
 class Facts(NamedTuple):
@@ -65,13 +69,17 @@ def check(changes: Sequence[Change]) -> None:
     for change in changes:
         for write in change.writes:
             if isinstance(write, Put):
-                _check_put(write, change.hears)
+                _check_put(write, change)
         for move in change.moves:
             if move.event not in MOVES:
                 raise InvalidArgument(f"no act on notes can order the event {move.event.value!r}", job=move.job_id)
+            if move.event is Event.STAND_BACK and not (move.line.startswith(FOR_GATE) and len(move.line) <= LINE_MAX
+                                                       and abs(move.place) <= NUMBER_MAX):
+                raise InvalidArgument(f"no job can wait to be let in at {move.place} of {move.line[:60]!r}",
+                                      job=move.job_id)
 
 
-def _check_put(put: Put, hears: Collection[int]) -> None:
+def _check_put(put: Put, change: Change) -> None:
     if not 0 < len(put.kind) <= KIND_MAX or ":" in put.kind:
         raise InvalidArgument(f"a kind of notes has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
     if len(put.id) > ID_MAX or len(put.line) > LINE_MAX:
@@ -79,8 +87,16 @@ def _check_put(put: Put, hears: Collection[int]) -> None:
                               f"and that of its line {LINE_MAX}")
     if abs(put.place) > _PLACE_MAX:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
-    if isinstance(put.data, Heard) and put.data.n not in hears:
+    if isinstance(put.data, Heard) and put.data.n not in change.hears:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
+    if put.kind in OF_A_JOB and (change.run is None or change.run[0] != put.line):
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} goes with the job of its line, whose run has to put it")
+
+
+def noted_jobs(changes: Iterable[Change]) -> list[str]:
+    """The jobs that get notes which go with them. The store flags these, and looks for the notes of no others."""
+    return list(dict.fromkeys(write.line for change in changes for write in change.writes
+                              if isinstance(write, Put) and write.kind in OF_A_JOB))
 
 
 def named_jobs(changes: Sequence[Change]) -> list[str]:
@@ -108,8 +124,11 @@ def _is_so(expect: Expect, facts: Facts) -> bool:
 
 def happens(move: Move, job: Standing | None) -> bool:
     """Whether the move's event happens to the job."""
-    return (job is not None and job.state is not JobState.RUNNING
-            and transition(job.state, job.step, move.event) is not None)
+    if job is None or job.state is JobState.RUNNING or transition(job.state, job.step, move.event) is None:
+        return False
+    if move.event is Event.BEGIN:
+        return job.line.startswith(STEP)
+    return job.state is not JobState.WAITING or move.event not in _OF_GATES or job.line == move.leaves
 
 
 def moves_of(changes: Iterable[Change], jobs: Mapping[str, Standing]) -> tuple[list[Move], list[str]]:

@@ -15,9 +15,9 @@ ABSENT: Final = 0
 NUMBER_MAX: Final = (1 << 53) - 1
 """Of versions and places, and of places below zero: Lua counts exactly up to here."""
 KIND_MAX: Final = 32
-LINE_MAX: Final = 255
+LINE_MAX: Final = 320
 ID_MAX: Final = 400
-"""Characters; together they fit into one index of MariaDB."""
+"""Characters; a line of jobs is no longer. Together they fit into one index of MariaDB."""
 
 
 class Note(NamedTuple):
@@ -144,6 +144,8 @@ class Move(NamedTuple):
         error: msgpack of an ErrorRecord, for events that set one.
         needed: if nothing would happen, the whole change is left out.
         stops: the node of a job that runs is asked to stop it.
+        leaves: for LET_IN and STAND_BACK of a job that is waiting: nothing happens unless it stands in this line.
+        line, place: where STAND_BACK puts it.
     """
 
     job_id: str
@@ -152,6 +154,9 @@ class Move(NamedTuple):
     error: bytes | None = None
     needed: bool = False
     stops: bool = False
+    leaves: str = ""
+    line: str = ""
+    place: int = 0
 
 
 class Change(NamedTuple):
@@ -165,7 +170,7 @@ class Change(NamedTuple):
         tells: news for the leader: an id, a state, data.
         jobs: are pushed, as by `push`.
         fresh: the act raises Conflict where the store knows one of the jobs that it pushes.
-        run: a condition: the job of this id runs, under this token.
+        run: a condition: the job of this id runs, under this token. Only with it notes of that job are put.
         unless_news_of: a condition: of this workflow there are no news but those that it hears.
         rings: topics, see `JobStore.listen`.
     """

@@ -5,9 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
-
-    from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
+    from callboard.core.records import JobsInOrder, JobState, PageMark, WaitingCount
 
 
 WAITING_MAX: Final = 10_000
@@ -22,9 +20,9 @@ class BoardStore(Protocol):
     ) -> JobsInOrder:
         """Jobs of one state in its own order, 1,000 at most: `after` goes on from an earlier page.
 
-        Ready ones: those that are given away next come first; a queue must be named. Delayed ones: by when they are
-        due. Those that ended: the newest end first. Waiting ones: the newest first, before them those that wait to be
-        let in. Others have no order but that of `jobs`.
+        Ready ones: those that are given away next come first; a queue must be named. Delayed and waiting ones: by line,
+        place and push (`core.storing.lines.SPANS`), so delayed ones by when they are due, and shelves last. Those that
+        ended: the newest end first. Others have no order but that of `jobs`.
         It looks at 10,000 rows at most: where a queue is named, a page may have fewer jobs than asked for, or none,
         and go on all the same.
 
@@ -34,7 +32,7 @@ class BoardStore(Protocol):
         ...
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """The same of workflows' own jobs, which are waiting, or have ended.
+        """The same of workflows' own jobs, which are waiting, or have ended: of both the newest first.
 
         Raises:
             InvalidArgument: Raised for another state, or for a limit out of bounds.
@@ -43,12 +41,4 @@ class BoardStore(Protocol):
 
     def waiting(self) -> tuple[WaitingCount, ...]:
         """How many jobs of each queue wait for something else than time; of each kind, WAITING_MAX are counted."""
-        ...
-
-    def due_times(self, limit: int) -> tuple[DueTime, ...]:
-        """When the next delayed jobs are due, earliest first, 1,000 at most; without those on shelves."""
-        ...
-
-    def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
-        """Since when (in ms) the job waits that is given away next, by queue; without those that have none."""
         ...

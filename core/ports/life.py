@@ -1,4 +1,4 @@
-"""The contract of a job store: start marks, progress, results."""
+"""The contract of a job store: start marks, and results."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.records import Held, JobRecord, Progress, SessionId, Token
+    from callboard.core.records import Held, JobRecord, SessionId
 
 
 class LifeStore(Protocol):
@@ -25,24 +25,6 @@ class LifeStore(Protocol):
         `meanwhile` is called once the marks are on their way to a server, which gets them even if this process is
         killed then. A store without a server does not call it. It must not raise.
         """
-        ...
-
-    def report_progress(self, session: SessionId, reports: Sequence[Progress]) -> None:
-        """Keep what running jobs say of their progress, the newest of each; of another token or state: drop it."""
-        ...
-
-    def remember(self, job_id: str, token: Token, data: bytes) -> bool:
-        """Keep what a running job has done so far (`core/running/steps.py`), in place of what was kept. Durable.
-
-        It stays through later attempts, also those that an operator asks for, and goes with the job.
-
-        Returns:
-            False where the token is not the job's any more, or it does not run: nothing was kept.
-        """
-        ...
-
-    def remembered(self, job_id: str) -> bytes | None:
-        """What was kept for a job; None: nothing."""
         ...
 
     def await_end(self, job_id: str) -> JobRecord | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.notes.composed import Composed
+from callboard.core.notes.lines import LineStore
 from callboard.core.notes.queues import QueueStore
 from callboard.core.notes.store import NoteStore
 from callboard.core.ports.board import BoardStore
@@ -200,7 +201,7 @@ class NodeStore(Protocol):
 
 
 class StoreActs(
-    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, NoteStore, Protocol,
+    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, NoteStore, LineStore, Protocol,
 ):
     """What each store has to write itself. It gets no further operation: what is new is a note."""
 

@@ -50,16 +50,18 @@ if TYPE_CHECKING:
     )
     from callboard.core.records.gates import (
         GONE,
-        LATER,
         LET_IN,
-        OUTSIDE,
-        GateAct,
         GatedRow,
         GateReceipt,
         GateStep,
         GateView,
         KeyLimit,
         KeyRow,
+    )
+    from callboard.core.records.lines import (
+        Front,
+        Lines,
+        Waiter,
     )
     from callboard.core.records.nodes import (
         Assignment,
@@ -106,16 +108,16 @@ if TYPE_CHECKING:
     )
 
 
-_LATER = ("nodes", "operators", "terms", "board", "flows", "gates")
+_LATER = ("nodes", "operators", "terms", "board", "flows", "gates", "lines")
 
 
 def __getattr__(name: str) -> Any:
     """Load the other records when one is first asked for: the processes that run jobs do without."""
     if name.startswith("_") or name in _LATER:  # these as they are imported
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from callboard.core.records import board, flows, gates, nodes, operators, terms  # noqa: PLC0415 - its purpose
+    from callboard.core.records import board, flows, gates, lines, nodes, operators, terms  # noqa: PLC0415 - why
 
-    for part in (nodes, operators, terms, board, flows, gates):
+    for part in (nodes, operators, terms, board, flows, gates, lines):
         if hasattr(part, name):
             globals()[name] = value = getattr(part, name)
             return value

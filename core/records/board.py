@@ -6,10 +6,15 @@ from callboard.core.records.operators import JobRecord
 
 
 class PageMark(NamedTuple):
-    """Where a page ended: what its state is ordered by (a rank, an instant in ms), and the number of the row."""
+    """Where a page ended: what its state is ordered by (a rank, an instant in ms), and the number of the row.
+
+    Attributes:
+        line: of delayed and waiting jobs, which are in the order of their lines first.
+    """
 
     place: int
     ref: int
+    line: str = ""
 
 
 class JobsInOrder(NamedTuple):

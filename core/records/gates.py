@@ -1,6 +1,5 @@
 """Limits by key and fair shares: what the leader knows of jobs that must be let in, and what it has the store do."""
 
-from enum import Enum
 from typing import NamedTuple
 
 
@@ -34,35 +33,23 @@ class GatedRow(NamedTuple):
     """A job that must be let in.
 
     Attributes:
-        version: another one after each change.
-        line: where it waits; LET_IN: nowhere; OUTSIDE: it is in no line yet, or has failed and may begin anew.
+        line: where it waits; LET_IN: nowhere, for it holds its keys.
         place: in its line, the lowest first.
         about: see `core/limits/gatewords.py`.
     """
 
     id: str
-    version: int
     line: str
     place: int
     about: bytes
 
 
-class GateAct(Enum):
-    """What happens to the job itself."""
-
-    NOTHING = "nothing"
-    LET_IN = "let in"
-    BACK = "back"  # into a line: it was let in, and does not run yet
-
-
 class GateStep(NamedTuple):
-    """One job's next line, if it is as it was; GONE: nothing is kept of it any more."""
+    """One job's next line, if it is still in that of its row; GONE: it has ended, and holds its keys no more."""
 
-    id: str
-    version: int
+    row: GatedRow
     line: str
-    place: int
-    act: GateAct = GateAct.NOTHING
+    place: int = 0
 
 
 class GateView(NamedTuple):
@@ -71,11 +58,13 @@ class GateView(NamedTuple):
     Attributes:
         let_in: jobs that hold their keys.
         lines: how many jobs each line has.
+        version: what the next advance has to name.
     """
 
     let_in: tuple[GatedRow, ...]
     lines: dict[str, int]
     keys: tuple[KeyRow, ...]
+    version: int = 0
 
 
 class GateReceipt(NamedTuple):
@@ -84,15 +73,14 @@ class GateReceipt(NamedTuple):
     Attributes:
         moved: ids of the jobs whose steps were carried out.
         ready: how many of them may be given away by now.
+        version: what the next advance has to name; None: this one named another than the store's, and did nothing.
     """
 
     moved: frozenset[str]
     ready: int
+    version: int | None
 
 
 LET_IN = ""
-OUTSIDE = "!"
 GONE = "-"
 """Lines that are none: see `GatedRow` and `GateStep`."""
-LATER = "later"
-"""The line of those that wait for their time: their place is an instant in ms."""

@@ -145,7 +145,7 @@ class Shelf(NamedTuple):
     """Jobs of one queue and name that wait for a node that knows them: see `core/leading/shelves.py`.
 
     Attributes:
-        shelf_ms: the instant that stands for the shelf.
+        line: the shelf's.
         jobs: how many, counted up to 1,000.
         need: what their arguments need of a node's function, once one of them was looked at: see
             `core/defining/needs.py`.
@@ -153,7 +153,7 @@ class Shelf(NamedTuple):
 
     queue: str
     name: str
-    shelf_ms: int
+    line: str
     jobs: int
     paused: bool = False
     need: str = ""
@@ -177,7 +177,7 @@ class ShelfAssignment(NamedTuple):
     session: SessionId
     pool: str
     queue: str
-    shelf_ms: int
+    line: str
     jobs: int
 
 

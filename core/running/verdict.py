@@ -17,7 +17,7 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.defining.retry import backoff
 from callboard.core.errorrecord import decode_error, encode_error
 from callboard.core.errors import CodecError
-from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.shelves import shelf_line
 from callboard.core.lifecycle import isolated
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob
 from callboard.core.running.runs import EndKind, RunEnd
@@ -106,7 +106,7 @@ def not_opened(held: Held, job: TakenJob) -> Outcome:
 def _not_known(held: Held, job: TakenJob, mark: str = "") -> Outcome:
     if isolated(job.losses):  # at_most_once: it is its failed(), for its handle() ends with the first loss
         return Outcome(held, OutcomeKind.SNOOZED, UNKNOWN_JOB_DELAY_S)
-    return Outcome(held, OutcomeKind.NOT_KNOWN, shelf_ms(job.queue, job.stored_name or job.name, mark) / 1000)
+    return Outcome(held, OutcomeKind.NOT_KNOWN, shelf=shelf_line(job.queue, job.name, mark))
 
 
 def _attempt(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, draw: float) -> Outcome:

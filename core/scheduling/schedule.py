@@ -21,7 +21,6 @@ from callboard.core.codec import SEALED
 from callboard.core.errors import InvalidSchedule
 from callboard.core.records import Tick
 from callboard.core.scheduling.cron import newest_tick, next_after, parse, ticks_between
-from callboard.core.storing.waits import for_newer, plain_name
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob, ScheduleRow
@@ -131,14 +130,9 @@ def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
     return tuple(jobs)
 
 
-def entry_job(job: NewJob) -> NewJob:
-    """What an entry keeps of a job: its name as people know it. What is pushed of it gets that of `pushed_job`."""
-    return replace(job, name=plain_name(job.name))
-
-
 def pushed_job(row: ScheduleRow, job_id: str) -> NewJob:
     """A job of the entry, for the store."""
-    return replace(row.job, id=job_id, name=row.job.name if row.job.gate is None else for_newer(row.job.name))
+    return replace(row.job, id=job_id)
 
 
 def tick_job(row: ScheduleRow, tick_ms: int) -> NewJob:

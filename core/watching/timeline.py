@@ -48,7 +48,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     if job.finished_ms is not None:
         error = None if _told(job.history, job.token) else job.error
         yield Moment(job.finished_ms, job.state.name.lower(), job.node or "", job.token, error)
-    elif job.state is JobState.DELAYED and not shelved(job.due_ms):
+    elif job.state is JobState.DELAYED and not shelved(job.line):
         yield Moment(job.due_ms, "due", text="to come, unless that instant has passed")
 
 

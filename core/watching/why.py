@@ -11,7 +11,7 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError
 from callboard.core.leading.awaited import awaited
 from callboard.core.leading.isolation import ALONE_S
-from callboard.core.leading.shelves import missing, serves, shelf_ms, shelved, takes
+from callboard.core.leading.shelves import missing, serves, shelf_line, shelved, takes
 from callboard.core.lifecycle import LIVE, Event, isolated
 from callboard.core.limits.gatewhy import told_in_line
 from callboard.core.limits.lines import resting_queue
@@ -113,7 +113,7 @@ def _ended(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _delayed(job: JobRecord, around: Surroundings) -> Reason:
-    if shelved(job.due_ms):
+    if shelved(job.line):
         return _shelved(job, around)
     left_ms = job.due_ms - around.now_ms
     if left_ms > 0:
@@ -130,7 +130,7 @@ def _delayed(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _waiting(job: JobRecord, around: Surroundings) -> Reason:
-    if around.line is not None and resting_queue(around.line.row.line) is not None:
+    if around.line is not None and resting_queue(around.line.line) is not None:
         return _BY_STATE[JobState.READY](job, around)  # nothing but its queue is in its way
     told = told_waiting(job.id, around.plan) if around.line is None else told_in_line(around.line, around.now_ms)
     return _no_leader(job, around) or Reason(*told)
@@ -143,9 +143,8 @@ def _shelved(job: JobRecord, around: Surroundings) -> Reason:
         reason = _unserved(job, around)
         if reason is not None:
             return reason
-    name = job.stored_name or job.name
     need = awaited(job)
-    shelf = Shelf(job.queue, name, job.due_ms, 1, need=need)
+    shelf = Shelf(job.queue, job.name, job.line, 1, need=need)
     knowing = [view for view in serving if takes(around.shelves, view.session, shelf)]
     if not knowing:
         return _missing(job, missing(around.shelves, serving, shelf), _nodes(serving), need)
@@ -155,7 +154,7 @@ def _shelved(job: JobRecord, around: Surroundings) -> Reason:
             return reason
     if all(view.draining for view in knowing):
         return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
-    fault = ("does not know" if job.due_ms == shelf_ms(job.queue, name) else
+    fault = ("does not know" if job.line == shelf_line(job.queue, job.name) else
              "has another form of" if need else "has not the payload key for")
     return Reason("known_elsewhere", f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
                                      f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "

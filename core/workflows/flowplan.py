@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.storing.waits import LONE, MEMBER, id_in_step
+from callboard.core.storing.ids import LONE, MEMBER, id_in_step
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

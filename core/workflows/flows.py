@@ -18,7 +18,7 @@ from callboard.core.errorrecord import encode_error
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import ErrorRecord, FlowEnd, FlowMove, FlowNews, FlowRow, JobState, News
-from callboard.core.storing.waits import flow_of, is_member
+from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.workflows.flowplan import PLAN_MAX_BYTES, At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
 from callboard.core.workflows.flowplan import pack_steps as _pack
 from callboard.core.workflows.flowplan import unpack_steps as _unpack

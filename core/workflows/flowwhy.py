@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.storing.waits import flow_of, is_member
+from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import Stage, stages
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import CodecError, InvalidArgument
 from callboard.core.running.result import decode_result
-from callboard.core.storing.waits import LONE, MEMBER
+from callboard.core.storing.ids import LONE, MEMBER
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -11,7 +11,7 @@ from callboard.actors import flows
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import DueTime, JobState, MinuteNote, NewJob, OutcomeKind, WaitingCount
-from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_body
 

@@ -10,7 +10,7 @@ from storekit import BOOM, Rig, job
 from callboard.actors import flows
 from callboard.core.errors import Conflict
 from callboard.core.records import CancelResult, JobState, NewJob, OutcomeKind, Token
-from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import LOOK_ENDED_S, LOOK_S, pack_addition, pack_body
 

@@ -23,7 +23,8 @@ from callboard.core.records import (
     NewJob,
     OutcomeKind,
 )
-from callboard.core.storing.waits import FLOW_NAME, GATE, WAIT_S
+from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storing.news import GATE
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_body
 

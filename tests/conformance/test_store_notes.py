@@ -26,7 +26,6 @@ from callboard.core.notes.values import (
     These,
 )
 from callboard.core.records import JobState, OutcomeKind, Token
-from callboard.core.storing.waits import WAIT_S as FOR_OTHERS_S
 
 S = JobState
 

@@ -28,7 +28,8 @@ from callboard.core.errors import QueueError
 from callboard.core.limits.gatewords import About, Tenant, pack_about
 from callboard.core.limits.lines import unpack_joined
 from callboard.core.records import JobState, KeyLimit, Outcome, OutcomeKind
-from callboard.core.storing.waits import GATE, WAIT_S, flow_of, is_member
+from callboard.core.storing.ids import flow_of, is_member
+from callboard.core.storing.news import GATE
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import all_to_look_at, moves_of, pack_addition
 

@@ -9,7 +9,7 @@ from callboard import testing
 from callboard.celery import chain, chord, group
 from callboard.celery.current import apps
 from callboard.celery.exceptions import TaskRevokedError, Unsupported
-from callboard.core.storing.waits import flow_of
+from callboard.core.storing.ids import flow_of
 
 add = tasks.add.s
 total = tasks.total

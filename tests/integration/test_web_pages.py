@@ -19,7 +19,7 @@ import callboard
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
-from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_body
 from callboard.web.application import FORM_MAX_BYTES, PAGES, Site

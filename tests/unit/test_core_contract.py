@@ -17,10 +17,9 @@ from callboard.core.ports import JobStore, StoreActs
 ACTS = {
     "push", "store_now_ms", "notes", "note",
     "begin_term", "adopt", "survey", "look", "assign", "promote_due", "end_session", "prune",
-    "open_session", "beat", "report", "close_session", "take", "hear", "mark_started", "finish", "report_progress",
-    "remember", "remembered",
+    "open_session", "beat", "report", "close_session", "take", "hear", "mark_started", "finish",
     "job", "jobs", "records", "job_states", "await_end", "counts", "sessions", "fence", "shelves", "in_order",
-    "workflows", "waiting", "due_times", "first_in_line",
+    "workflows", "waiting", "lines",
     "retry_failed", "retry_these", "retry_all_failed", "forget_failed", "prune_finished", "cancel", "purge",
     "set_queue", "set_draining",
     "characteristics", "listen", "rings_surely", "ring", "close",

@@ -10,8 +10,8 @@ from callboard.backends.bells import Bells
 from callboard.core.errors import QueueFull, StoreUnavailable
 from callboard.core.leading.standing import may_be_given
 from callboard.core.records import PushReceipt, Released, SessionView
+from callboard.core.storing.ids import flow_of
 from callboard.core.storing.storeclock import drop_anchor, now_s
-from callboard.core.storing.waits import flow_of
 
 from .standing import hand, taker_of
 from .table import Table

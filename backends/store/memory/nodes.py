@@ -8,6 +8,7 @@ from callboard.backends.store import refusals
 from callboard.core.leading.shelves import pack_known
 from callboard.core.leading.standing import given_topic
 from callboard.core.lifecycle import HELD, Event, event_of
+from callboard.core.notes.runs import put_progress
 from callboard.core.notes.slots import DESIRED, EVERY_NODE, orders_of
 from callboard.core.notes.values import These
 from callboard.core.records import (
@@ -17,12 +18,12 @@ from callboard.core.records import (
     Held,
     JobState,
     OutcomeKind,
-    ProgressView,
     Released,
     SessionId,
 )
 from callboard.core.running.prefetch import Handful
 from callboard.core.storing.enderrors import CLOSED, error_at_end
+from callboard.core.storing.placing import Spot
 
 from .base import MemoryBase
 from .rows import SessionRow
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
     from callboard.core.ports import Bell
-    from callboard.core.records import NodeInfo, Outcome, PoolReport, Progress, TakenJob, Token
+    from callboard.core.records import NodeInfo, Outcome, PoolReport, TakenJob
 
     from .rows import JobRow
     from .table import Table
@@ -156,31 +157,6 @@ class NodeActs(MemoryBase):
                     row.started_ms = now_ms
             return tuple(refused)
 
-    def report_progress(self, session: SessionId, reports: Sequence[Progress]) -> None:
-        """Keep the newest of each running job; drop the others."""
-        with self._lock:
-            table = self._open()
-            now_ms = self._now_ms()
-            for held, fraction, message in reports:
-                row = table.rows.get(held.ref)
-                if row is not None and _runs(row, session, held):
-                    row.progress = ProgressView(fraction, message, now_ms)
-
-    def remember(self, job_id: str, token: Token, data: bytes) -> bool:
-        """Keep what a running job has done so far."""
-        with self._lock:
-            row = self._open().by_id.get(job_id)
-            if row is None or row.state is not JobState.RUNNING or row.token != token:
-                return False
-            row.remembered = data
-            return True
-
-    def remembered(self, job_id: str) -> bytes | None:
-        """What was kept for a job."""
-        with self._lock:
-            row = self._open().by_id.get(job_id)
-            return None if row is None else row.remembered
-
     def _replace_pools(self, table: Table, row: SessionRow, pools: Sequence[PoolReport]) -> None:
         for pool in pools:
             for share in pool.queues:
@@ -215,7 +191,8 @@ def _apply(table: Table, row: JobRow, outcome: Outcome, now_ms: int) -> Event:
                      cancel_asked=row.cancel_asked, once=row.job.at_most_once)
     error = error_at_end(event, outcome.kind, outcome.error)
     if outcome.progress is not None:
-        row.progress = ProgressView(*outcome.progress, now_ms)
-    table.move(row, event, now_ms, delay_s=outcome.delay_s, error=error, result=outcome.result)
+        table.notes.write(put_progress(row.job.id, outcome.held.token, *outcome.progress), now_ms)
+    table.move(row, event, now_ms, delay_s=outcome.delay_s, error=error, result=outcome.result,
+               ordered=Spot(outcome.shelf, 0))
     row.done = outcome.kind
     return event

@@ -5,21 +5,19 @@ from __future__ import annotations
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
-from callboard.core.notes.gates import GATED
 from callboard.core.notes.values import Note, These
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Mapping
 
-    from callboard.core.notes.values import Ask, Sweep
+    from callboard.core.notes.values import Ask, Put, Sweep
 
 
 class Notebook:
     """Nothing here locks."""
 
-    def __init__(self, ref_of: Callable[[str], int | None]) -> None:
-        """No notes; `ref_of` tells a job's number, which grows with each push."""
-        self._ref_of = ref_of
+    def __init__(self) -> None:
+        """No notes."""
         self._by_id: dict[str, dict[str, Note]] = {}
         self._by_line: dict[str, dict[str, dict[str, Note]]] = {}
         self._last_version = 0
@@ -44,12 +42,7 @@ class Notebook:
             return tuple(notes[one] for one in dict.fromkeys(ask.ids) if one in notes)
         last = now_ms if ask.last is None else ask.last
         line = self._by_line.get(ask.kind, {}).get(ask.line, {}).values()
-        return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last],
-                               key=self._as_pushed if ask.kind == GATED else _order))
-
-    def _as_pushed(self, note: Note) -> tuple[int, int]:
-        """Where a test's clock stands still, all jobs of a line have one place: they keep the order of their pushes."""
-        return note.place, self._ref_of(note.id) or 0
+        return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last], key=_order))
 
     def put(self, kind: str, note: Note) -> None:
         """Add a note, or replace it."""
@@ -65,6 +58,11 @@ class Notebook:
             del lines[note.line][note_id]
             if not lines[note.line]:
                 del lines[note.line]
+
+    def write(self, put: Put, now_ms: int) -> None:
+        """Put a note that a store's own act writes."""
+        if isinstance(put.data, bytes):
+            self.put(put.kind, Note(put.id, self.next_version(), put.line, put.place + put.from_now * now_ms, put.data))
 
     def sweep(self, sweep: Sweep) -> None:
         """Remove the notes that it names."""

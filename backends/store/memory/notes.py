@@ -9,7 +9,8 @@ from callboard.backends.store import refusals
 from callboard.core.notes.rules import Facts, Standing, check, holds, moves_of, named_jobs, shows_data, writes_of
 from callboard.core.notes.values import Found, Heard, Note, Noted
 from callboard.core.records import JobState
-from callboard.core.storing.waits import flow_of
+from callboard.core.storing.ids import flow_of
+from callboard.core.storing.placing import Spot
 
 from .base import MemoryBase
 
@@ -79,14 +80,15 @@ class NoteActs(MemoryBase):
         rows = [table.by_id[move.job_id] for move in moves]
         for move, row in zip(moves, rows, strict=True):
             if row.state is not JobState.FORGOTTEN:  # a failed job that the end of another one has pruned just now
-                table.move(row, move.event, facts.now_ms, delay_s=move.delay_s, error=move.error)
+                table.move(row, move.event, facts.now_ms, delay_s=move.delay_s, error=move.error,
+                           ordered=Spot(move.line, move.place))
         return sum(row.state is JobState.READY for row in rows)
 
 
 def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
     notes = {(one.kind, one.id): (note.version, note.place) for change in changes for one in change.expects
              if (note := table.notes.of_kind(one.kind).get(one.id)) is not None}
-    jobs = {job_id: Standing(row.state, row.step, row.token) for job_id in named_jobs(changes)
+    jobs = {job_id: Standing(row.state, row.step, row.token, row.line) for job_id in named_jobs(changes)
             if (row := table.by_id.get(job_id)) is not None}
     news_of: dict[str, list[int]] = {}
     if any(change.unless_news_of for change in changes):

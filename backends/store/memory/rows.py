@@ -19,7 +19,7 @@ from callboard.core.records import (
     Token,
 )
 from callboard.core.storing.history import add_run, decode_history
-from callboard.core.storing.waits import plain_name
+from callboard.core.storing.ids import FLOW_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -31,8 +31,8 @@ class JobRow:
     """One job. `done` is what a finish made of its token: the same again changes nothing."""
 
     __slots__ = ("assigned_ms", "attempts", "awaited", "cancel_asked", "done", "doubts", "due_ms", "error",
-                 "expires_ms", "finished_ms", "history", "job", "losses", "node", "progress", "pushed_ms", "rank",
-                 "ref", "remembered", "result", "result_until_ms", "session", "started_ms", "state", "step", "taken_ms",
+                 "expires_ms", "finished_ms", "history", "job", "line", "losses", "node", "place", "pushed_ms",
+                 "ref", "result", "result_until_ms", "session", "started_ms", "state", "step", "taken_ms",
                  "token")
 
     def __init__(self, ref: int, job: NewJob, now_ms: int) -> None:
@@ -41,7 +41,7 @@ class JobRow:
         self.job = job
         self.pushed_ms = now_ms
         self.due_ms = now_ms
-        self.rank = 0
+        self.line, self.place = "", 0
         self.state = JobState.FORGOTTEN  # in no index
         self.step = Step.HANDLE
         self.attempts = 0
@@ -58,17 +58,20 @@ class JobRow:
         self.assigned_ms: int | None = None
         self.taken_ms: int | None = None
         self.started_ms: int | None = None
-        self.progress: ProgressView | None = None
         self.history: bytes | None = None
         self.result: bytes | None = None
         self.result_until_ms: int | None = None
-        self.remembered: bytes | None = None
         self.awaited = False  # somebody wants to hear of its end
 
     @property
     def gated(self) -> bool:
         """It must be let in."""
         return self.job.gate is not None
+
+    @property
+    def flow(self) -> bool:
+        """It is a workflow's own job."""
+        return self.job.name == FLOW_NAME
 
     @property
     def key_expiry(self) -> int:
@@ -90,7 +93,7 @@ class JobRow:
         """A new assignment: nothing is known of its run yet."""
         self.token, self.session, self.node = token, session.session, session.info.node
         self.assigned_ms, self.taken_ms, self.started_ms = now_ms, None, None
-        self.done = self.progress = None
+        self.done = None
 
     def tell_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
         """Note how the run ended that is under way."""
@@ -108,24 +111,25 @@ class JobRow:
         """What its node gets."""
         job = self.job
         return TakenJob(
-            self.ref, job.id, token, plain_name(job.name), job.queue, job.body,
+            self.ref, job.id, token, job.name, job.queue, job.body,
             attempt_number(self.attempts, self.step), self.losses, self.step, job.max_attempts, job.timeout_s,
             job.backoff, self.error, job.has_failed_hook, self.pushed_ms, self.doubts, job.at_most_once,
             job.result_ttl_s > 0, self.due_ms, job.name,
         )
 
-    def record(self, now_ms: int) -> JobRecord:
+    def record(self, now_ms: int, progress: ProgressView | None) -> JobRecord:
         """What an operator gets."""
         job = self.job
         over = self.result_until_ms is not None and now_ms >= self.result_until_ms
         return JobRecord(
-            id=job.id, name=plain_name(job.name), queue=job.queue, state=self.state, priority=job.priority,
+            id=job.id, name=job.name, queue=job.queue, state=self.state, priority=job.priority,
             attempts=self.attempts, losses=self.losses, max_attempts=job.max_attempts, pushed_ms=self.pushed_ms,
             due_ms=self.due_ms, finished_ms=self.finished_ms, token=self.token, node=self.node, body=job.body,
             error=self.error, unique=job.unique, doubts=self.doubts, at_most_once=job.at_most_once,
             expires_ms=self.expires_ms, assigned_ms=self.assigned_ms, taken_ms=self.taken_ms,
             started_ms=self.started_ms, result=None if over else self.result, result_until_ms=self.result_until_ms,
-            progress=self.progress, history=decode_history(self.history), ref=self.ref, stored_name=job.name,
+            progress=progress, history=decode_history(self.history), ref=self.ref, stored_name=job.name,
+            line=self.line, place=self.place,
         )
 
 
@@ -170,12 +174,12 @@ class Heap:
         return entry[2].state in self._states and self._key(entry[2]) == entry[0]
 
 
-def _rank(row: JobRow) -> int:
-    return row.rank
+def _place(row: JobRow) -> int:
+    return row.place
 
 
 def _due(row: JobRow) -> int:
-    return row.due_ms
+    return row.due_ms  # of one on a shelf it is 0, which no entry has
 
 
 class QueueRow:
@@ -183,7 +187,7 @@ class QueueRow:
 
     def __init__(self) -> None:
         """An empty queue."""
-        self.ready = Heap([JobState.READY], _rank)
+        self.ready = Heap([JobState.READY], _place)
         self.delayed = Heap([JobState.DELAYED], _due)
         self.isolated: dict[int, JobRow] = {}
         self.counts: Counter[JobState] = Counter()

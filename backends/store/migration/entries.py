@@ -14,7 +14,7 @@ from callboard.core.notes.gates import put_gated, put_limit, put_spent
 from callboard.core.notes.minutes import minute_put
 from callboard.core.notes.slots import desired_puts, draining_put
 from callboard.core.records import Backoff, Desired, KeyLimit, MinuteNote, NewJob, ScheduleRow, UniqueUntil
-from callboard.core.storing.waits import id_in_step
+from callboard.core.storing.ids import id_in_step
 
 from .ledger import Entry
 

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
-from callboard.core.storing.waits import LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS
 
 from .part import Part
 from .reads import readable

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.leading.standing import BODY_MAX_BYTES
 from callboard.core.records import JobState
-from callboard.core.storing.waits import MEMBER
+from callboard.core.storing.ids import MEMBER
 
 from .client import pack
 from .part import keys_of, pack_arguments

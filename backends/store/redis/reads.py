@@ -9,7 +9,6 @@ from callboard.backends.store import refusals
 from callboard.core.errors import StoreError
 from callboard.core.leading.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
 from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
-from callboard.core.storing.waits import SHELVES_FROM_MS
 
 from .part import Part
 from .rows import job_record, name_of, shown_text, stored_id

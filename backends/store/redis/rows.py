@@ -27,7 +27,7 @@ from callboard.core.records import (
     UniqueUntil,
 )
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
-from callboard.core.storing.waits import MEMBER, plain_name, pushed_delay_s, seen_state
+from callboard.core.storing.ids import MEMBER
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

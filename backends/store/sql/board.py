@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
-from callboard.core.storing.waits import FLOW_NAME, LINES_FROM_MS, SHELVES_FROM_MS, WAITS_FROM_MS, timeless, waits
+from callboard.core.storing.ids import FLOW_NAME
 
 from .reads import record_of
 from .tx import Part, Tx
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 _FIRST: Final = PageMark(-(1 << 62), 0)
 _LAST: Final = PageMark(1 << 62, 1 << 62)
-_SHELVES: Final = PageMark(SHELVES_FROM_MS, -1)
+_SHELVES: Final = PageMark(0, -1)
 _QUEUE, _NAME = 2, 3
 """Columns of rows that are looked at."""
 

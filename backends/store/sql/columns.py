@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.values import NUMBER_MAX
 from callboard.core.records import Backoff, PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
-from callboard.core.storing.waits import plain_name
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -20,7 +20,6 @@ from callboard.core.records import (
     SessionView,
     Survey,
 )
-from callboard.core.storing.waits import SHELVES_FROM_MS, timeless
 
 from .again import again
 from .columns import unpack_queues

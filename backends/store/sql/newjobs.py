@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.lifecycle import landing
 from callboard.core.records import JobState
 from callboard.core.storing.rank import rank
-from callboard.core.storing.waits import pushed_delay_s, stored_state
 
 from .columns import pack_backoff
 

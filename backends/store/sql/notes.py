@@ -10,7 +10,7 @@ from callboard.core.lifecycle import RETRIES
 from callboard.core.notes.rules import OTHERS_MAX, Facts, Standing, check, holds, moves_of, named_jobs, writes_of
 from callboard.core.notes.values import ABSENT, NUMBER_MAX, Found, Heard, Note, Noted, These
 from callboard.core.records import JobState, News, Step
-from callboard.core.storing.waits import flow_of, seen_state
+from callboard.core.storing.ids import flow_of
 
 from .again import again
 from .changes import Changes, JobRow

@@ -15,7 +15,7 @@ from callboard.core.cluster.election import margin_s
 from callboard.core.errors import QueueError
 from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
 from callboard.core.running.runs import EndKind
-from callboard.core.storing.waits import FLOW_NAME, is_member
+from callboard.core.storing.ids import FLOW_NAME, is_member
 
 from .flowchecks import FlowChecks
 from .gatechecks import GateChecks

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.notes.flows import RESULT
 from callboard.core.records import JobState
-from callboard.core.storing.waits import flow_of, is_member, step_of
+from callboard.core.storing.ids import flow_of, is_member, step_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.records import NewJob
-from callboard.core.storing.waits import FLOW_NAME, WAIT_S, flow_of
+from callboard.core.storing.ids import FLOW_NAME, flow_of
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_addition, pack_body
 
@@ -61,7 +61,7 @@ def jobs_of(flow: str, steps: Sequence[StepPlan], rng: random.Random) -> list[Ne
     for one in steps:
         if one.name in gated:
             one.jobs[:] = bytes([At.WAITS]) * len(one.jobs)
-    root = NewJob(flow, FLOW_NAME, "a", pack_body(steps), delay_s=WAIT_S, unique=rng.choice((None, None, "nightly")),
+    root = NewJob(flow, FLOW_NAME, "a", pack_body(steps), unique=rng.choice((None, None, "nightly")),
                   expires_s=rng.choice((None, None, None, 20.0)))
     return [root, *(_job(flow, one, place, rng, gated=one.name in gated) for one in steps
                     for place in range(len(one.jobs)))]
@@ -69,10 +69,10 @@ def jobs_of(flow: str, steps: Sequence[StepPlan], rng: random.Random) -> list[Ne
 
 def _job(flow: str, of: StepPlan, place: int, rng: random.Random, *, gated: bool = False) -> NewJob:
     kind = ADDS if of.name == "find" else rng.choice(KINDS)
-    delay_s = WAIT_S if of.jobs[place] == At.WAITS else 0.0
     queue = rng.choice("aab")
-    return NewJob(of.job_id(flow, place), kind, queue, b"", delay_s=delay_s, max_attempts=rng.choice((None, 2)),
-                  at_most_once=kind == "once", gate=gate(rng, queue) if gated else None)
+    return NewJob(of.job_id(flow, place), kind, queue, b"", waits=of.jobs[place] == At.WAITS,
+                  max_attempts=rng.choice((None, 2)), at_most_once=kind == "once",
+                  gate=gate(rng, queue) if gated else None)
 
 
 def addition(job_id: str, rng: random.Random) -> tuple[list[StepPlan], list[NewJob], bytes]:

@@ -8,9 +8,9 @@ from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
 from callboard.core.limits.gatewords import unpack_about
-from callboard.core.notes.gates import GATED
-from callboard.core.records import OUTSIDE, JobState
-from callboard.core.storing.waits import is_member
+from callboard.core.notes.gates import HOLDS
+from callboard.core.records import JobState
+from callboard.core.storing.ids import is_member
 
 from . import gated
 
@@ -93,9 +93,9 @@ class GateChecks:
     def unsettled(self) -> Iterator[str]:
         """Who still waits, and keys that are held by what is over."""
         besieged = self.besieged()
-        for job_id, row in self._store._table.notes.of_kind(GATED).items():
-            state = self._rows[job_id].state
-            if state is S.WAITING and not is_member(job_id) and job_id not in besieged:
-                yield f"{job_id} waits in {row.line!r}"
-            elif state in OVER and row.line != OUTSIDE:
-                yield f"{job_id} is {state.name}, and is kept in {row.line!r}"
+        for job_id in self.about:
+            if self._rows[job_id].state is S.WAITING and not is_member(job_id) and job_id not in besieged:
+                yield f"{job_id} waits in {self._store._table.by_id[job_id].line!r}"
+        for job_id in self._store._table.notes.of_kind(HOLDS):
+            if (state := self._rows[job_id].state) in OVER:
+                yield f"{job_id} is {state.name}, and holds its keys"

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from callboard.core.errors import QueueError
 from callboard.core.records import ErrorRecord
 from callboard.core.running.runs import EndKind, RunEnd
-from callboard.core.storing.waits import is_member
+from callboard.core.storing.ids import is_member
 
 from . import flows, gated
 from .world import Call, Sleep
