@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from callboard.core.errorrecord import decode_error, encode_error
-from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.shelves import shelf_line
 from callboard.core.records import (
     Assignment,
     AssignReceipt,
@@ -140,12 +140,12 @@ class Rig:
 
     def shelve(self, session: SessionId, *jobs: TakenJob) -> None:
         """The node does not know these."""
-        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf_ms(one.queue, one.name) / 1000) for one in jobs]
+        outcomes = [Outcome(held(one), OutcomeKind.NOT_KNOWN, shelf=shelf_line(one.queue, one.name)) for one in jobs]
         assert self.store.finish(session, outcomes) == FinishReceipt(len(jobs), ())
 
     def unshelve(self, session: SessionId, count: int = 1, queue: str = "q", name: str = "app.work") -> AssignReceipt:
         """Give a session jobs of one shelf."""
-        order = ShelfAssignment(session, queue, queue, shelf_ms(queue, name), count)
+        order = ShelfAssignment(session, queue, queue, shelf_line(queue, name), count)
         return self.store.assign(self.epoch, Plan(shelved=(order,)))
 
     def look(self) -> AssignReceipt:
@@ -207,7 +207,8 @@ class Rig:
                delay_s: float = 0.0, error: bytes | None = None, result: bytes | None = None,
                progress: tuple[float | None, str] | None = None) -> FinishReceipt:
         """One outcome."""
-        return self.store.finish(session, [Outcome(held(job), kind, delay_s, error, result, progress)])
+        shelf = shelf_line("q", "app.work") if kind is OutcomeKind.NOT_KNOWN else ""
+        return self.store.finish(session, [Outcome(held(job), kind, delay_s, error, result, progress, shelf)])
 
     def succeed(self, session: SessionId, job: TakenJob, kind: OutcomeKind = OutcomeKind.COMPLETED, *,
                 delay_s: float = 0.0, error: bytes | None = None, result: bytes | None = None) -> None:

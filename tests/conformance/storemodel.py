@@ -6,7 +6,6 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from callboard.core.leading.shelves import shelf_ms
 from callboard.core.records import (
     CancelResult,
     Held,
@@ -206,7 +205,7 @@ class Model:
 
     def promote(self, limit: int, moved: Callable[[str], bool]) -> int:
         """How many become ready. The store chooses among the queues, and takes the earliest of each."""
-        due = [job for job in self.of(JobState.DELAYED) if job.due_ms <= self.now_ms]
+        due = [job for job in self.of(JobState.DELAYED) if 0 < job.due_ms <= self.now_ms]
         due.sort(key=lambda job: (job.due_ms, job.order))
         for queue in {job.new.queue for job in due}:
             line = [job for job in due if job.new.queue == queue]
@@ -228,7 +227,7 @@ class Model:
 
     def on_shelf(self, queue: str) -> list[ModelJob]:
         """Jobs that wait for a node that knows them, by their push."""
-        found = [job for job in self.of(JobState.DELAYED, queue=queue) if job.due_ms == shelf_ms(queue, job.new.name)]
+        found = [job for job in self.of(JobState.DELAYED, queue=queue) if job.due_ms == 0]
         return sorted(found, key=lambda job: job.order)
 
     def choose_shelf(self, session: int, queue: str, count: int) -> list[ModelJob]:
@@ -315,10 +314,10 @@ class Model:
         job.losses += kind is OutcomeKind.LOST
         later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.NOT_KNOWN}
         if kind is OutcomeKind.NOT_KNOWN:
-            job.due_ms = round(delay_s * 1000)
+            job.due_ms = 0
         elif later:
             self.due(job, delay_s)
-        job.leave(JobState.DELAYED if later and delay_s > 0 else JobState.READY)
+        job.leave(JobState.DELAYED if later and (delay_s > 0 or not job.due_ms) else JobState.READY)
 
     def settle(self, job: ModelJob, kind: OutcomeKind, result: bytes | None = None) -> None:
         """handle() is over for good, or failed() is."""

@@ -65,8 +65,8 @@ def flow(name: str, **options: object) -> list[NewJob]:
     """A workflow of two steps; the second one waits."""
     steps = [StepPlan(step, after, always=False, many=False, delay_s=0.0, jobs=bytearray([at]))
              for step, after, at in (("a", (), At.OPEN), ("b", ("a",), At.WAITS))]
-    return [NewJob(name, FLOW_NAME, "q", pack_body(steps), delay_s=WAIT_S), job(f"{name}~a", **options),
-            job(f"{name}~b", delay_s=WAIT_S, **options)]
+    return [NewJob(name, FLOW_NAME, "q", pack_body(steps), waits=True), job(f"{name}~a", **options),
+            job(f"{name}~b", waits=True, **options)]
 
 
 def test_what_waits_for_others_is_no_delayed_job(rig: Rig):
@@ -78,7 +78,7 @@ def test_what_waits_for_others_is_no_delayed_job(rig: Rig):
     rig.store.push(flow("g", max_attempts=1))
     rig.push("soon", delay_s=2.0)
     assert joined(pages(rig, JobState.DELAYED, None, 1)) == ["soon", "late"]
-    assert joined(pages(rig, JobState.WAITING, None, 2)) == ["in-line", "g~b", "g", "f~b", "f"]
+    assert joined(pages(rig, JobState.WAITING, None, 2)) == ["in-line", "f", "g", "f~b", "g~b"], "by lines"
     assert joined(pages(rig, JobState.WAITING, "x", 2)) == ["in-line"]
     assert rig.store.waiting() == (WaitingCount("q", 4, 0), WaitingCount("x", 0, 1))
     session = rig.node()
@@ -184,7 +184,7 @@ def test_workflows_are_found_between_many_steps_of_several_queues(rig: Rig):
     for number in range(4):
         rig.store.push(flow(f"f{number}"))
         rig.store.push([replace(one, queue="x") for one in flow(f"x{number}")])
-        rig.push(*(f"f{number}~more~{other}" for other in range(5)), queue="qx"[number % 2], delay_s=WAIT_S)
+        rig.push(*(f"f{number}~more~{other}" for other in range(5)), queue="qx"[number % 2], waits=True)
         rig.clock.advance(1.0)
     assert workflows(rig, JobState.WAITING) == ["x3", "f3", "x2", "f2", "x1", "f1", "x0", "f0"]
     assert len(joined(pages(rig, JobState.WAITING, None, 3))) == 36

@@ -15,7 +15,7 @@ LANDINGS = {
     OutcomeKind.HANDED_BACK: (JobState.READY, 0),
     OutcomeKind.LOST: (JobState.READY, 0),
     OutcomeKind.CANCELLED: (JobState.CANCELLED, 0),
-    OutcomeKind.NOT_KNOWN: (JobState.READY, 0),  # its delay names its shelf, and here there is none
+    OutcomeKind.NOT_KNOWN: (JobState.DELAYED, 0),
 }
 
 

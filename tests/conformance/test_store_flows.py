@@ -24,8 +24,8 @@ def step(name: str, *after: str, jobs: int = 1, always: bool = False, many: bool
 
 def jobs_of(flow: str, *steps: StepPlan, **options: object) -> list[NewJob]:
     """What a push of the workflow writes."""
-    root = NewJob(flow, FLOW_NAME, "q", pack_body(steps), delay_s=WAIT_S, **options)
-    return [root, *(replace(job(one.job_id(flow, place)), delay_s=WAIT_S if at is At.WAITS else 0.0)
+    root = NewJob(flow, FLOW_NAME, "q", pack_body(steps), waits=True, **options)
+    return [root, *(replace(job(one.job_id(flow, place)), waits=at is At.WAITS)
                     for one in steps for place, at in enumerate(map(At, one.jobs)))]
 
 
@@ -252,7 +252,7 @@ def test_a_running_job_adds_steps_that_those_after_it_wait_for(rig: Rig):
     more = [step("more", jobs=2)]
     for one in more:
         one.jobs[:] = bytes(len(one.jobs))
-    waiting = [replace(job(f"f~more~{place}"), delay_s=WAIT_S) for place in range(2)]
+    waiting = [replace(job(f"f~more~{place}"), waits=True) for place in range(2)]
     wrong = Token(first.token.epoch, first.token.seq + 1)
     assert not rig.store.add_steps("f~a", wrong, waiting, pack_addition(more))
     assert rig.store.job("f~more~0") is None
@@ -269,7 +269,7 @@ def test_what_is_to_be_fresh_is_added_whole_or_not_at_all(rig: Rig):
     """Two jobs that add steps of one name at once: the second one hears of it, and none of its jobs is left behind."""
     rig.store.push(jobs_of("f", step("a", jobs=2)))
     first, second = rig.run(rig.node(), 2)
-    waiting = [replace(job(f"f~more~{place}"), delay_s=WAIT_S) for place in range(3)]
+    waiting = [replace(job(f"f~more~{place}"), waits=True) for place in range(3)]
     more = step("more", jobs=2)
     more.jobs[:] = bytes(2)
     assert rig.store.add_steps(first.id, first.token, waiting[:2], pack_addition([more]), fresh=True)

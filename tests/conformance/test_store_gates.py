@@ -9,13 +9,12 @@ from callboard.actors import flows
 from callboard.actors.gates import Gating
 from callboard.core.errors import StaleEpoch
 from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import unpack_joined
+from callboard.core.limits.lines import KEY, RESTS, TENANT, unpack_joined
 from callboard.core.records import (
     GONE,
     LET_IN,
-    OUTSIDE,
     CancelResult,
-    GateAct,
+    GatedRow,
     GateStep,
     JobState,
     KeyLimit,
@@ -24,6 +23,7 @@ from callboard.core.records import (
     OutcomeKind,
 )
 from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storing.lines import GATE_LATER
 from callboard.core.storing.news import GATE
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_body
@@ -54,7 +54,11 @@ def limited(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = 
 
 
 def line_of(rig: Rig, job_id: str) -> str | None:
-    return next((row.line for row in rig.store.gated([job_id])), None)
+    """Where it waits to be let in; LET_IN: it holds its keys; None: neither."""
+    found = rig.store.job(job_id)
+    if found is not None and found.state is S.WAITING:
+        return found.line
+    return LET_IN if rig.store.holders([job_id]) else None
 
 
 def test_it_waits_until_it_is_let_in_and_frees_its_key_at_its_end(rig: Rig, leader: Leader):
@@ -62,7 +66,7 @@ def test_it_waits_until_it_is_let_in_and_frees_its_key_at_its_end(rig: Rig, lead
     assert [rig.state(one) for one in ("a", "b", "plain")] == [S.WAITING, S.WAITING, S.READY]
     assert leader.settle() == 1
     assert (rig.state("a"), rig.state("b")) == (S.READY, S.WAITING)
-    assert (line_of(rig, "a"), line_of(rig, "b"), line_of(rig, "plain")) == (LET_IN, "k:k", None)
+    assert (line_of(rig, "a"), line_of(rig, "b"), line_of(rig, "plain")) == (LET_IN, f"{KEY}k", None)
     session = rig.node()
     first, plain = rig.run(session, 2)
     rig.succeed(session, plain)
@@ -110,7 +114,7 @@ def test_a_failed_one_frees_its_key_and_asks_again_when_it_is_retried(rig: Rig, 
     session = rig.node()
     rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
     leader.settle()
-    assert line_of(rig, "a") == OUTSIDE
+    assert line_of(rig, "a") is None
     rig.store.retry_failed("a", None)
     assert rig.state("a") is S.WAITING
     assert leader.settle() == 0
@@ -138,8 +142,8 @@ def test_whoever_waits_no_more_leaves_its_line(rig: Rig, leader: Leader, how: st
 def test_a_job_of_a_workflow_asks_when_its_step_begins(rig: Rig, leader: Leader):
     steps = [StepPlan(name, after, always=False, many=False, delay_s=0.0, jobs=bytearray([At.WAITS]))
              for name, after in (("one", ()), ("two", ("one",)))]
-    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), delay_s=WAIT_S),
-                    *limited("f~one", "f~two", delay_s=WAIT_S), *limited("x")])
+    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True),
+                    *limited("f~one", "f~two", waits=True), *limited("x")])
     leader.settle()
     assert {one: rig.state(one) for one in ("f~one", "f~two", "x")} == {
         "f~one": S.WAITING, "f~two": S.WAITING, "x": S.READY}
@@ -155,8 +159,8 @@ def test_a_job_of_a_workflow_asks_when_its_step_begins(rig: Rig, leader: Leader)
 def test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for(rig: Rig, leader: Leader):
     steps = [StepPlan(name, after, always=bool(after), many=False, delay_s=0.0, jobs=bytearray([At.WAITS]))
              for name, after in (("one", ()), ("two", ()), ("tell", ("one", "two")))]
-    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), delay_s=WAIT_S), *limited("f~one", delay_s=WAIT_S),
-                    job("f~two", delay_s=WAIT_S), job("f~tell", delay_s=WAIT_S)])
+    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True), *limited("f~one", waits=True),
+                    job("f~two", waits=True), job("f~tell", waits=True)])
     leader.settle()
     session = rig.node()
     for found in rig.run(session, 2):
@@ -197,9 +201,13 @@ def test_a_key_waits_as_long_as_it_was_told_also_for_the_next_leader(rig: Rig, l
 
 
 def step_of(rig: Rig, job_id: str, *step) -> GateStep:
-    """A step that is decided by the job's note as it is now."""
-    (row,) = rig.store.gated([job_id])
-    return GateStep(job_id, row.version, *step)
+    """A step that is decided by where the job is now."""
+    found = rig.record(job_id)
+    return GateStep(GatedRow(job_id, line_of(rig, job_id) or found.line, found.place, limited("x")[0].gate), *step)
+
+
+def advance(rig: Rig, *steps: GateStep, spent=None):
+    return rig.store.advance_gates(rig.epoch, rig.store.gates(rig.epoch).version, [], steps, spent or {})
 
 
 def test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by(rig: Rig):
@@ -207,34 +215,76 @@ def test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by(rig: Rig)
     news = rig.store.flow_news(rig.epoch, 10).news
     assert {(one.job_id, one.state) for one in news} == {(GATE, S.WAITING)}
     assert sum(unpack_joined(one.data).jobs for one in news) == 2
-    step = step_of(rig, "a", LET_IN, 0, GateAct.LET_IN)
-    heard = [one.n for one in news]
-    assert rig.store.advance_gates(rig.epoch, heard, [step], {}) == ({"a"}, 1)
-    assert rig.store.advance_gates(rig.epoch, heard, [step], {}) == (frozenset(), 0)
+    act = rig.epoch, rig.store.gates(rig.epoch).version, [one.n for one in news], [step_of(rig, "a", LET_IN)], {}
+    assert rig.store.advance_gates(*act) == ({"a"}, 1, rig.store.gates(rig.epoch).version)
+    assert rig.store.advance_gates(*act) == (frozenset(), 0, None)
     assert rig.store.flow_news(rig.epoch, 10).news == ()
-    rig.run_one(rig.node())
-    back = step_of(rig, "a", "later", 5, GateAct.BACK)
-    assert rig.store.advance_gates(rig.epoch, [], [back], {}).moved == frozenset(), "it runs"
-    into_line = step_of(rig, "b", "k:x", 7)
-    assert [rig.store.advance_gates(rig.epoch, [], [into_line], {}).moved for _ in range(2)] == [{"b"}, frozenset()]
+    running = rig.run_one(session := rig.node())
+    assert not advance(rig, step_of(rig, "a", GATE_LATER, 5)).moved, "it runs"
+    there = rig.epoch, rig.store.gates(rig.epoch).version, [], [step_of(rig, "b", f"{KEY}x", 7)], {}
+    assert rig.store.advance_gates(*there).moved == {"b"}
+    assert not advance(rig, *there[3]).moved, "it has left the line that this was decided by"
+    assert advance(rig, step_of(rig, "b", f"{KEY}k", 7)).moved == {"b"}
+    assert not rig.store.advance_gates(*there).moved, "a late copy, though the job is where it was"
+    let_in = step_of(rig, "b", LET_IN)
     rig.store.cancel("b")
-    assert not rig.store.advance_gates(rig.epoch, [], [step_of(rig, "b", LET_IN, 0, GateAct.LET_IN)], {}).moved
-    assert rig.store.advance_gates(rig.epoch, [], [step_of(rig, "b", GONE, 0)], {}).moved == {"b"}
-    assert line_of(rig, "b") is None
+    assert not advance(rig, let_in).moved
+    rig.succeed(session, running)
+    assert advance(rig, step_of(rig, "a", GONE)).moved == {"a"}
+    assert (line_of(rig, "a"), line_of(rig, "b")) == (None, None)
+
+
+def test_jobs_of_one_instant_are_let_in_as_they_were_pushed(rig: Rig, leader: Leader):
+    for job_id in "cab":
+        rig.store.push(limited(job_id))
+    session, ran = rig.node(), []
+    for _ in range(3):
+        leader.settle()
+        ran.append(found := rig.run_one(session))
+        rig.succeed(session, found)
+    assert [one.id for one in ran] == ["c", "a", "b"]
+
+
+def test_a_retried_job_is_not_let_in_before_its_failure_is_heard(rig: Rig, leader: Leader):
+    """Else that news would take the key from a job that runs."""
+    rig.store.set_key("k", KeyLimit(running=2))
+    rig.store.push([*limited("a"), *limited("late", keys=("other",), delay_s=1.0)])
+    leader.settle()
+    session = rig.node()
+    found = rig.run_one(session)
+    rig.store.push(limited("x", keys=("x",)))
+    rig.succeed(session, found, OutcomeKind.FAILED, error=BOOM)
+    rig.store.retry_failed("a", None)
+    rig.clock.advance(2)
+    for _ in range(10):
+        flows.advance(rig.store, rig.epoch, 1, (), leader.gating)
+    assert (rig.state("a"), line_of(rig, "a")) == (S.READY, LET_IN)
+
+
+def test_a_leader_rests_once_the_line_of_a_paused_queue_was_purged(rig: Rig, leader: Leader):
+    rig.store.set_paused("q", paused=True)
+    rig.node()
+    rig.store.push(limited("a", "b"))
+    leader.settle()
+    assert leader.gating.next_s is not None
+    rig.store.purge("q")
+    leader.settle()
+    assert (leader.gating.rests, leader.gating.next_s) == (True, None)
 
 
 def test_new_jobs_stand_in_their_line_at_once_and_are_news_together(rig: Rig, leader: Leader):
     rig.store.push([*limited(*"abc"), *limited("t", tenant="acme"), *limited("later", delay_s=30.0),
                     *limited("first", keys=("k", "l"), priority=5)])
     now_ms = rig.store.store_now_ms()
-    lines = {row.id: row.line for row in rig.store.gated(["a", "b", "c", "t", "later", "first"])}
-    assert lines == {"a": "k:k", "b": "k:k", "c": "k:k", "t": "t:q\nacme", "later": "later", "first": "k:k"}
+    lines = {one: line_of(rig, one) for one in ("a", "b", "c", "t", "later", "first")}
+    assert lines == {"a": f"{KEY}k", "b": f"{KEY}k", "c": f"{KEY}k", "t": f"{TENANT}q acme", "later": GATE_LATER,
+                     "first": f"{KEY}k"}
     told = [unpack_joined(one.data) for one in rig.store.flow_news(rig.epoch, 10).news]
     assert sum(one.jobs for one in told) == 6
     assert {one.line for one in told} == set(lines.values())
-    assert 0 <= next(one.place for one in told if one.line == "later") - now_ms <= 30_000
+    assert 0 <= next(one.place for one in told if one.line == GATE_LATER) - now_ms <= 30_000
     assert leader.settle() == 1
-    assert line_of(rig, "t") == "k:k", "it had its turn, and needs the key"
+    assert line_of(rig, "t") == f"{KEY}k", "it had its turn, and needs the key"
 
 
 def test_who_waits_for_another_attempt_expires_all_the_same(rig: Rig, leader: Leader):
@@ -243,7 +293,7 @@ def test_who_waits_for_another_attempt_expires_all_the_same(rig: Rig, leader: Le
     session = rig.node()
     rig.succeed(session, rig.run_one(session), OutcomeKind.RETRY, error=BOOM, delay_s=30.0)
     leader.settle()
-    assert line_of(rig, "a") == "later"
+    assert line_of(rig, "a") == GATE_LATER
     assert [run.end for run in rig.record("a").history] == ["retry"], "an operator did nothing"
     rig.clock.advance(61)
     rig.store.promote_due(rig.epoch, 100)
@@ -263,35 +313,35 @@ def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Lead
     rig.succeed(session, rig.run_one(session))
     leader.settle()
     assert {one: line_of(rig, one) for one in ("p1", "p2", "p3", "b")} == {
-        "p1": "q:paused", "p2": "q:paused", "p3": "q:paused", "b": LET_IN}
+        "p1": f"{RESTS}paused", "p2": f"{RESTS}paused", "p3": f"{RESTS}paused", "b": LET_IN}
     rig.store.set_paused("paused", paused=False)
     rig.succeed(session, rig.run_one(session))
     rig.clock.advance(10)
     leader.settle()
-    assert (rig.state("p1"), line_of(rig, "p2")) == (S.READY, "k:k")
+    assert (rig.state("p1"), line_of(rig, "p2")) == (S.READY, f"{KEY}k")
 
 
 def test_lines_are_read_in_their_order_and_a_new_leader_knows_them(rig: Rig):
     rig.store.push(limited("a", "b", "c", "d"))
     places = {"a": 3, "b": 1, "c": 2}
-    steps = [step_of(rig, job_id, "k:x", place) for job_id, place in places.items()]
-    rig.store.advance_gates(rig.epoch, [], [*steps, step_of(rig, "d", LET_IN, 0, GateAct.LET_IN)], {"x": b"spent"})
-    assert [row.id for row in rig.store.in_line("k:x", 2)] == ["b", "c"]
-    assert rig.store.in_line("k:other", 2) == ()
+    steps = [step_of(rig, job_id, f"{KEY}x", place) for job_id, place in places.items()]
+    advance(rig, *steps, step_of(rig, "d", LET_IN), spent={"x": b"spent"})
+    assert [row.id for row in rig.store.in_line(f"{KEY}x", 2)] == ["b", "c"]
+    assert rig.store.in_line(f"{KEY}other", 2) == ()
     view = rig.store.gates(rig.epoch)
-    assert ([row.id for row in view.let_in], view.lines) == (["d"], {"k:x": 3})
+    assert ([row.id for row in view.let_in], view.lines) == (["d"], {f"{KEY}x": 3})
     assert view.keys == (KeyRow("x", None, b"spent"),)
     assert rig.store.key_limits() == view.keys
 
 
 def test_an_id_that_was_purged_and_is_pushed_again_stands_in_its_new_line_alone(rig: Rig):
     rig.store.push(limited("a"))
-    old = step_of(rig, "a", "k:old", 1)
-    rig.store.advance_gates(rig.epoch, [], [old], {})
+    advance(rig, step_of(rig, "a", f"{KEY}old", 1))
+    old = step_of(rig, "a", LET_IN)
     rig.store.purge("q")
     rig.store.push(limited("a"))
-    assert (rig.store.in_line("k:old", 9), sum(rig.store.gates(rig.epoch).lines.values())) == ((), 1)
-    assert not rig.store.advance_gates(rig.epoch, [], [old], {}).moved
+    assert (rig.store.in_line(f"{KEY}old", 9), sum(rig.store.gates(rig.epoch).lines.values())) == ((), 1)
+    assert not advance(rig, old).moved
 
 
 def test_a_deposed_leader_lets_nobody_in(rig: Rig):
@@ -299,7 +349,7 @@ def test_a_deposed_leader_lets_nobody_in(rig: Rig):
     with pytest.raises(StaleEpoch):
         rig.store.gates(old)
     with pytest.raises(StaleEpoch):
-        rig.store.advance_gates(old, [], [], {})
+        rig.store.advance_gates(old, 0, [], [], {})
 
 
 def test_a_share_for_each_tenant(rig: Rig, leader: Leader):

@@ -32,7 +32,7 @@ from storeoperators import OperatorActs
 from storeplaces import PLACES, rigs
 
 from callboard.core.errors import QueueFull, SessionEnded, StaleEpoch, TermRefused
-from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.shelves import shelf_line
 from callboard.core.leading.surveys import Kept, merge
 from callboard.core.records import (
     Assignment,
@@ -168,7 +168,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
     def shelf(self, draw: Draw) -> None:
         queues = [queue for queue in QUEUES if self.model.on_shelf(queue)]
         session, queue, count = self.session(draw), draw(st.sampled_from(queues * 3 + [*QUEUES])), draw(COUNTS)
-        plan = Plan(shelved=(ShelfAssignment(session, queue, queue, shelf_ms(queue, "app.work"), count),))
+        plan = Plan(shelved=(ShelfAssignment(session, queue, queue, shelf_line(queue, "app.work"), count),))
         expected = self.model.choose_shelf(session, queue, count)
         self.given(plan, session, expected, run=False)
         for one in expected:
@@ -300,8 +300,8 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         one = self.model.jobs.get(run.id)
         if kind is OutcomeKind.NOT_KNOWN and one is not None:
             kind = OutcomeKind.SNOOZED if one.losses >= 2 else kind
-            delay_s = delay_s if one.losses >= 2 else shelf_ms(one.new.queue, one.new.name) / 1000
-        return Outcome(run, kind, delay_s, BOOM, draw(RESULTS))
+        shelf = shelf_line("q" if one is None else one.new.queue, "app.work")
+        return Outcome(run, kind, delay_s, BOOM, draw(RESULTS), shelf=shelf)
 
     def finish_all(self, session: int, outcomes: list[Outcome]) -> None:
         """Send a batch of outcomes."""

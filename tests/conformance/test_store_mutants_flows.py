@@ -80,12 +80,12 @@ def any_move(patch: Patch) -> None:
 
 def telling(found: Any) -> Any:
     """The rule of what is news, without jobs that wait for their keys again."""
-    return lambda *job: job[-1] is not JobState.WAITING and found(*job)
+    return lambda *job, flow: job[-1] is not JobState.WAITING and found(*job, flow=flow)
 
 
 RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "1: the end of a job is news": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
-        "memory": replaced(table, "tells", lambda _id, _due, was, _to: was is None),
+        "memory": replaced(table, "tells", lambda _id, was, _to, flow: was is None and flow),
         "sqlite": replaced(changes, "MEMBER", "?"),
         "redis": in_lua("change", "NEWS[#NEWS + 1] = r.news", ""),
     }),
@@ -168,8 +168,9 @@ def expect_caught(check: Check, place: str, plant: Plant, folder: Path, patch: P
 
 
 def act_forgotten(patch: Patch) -> None:
-    """The next act is decided though the last one got no answer."""
+    """The next act is decided though the last one got no answer, and that one is still heeded."""
     patch.setattr(leading.Gating, "_answered", lambda _self, act: act())
+    without(memory_notes, expects=())(patch)
 
 
 def refusals_not_noticed(patch: Patch) -> None:
@@ -177,7 +178,7 @@ def refusals_not_noticed(patch: Patch) -> None:
     answered = leading.Gating._answered
 
     def mutant(self: Any, act: Any) -> Any:
-        return answered(self, act)._replace(moved=frozenset(step.id for step in act.args[2]))
+        return answered(self, act)._replace(moved=frozenset(step.row.id for step in act.args[3]))
 
     patch.setattr(leading.Gating, "_answered", mutant)
 

@@ -15,8 +15,7 @@ from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow, QueueRow
 from callboard.backends.store.memory.table import Table
 from callboard.backends.store.memory.unique import UniqueKeys
-from callboard.core.leading.shelves import SHELVES_FROM_MS
-from callboard.core.lifecycle import HELD, Due, Event
+from callboard.core.lifecycle import HELD, Event
 from callboard.core.records import JobState, OutcomeKind, TermClaim, UniqueUntil
 
 if TYPE_CHECKING:
@@ -212,14 +211,12 @@ def not_known_is_handed_back(patch: Patch) -> None:
 
 def shelves_are_delays(patch: Patch) -> None:
     """What is on a shelf is found there no more."""
-    patch.setattr(table, "shelved", lambda _due_ms: False)
+    patch.setattr(table, "shelved", lambda _line: False)
 
 
 def one_shelf_for_all(patch: Patch) -> None:
     """Whatever the name is, it is one shelf."""
-    due_ms = table.due_ms
-    patch.setattr(table, "due_ms", lambda due, now_ms, delay_s: (
-        SHELVES_FROM_MS if due is Due.SHELF else due_ms(due, now_ms, delay_s)))
+    patch.setattr(nodes, "Spot", lambda _line, place: table.Spot("/shelf all", place))
 
 
 PLANTED: dict[str, list[Plant]] = {

@@ -183,7 +183,7 @@ def test_moves_follow_the_lifecycle_and_leave_alone_what_runs(rig):
     rig.push("runs", "stops")
     rig.run(session, 2)
     rig.push("ready")
-    rig.push("begins", "later", "fails", delay_s=FOR_OTHERS_S)
+    rig.push("begins", "later", "fails", waits=True)
     noted = rig.store.note([Change(moves=[
         Move("runs", Event.CANCEL), Move("stops", Event.CANCEL, stops=True), Move("ready", Event.BEGIN),
         Move("none", Event.CANCEL), Move("begins", Event.BEGIN), Move("begins", Event.CANCEL),

@@ -10,7 +10,7 @@ from storekit import WAIT_S, Rig, claim, held, ids
 from callboard.actors.shelving import with_needs
 from callboard.core.defining.needs import mark as mark_of
 from callboard.core.errors import StaleEpoch
-from callboard.core.leading.shelves import digest, shelf_ms, takes, unknown
+from callboard.core.leading.shelves import digest, shelf_line, takes, unknown
 from callboard.core.records import (
     Assignment,
     CancelResult,
@@ -27,7 +27,7 @@ from callboard.core.records import (
 from callboard.core.storing.seals import UNSEALED, mark
 
 NAME = "app.work"
-SHELF_MS = shelf_ms("q", NAME)
+SHELF = shelf_line("q", NAME)
 
 
 def check_nobody_else_is_given_it(rig: Rig) -> None:
@@ -43,7 +43,7 @@ def check_nobody_else_is_given_it(rig: Rig) -> None:
     assert rig.assign(old, 5).assigned == {}
     new = rig.node("new", known=(NAME,))
     assert rig.store.shelves() == Shelves(
-        (Shelf("q", NAME, SHELF_MS, 1),), {old: frozenset({digest("other")}), new: frozenset({digest(NAME)})})
+        (Shelf("q", NAME, SHELF, 1),), {old: frozenset({digest("other")}), new: frozenset({digest(NAME)})})
     assert rig.unshelve(new).assigned == {new: 1}
     assert rig.store.shelves() == Shelves()
     (job,) = rig.take(new)
@@ -67,9 +67,9 @@ def check_a_shelf_is_of_one_queue_and_one_name(rig: Rig) -> None:
     rig.push("c", queue="r", name="one")
     old = rig.node("old", "q", "r")
     rig.shelve(old, *rig.get(old, 3), *rig.get(old, 1, "r"))
-    found = {(shelf.queue, shelf.name, shelf.shelf_ms, shelf.jobs) for shelf in rig.store.shelves().shelves}
-    assert found == {("q", "one", shelf_ms("q", "one"), 2), ("q", "two", shelf_ms("q", "two"), 1),
-                     ("r", "one", shelf_ms("r", "one"), 1)}
+    found = {(shelf.queue, shelf.name, shelf.line, shelf.jobs) for shelf in rig.store.shelves().shelves}
+    assert found == {("q", "one", shelf_line("q", "one"), 2), ("q", "two", shelf_line("q", "two"), 1),
+                     ("r", "one", shelf_line("r", "one"), 1)}
     assert rig.unshelve(old, 5, "q", "none").assigned == {}
     assert rig.unshelve(old, 5, "q", "two").assigned == {old: 1}
     assert ids(rig.take(old)) == ["b"]
@@ -113,7 +113,7 @@ def test_an_old_leader_gives_nothing_from_a_shelf(rig: Rig):
     rig.shelve(session, rig.get_one(session))
     old = rig.depose()
     with pytest.raises(StaleEpoch):
-        rig.store.assign(old, Plan(shelved=(ShelfAssignment(session, "q", "q", SHELF_MS, 1),)))
+        rig.store.assign(old, Plan(shelved=(ShelfAssignment(session, "q", "q", SHELF, 1),)))
     assert rig.state("a") is JobState.DELAYED
 
 
@@ -124,7 +124,7 @@ def test_the_same_report_again_is_one_success_and_a_stale_one_changes_nothing(ri
     rig.shelve(session, job)
     rig.shelve(session, job)
     rig.unshelve(session)
-    receipt = rig.store.finish(session, [Outcome(held(job), OutcomeKind.NOT_KNOWN, SHELF_MS / 1000)])
+    receipt = rig.store.finish(session, [Outcome(held(job), OutcomeKind.NOT_KNOWN, shelf=SHELF)])
     assert receipt.stale == (held(job),)
     assert rig.state("a") is JobState.ASSIGNED
 
@@ -140,7 +140,7 @@ def test_from_a_shelf_a_job_goes_back_to_the_ready_ones_in_its_turn(rig: Rig):
     rig.unshelve(doomed)
     assert rig.end(doomed) == Released(1, 0)
     assert rig.state("a") is JobState.READY
-    assert rig.record("a").due_ms < SHELF_MS
+    assert rig.record("a").line == "q"
     rig.clock.advance(1.0)
     rig.push("c")
     assert ids(rig.get(old, 3)) == ["b", "a", "c"], "its turn is by when a node was found that knows it"
@@ -200,7 +200,7 @@ def test_what_comes_from_a_shelf_is_taken_by_its_own_node(rig: Rig):
     rig.push("b")
     rung = threading.Event()
     bell = rig.store.listen(f"session-{session}", rung.set)
-    plan = Plan((Assignment(session, "q", "q", 1),), shelved=(ShelfAssignment(session, "q", "q", SHELF_MS, 1),))
+    plan = Plan((Assignment(session, "q", "q", 1),), shelved=(ShelfAssignment(session, "q", "q", SHELF, 1),))
     receipt = rig.store.assign(rig.epoch, plan, session)
     assert (receipt.assigned, ids(receipt.taken)) == ({session: 2}, ["b"])
     assert rung.wait(WAIT_S), "the node hears of it"
@@ -223,8 +223,8 @@ def test_a_job_that_was_not_opened_waits_for_who_has_its_key(rig: Rig):
     rig.push("a")
     needs = mark(b"new!")
     old = rig.node("old", known=(NAME, UNSEALED))
-    shelf = shelf_ms("q", NAME, needs)
-    rig.store.finish(old, [Outcome(held(rig.get_one(old)), OutcomeKind.NOT_KNOWN, shelf / 1000)])
+    shelf = shelf_line("q", NAME, needs)
+    rig.store.finish(old, [Outcome(held(rig.get_one(old)), OutcomeKind.NOT_KNOWN, shelf=shelf)])
     new = rig.node("new", known=(NAME, needs))
     assert rig.store.shelves() == Shelves((Shelf("q", NAME, shelf, 1),), {
         old: frozenset({digest(NAME), UNSEALED}), new: frozenset({digest(NAME), needs})})
@@ -237,15 +237,15 @@ def test_one_of_the_jobs_tells_what_their_arguments_need(rig: Rig):
     """Where no node's function takes them; jobs on other shelves are not asked."""
     rig.store.push([NewJob(one, NAME, "q", b"\x81\xa1a\x81\xa8language\xa2en") for one in "abc"])
     old = rig.node("old", known=(NAME, mark_of(NAME, "order")))
-    needs = {name: shelf_ms("q", NAME, mark_of(NAME, name)) for name in ("language", "other")}
+    needs = {name: shelf_line("q", NAME, mark_of(NAME, name)) for name in ("language", "other")}
     first, second, third = rig.get(old, 3)
     rig.shelve(old, third)
-    rig.store.finish(old, [Outcome(held(first), OutcomeKind.NOT_KNOWN, needs["language"] / 1000),
-                           Outcome(held(second), OutcomeKind.NOT_KNOWN, needs["other"] / 1000)])
+    rig.store.finish(old, [Outcome(held(first), OutcomeKind.NOT_KNOWN, shelf=needs["language"]),
+                           Outcome(held(second), OutcomeKind.NOT_KNOWN, shelf=needs["other"])])
     found = with_needs(rig.store, rig.store.shelves(), rig.store.sessions())
-    assert {shelf.shelf_ms: shelf.need for shelf in found.shelves} == {
-        SHELF_MS: "", needs["language"]: "language", needs["other"]: ""}
-    assert [shelf.shelf_ms for shelf in unknown(found, rig.store.sessions())] == sorted(needs.values())
+    assert {shelf.line: shelf.need for shelf in found.shelves} == {
+        SHELF: "", needs["language"]: "language", needs["other"]: ""}
+    assert [shelf.line for shelf in unknown(found, rig.store.sessions())] == sorted(needs.values())
     new = rig.node("new", known=(NAME, mark_of(NAME, "language")))
     order = Plan(shelved=(ShelfAssignment(new, "q", "q", needs["language"], 5),))
     assert takes(rig.store.shelves(), new, Shelf("q", NAME, needs["language"], 1))

@@ -205,7 +205,7 @@ class Twins(RuleBasedStateMachine):
             job_id = data.draw(st.sampled_from(members))
             more = step("more", jobs=2)
             more.jobs[:] = bytes([At.WAITS] * 2)
-            jobs = [replace(job(f"{flow_of(job_id)}~more~{place}"), delay_s=WAIT_S) for place in range(2)]
+            jobs = [replace(job(f"{flow_of(job_id)}~more~{place}"), waits=True) for place in range(2)]
             if self.both(lambda twin: twin.store.add_steps(
                     job_id, twin.running[job_id].token, jobs, pack_addition([more]))) is True:
                 self.ids += [one.id for one in jobs if one.id not in self.ids]
@@ -234,7 +234,8 @@ class Twins(RuleBasedStateMachine):
     @invariant()
     def jobs_are_alike(self) -> None:
         self.both(lambda twin: {
-            one.id: (one.state, one.attempts, one.losses, one.doubts, one.due_ms, one.expires_ms, one.error)
+            one.id: (one.state, one.attempts, one.losses, one.doubts, one.due_ms, one.expires_ms, one.error,
+                     one.line, one.place)
             for state in JobState for one in twin.store.jobs(state, None, 1_000)})
         self.both(lambda twin: twin.store.job_states(self.ids))
         self.both(lambda twin: twin.store.counts(["q"]))
@@ -247,9 +248,8 @@ class Twins(RuleBasedStateMachine):
 
     @invariant()
     def lines_are_alike(self) -> None:
-        self.both(lambda twin: unversioned(twin.store.gated(self.ids)))
-        self.both(lambda twin: [unversioned(part) if isinstance(part, tuple) else part
-                                for part in twin.store.gates(twin.rig.epoch)])
+        self.both(lambda twin: sorted(twin.store.holders(self.ids)))
+        self.both(lambda twin: twin.store.gates(twin.rig.epoch)._replace(version=0))
 
 
 def unversioned(rows) -> list:

@@ -21,7 +21,7 @@ from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.core.errorrecord import encode_error
-from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.shelves import shelf_line
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -212,12 +212,12 @@ def test_jobs_from_shelves(counted):
         counted.push(4, queue)
         counted.store.assign(counted.epoch, Plan((Assignment(counted.sessions[0], "p", queue, 4),)))
         taken = counted.store.take(counted.sessions[0], ("q", "r"))
-        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf_ms(queue, name) / 1000)
+        outcomes = [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.NOT_KNOWN, shelf=shelf_line(queue, name))
                     for one in taken]
         assert counted.count(lambda outcomes=outcomes: counted.store.finish(counted.sessions[0], outcomes)) <= 2
     found = []
     assert counted.count(lambda: found.append(counted.store.shelves())) == 1 + 3
-    plan = Plan(shelved=tuple(ShelfAssignment(session, "p", shelf.queue, shelf.shelf_ms, 2)
+    plan = Plan(shelved=tuple(ShelfAssignment(session, "p", shelf.queue, shelf.line, 2)
                               for shelf in found[0].shelves for session in counted.sessions))
     receipts = []
     assert counted.count(lambda: receipts.append(counted.store.assign(counted.epoch, plan))) <= 2

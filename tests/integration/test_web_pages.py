@@ -41,7 +41,7 @@ def fill(store):
     store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED, error=error) for one in taken])
     tick = NewJob(tick_job_id(EVIL, 0), body=body(), **names)
     step = StepPlan(EVIL, (), always=False, many=False, delay_s=0.0, jobs=bytearray([At.OPEN]))
-    store.push([NewJob("flow", FLOW_NAME, names["queue"], pack_body([step], EVIL), delay_s=WAIT_S)])
+    store.push([NewJob("flow", FLOW_NAME, names["queue"], pack_body([step], EVIL), waits=True)])
     store.put_schedule(ScheduleRow(EVIL, "*/5 * * * *", "UTC", "skip", 60.0, tick, 0))
     return {"queue": {"name": names["queue"]}, "job": {"id": "waits"}, "workflow": {"id": "flow"}}
 

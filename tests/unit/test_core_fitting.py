@@ -15,7 +15,7 @@ from callboard.core.body import read_body
 from callboard.core.defining.fitting import InnerCall, refused
 from callboard.core.defining.needs import in_words, is_need, mark, marks
 from callboard.core.leading.awaited import awaited
-from callboard.core.leading.shelves import DIGEST_CHARS, pack_known, shelf_ms, unpack_known
+from callboard.core.leading.shelves import DIGEST_CHARS, pack_known, shelf_line, unpack_known
 from callboard.core.records import JobRecord, JobState
 from callboard.core.registry import Registry
 from callboard.core.storing.seals import UNSEALED, is_mark
@@ -139,9 +139,9 @@ def test_a_waiting_job_tells_what_it_needs(pushed, here, more):
     except callboard.QueueError:
         return  # that form does not take them
     need = form(here).lacks(read_body(job.body))
-    at_ms = shelf_ms("q", "~invoice", mark("invoice", need)) if need else shelf_ms("q", "~invoice")
-    record = JobRecord("a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, at_ms, None, None, None, job.body, None,
-                       stored_name="~invoice")
+    line = shelf_line("q", "invoice", mark("invoice", need) if need else "")
+    record = JobRecord("a", "invoice", "q", JobState.DELAYED, 0, 0, 0, None, 0, 0, None, None, None, job.body, None,
+                       line=line)
     assert awaited(record) == need
     assert awaited(record._replace(body=b"\xc1")) == ""
 

@@ -9,8 +9,9 @@ import pytest
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.gatewords import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
-from callboard.core.limits.lines import Joined, first_line
-from callboard.core.records import GONE, LATER, LET_IN, OUTSIDE, GatedRow, GateView, JobState, KeyLimit, KeyRow
+from callboard.core.limits.lines import KEY, RESTS, Joined, first_line
+from callboard.core.records import GONE, LET_IN, GatedRow, GateView, JobState, KeyLimit, KeyRow
+from callboard.core.storing.lines import GATE_LATER
 
 S = JobState
 
@@ -32,7 +33,7 @@ class Place:
         for job_id in job_ids:
             self.now_ms += 1
             line, place = first_line(about, 0)
-            self.rows[job_id] = GatedRow(job_id, 0, line, self.now_ms + place, about)
+            self.rows[job_id] = GatedRow(job_id, line, self.now_ms + place, about)
             self.gates.join(Joined(1, self.now_ms + place, line))
         self.go_on()
 
@@ -48,14 +49,14 @@ class Place:
 
     def apply(self, steps):
         for step in steps:
-            row = self.rows[step.id]
-            assert row.version == step.version
-            self.rows[step.id] = row._replace(version=row.version + 1, line=step.line, place=step.place)
+            row = self.rows[step.row.id]
+            assert row == step.row
+            self.rows[row.id] = row._replace(line=step.line, place=step.place)
             if step.line == LET_IN:
-                self.began.append(step.id)
+                self.began.append(row.id)
                 self.instants.append(self.now_ms)
             if step.line == GONE:
-                del self.rows[step.id]
+                del self.rows[row.id]
 
     def go_on(self):
         for _ in range(1_000):
@@ -83,7 +84,7 @@ def test_a_key_lets_so_many_run_and_the_others_wait_in_their_order():
     place.push("urgent", keys=["stripe"], priority=5)
     place.push("other", keys=["mail"])
     assert place.began == ["a", "b", "other"]
-    assert place.lines()["k:stripe"] == ["urgent", "c", "d"]
+    assert place.lines()[f"{KEY}stripe"] == ["urgent", "c", "d"]
     place.end("b")
     place.end("a")
     assert place.began[3:] == ["urgent", "c"]
@@ -103,7 +104,7 @@ def test_all_its_keys_or_none():
     place.push("b", keys=["two"])
     assert place.began == ["a", "b"], "who waits for one key holds no other"
     place.end("a")
-    assert place.lines() == {LET_IN: ["b"], "k:two": ["ab"]}
+    assert place.lines() == {LET_IN: ["b"], f"{KEY}two": ["ab"]}
     place.end("b")
     assert place.began[-1] == "ab"
     place.push("c", keys=["one"])
@@ -120,7 +121,7 @@ def test_who_waits_for_another_attempt_gives_its_keys_back_and_who_begins_at_onc
     place.tell("a", S.DELAYED, due_ms)
     place.go_on()
     assert place.began == ["a", "b"]
-    assert place.lines()[LATER] == ["a"]
+    assert place.lines()[GATE_LATER] == ["a"]
     assert place.gates.next_ms(place.now_ms) == due_ms
     place.end("b")
     assert place.began == ["a", "b"]
@@ -129,28 +130,19 @@ def test_who_waits_for_another_attempt_gives_its_keys_back_and_who_begins_at_onc
     assert place.began == ["a", "b", "a"]
 
 
-def test_a_failed_job_may_be_let_in_again_and_one_that_is_over_is_forgotten():
-    place = Place()
-    place.push("a", "b", keys=["k"])
-    place.end("a", state=S.FAILED)
-    assert place.rows["a"].line == OUTSIDE
-    assert place.began == ["a", "b"]
-    place.tell("a", S.WAITING)
-    assert place.lines()["k:k"] == ["a"]
-    place.end("a", state=S.CANCELLED)
-    place.end("b")
-    assert place.rows == {}
-    assert place.gates.inside == ()
-
-
-def test_who_is_retried_waits_again_though_nobody_told_that_it_had_failed():
-    place = Place()
-    place.push("a", "b", keys=["k"])
-    place.tell("a", S.WAITING)
-    assert place.began == ["a"], "this may be old news"
-    place.apply([place.gates.asks_again(place.rows["a"], place.now_ms)])
+def test_who_is_retried_waits_until_its_end_is_heard():
+    place = Place(k=KeyLimit(running=2))
+    place.push("a", keys=["k"])
+    held = place.rows["a"]
+    place.rows["a"] = held._replace(line=GATE_LATER, place=place.now_ms)
+    place.gates.join(Joined(1, place.now_ms, GATE_LATER))
+    place.go_on()
+    assert place.began == ["a"]
+    assert place.gates.heard(held, S.FAILED, 0, place.now_ms).line == GONE
+    place.go_on()
     assert place.began == ["a", "a"]
-    assert place.lines() == {LET_IN: ["a"], "k:k": ["b"]}
+    place.end("a")
+    assert place.gates.empty
 
 
 @pytest.mark.parametrize("rate", [1, 7, 50])
@@ -184,7 +176,7 @@ def test_who_could_not_begin_anyway_waits_without_its_keys():
     place.push("b", queue="paused", keys=["k"])
     place.push("c", keys=["k"])
     assert place.began == ["c"]
-    assert place.lines() == {"q:paused": ["b"], "q:unserved": ["a"], LET_IN: ["c"]}
+    assert place.lines() == {f"{RESTS}paused": ["b"], f"{RESTS}unserved": ["a"], LET_IN: ["c"]}
     assert place.gates.next_ms(place.now_ms) == place.now_ms + 1_000
     place.slots = {"q": 5, "paused": 1}
     place.go_on()
@@ -281,7 +273,7 @@ def test_what_it_waits_for_is_said_in_a_sentence():
     def told(job_id, *, throttled=False):
         keys = [KeyRow("api", KeyLimit(rate=1, per_s=60.0), spent["api"]),
                 KeyRow("stripe", KeyLimit(running=1), spent["stripe"] if throttled else b"")]
-        return told_in_line(InLine(place.rows[job_id], keys, 1), place.now_ms)
+        return told_in_line(InLine(*place.rows[job_id][1:3], keys, 1), place.now_ms)
 
     assert told("c")[0] == "key"
     assert told("c")[1].startswith("key stripe lets 1 run at once, and so many do; `callboard limit --key stripe")
@@ -289,6 +281,7 @@ def test_what_it_waits_for_is_said_in_a_sentence():
     assert "key api lets 1 begin in 60 s; the next one begins in" in told("e")[1]
     assert told("t15")[0] == "tenant"
     assert "tenant acme" in told("t15")[1]
-    place.rows["x"] = GatedRow("x", 0, LATER, place.now_ms + 9_000, b"")
+    place.rows["x"] = GatedRow("x", GATE_LATER, place.now_ms + 9_000, b"")
     assert told("x")[1].startswith("it may begin in 9.0 s")
-    assert told("a")[0] == "next"
+    place.rows["x"] = GatedRow("x", GATE_LATER, place.now_ms, b"")
+    assert told("x")[0] == "next"

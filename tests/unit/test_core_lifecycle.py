@@ -168,7 +168,7 @@ def test_no_way_through_the_table_loses_more_nodes_than_are_allowed(step, ends, 
         assert then is not None
         attempts, losses = charged(then.charge, attempts, losses)
         step = step if then.step is None else then.step
-        state = landing(then.to, 1.0)
+        state = landing(then, 1.0)
         assert losses <= LOSSES_MAX
         assert attempts <= len(ends)
         assert (losses == LOSSES_MAX) <= (state is JobState.FAILED)
@@ -190,6 +190,9 @@ def test_the_number_of_an_attempt():
 
 
 def test_no_delay_is_no_waiting():
-    assert landing(JobState.DELAYED, 0.0) is JobState.READY
-    assert landing(JobState.DELAYED, 0.001) is JobState.DELAYED
-    assert landing(JobState.FAILED, 0.0) is JobState.FAILED
+    retry, shelve, fail = (transition(JobState.RUNNING, Step.HANDLE, one)
+                           for one in (Event.RETRY, Event.SHELVE, Event.FAIL))
+    assert landing(retry, 0.0) is JobState.READY
+    assert landing(retry, 0.001) is JobState.DELAYED
+    assert landing(shelve, 0.0) is JobState.DELAYED
+    assert landing(fail, 0.0) is JobState.FAILED

@@ -5,14 +5,12 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.checks import DELAY_MAX_S
 from callboard.core.leading.shelves import (
     KNOWN_MAX,
-    SHELVES_FROM_MS,
     digest,
     missing,
     pack_known,
-    shelf_ms,
+    shelf_line,
     shelved,
     unknown,
     unpack_known,
@@ -38,7 +36,7 @@ def view(number, *, queue="q", slots=2, capacity=4, held=0, draining=False, isol
 
 
 def shelf(name="new", jobs=3, queue="q", *, paused=False):
-    return Shelf(queue, name, shelf_ms(queue, name), jobs, paused)
+    return Shelf(queue, name, shelf_line(queue, name), jobs, paused)
 
 
 def shelves(*found, **known):
@@ -58,7 +56,7 @@ def test_only_who_knows_the_name_gets_it():
     assert give(found, view(1)) == ({}, False)
     assert give(found, view(3)) == ({}, False), "of a session that registered nothing, nothing is known"
     plan, _ = unshelve(found, [view(2)], frozenset(), max_batch=100)
-    assert plan.shelved == (ShelfAssignment(SessionId(2), "q", "q", shelf_ms("q", "new"), 3),)
+    assert plan.shelved == (ShelfAssignment(SessionId(2), "q", "q", shelf_line("q", "new"), 3),)
 
 
 def test_only_who_serves_the_queue_and_is_open_gets_it():
@@ -80,7 +78,7 @@ def test_what_has_no_room_waits_and_is_looked_for_again():
 def test_two_shelves_share_one_room():
     found = shelves(shelf("a", 3), shelf("b", 3), s1=("a", "b"))
     plan, more = unshelve(found, [view(1)], frozenset(), max_batch=100)
-    assert [(one.shelf_ms, one.jobs) for one in plan.shelved] == [(shelf_ms("q", "a"), 3), (shelf_ms("q", "b"), 1)]
+    assert [(one.line, one.jobs) for one in plan.shelved] == [(shelf_line("q", "a"), 3), (shelf_line("q", "b"), 1)]
     assert more
 
 
@@ -94,7 +92,7 @@ def test_never_more_than_there_is(waiting, nodes, max_batch):
     plan, _ = unshelve(found, views, frozenset(), max_batch=max_batch)
     assert sum(one.jobs for one in plan.shelved) <= max_batch
     for one in found.shelves:
-        orders = [order for order in plan.shelved if order.shelf_ms == one.shelf_ms]
+        orders = [order for order in plan.shelved if order.line == one.line]
         assert sum(order.jobs for order in orders) <= one.jobs
         assert all(digest(one.name) in found.known[order.session] for order in orders)
     for each in views:
@@ -111,7 +109,7 @@ def test_a_shelf_that_nobody_can_empty_is_named():
 def test_what_is_sealed_goes_to_who_knows_it_and_has_its_key():
     """A shelf of jobs that only some nodes can open; a session that knows the name alone gets none."""
     needs = mark(b"new!")
-    found = Shelves((Shelf("q", "new", shelf_ms("q", "new", needs), 3),), {
+    found = Shelves((Shelf("q", "new", shelf_line("q", "new", needs), 3),), {
         SessionId(1): frozenset({digest("new"), UNSEALED, mark(b"old!")}),
         SessionId(2): frozenset({digest("new"), needs}), SessionId(3): frozenset({needs})})
     assert give(found, view(1), view(3)) == ({}, False)
@@ -127,11 +125,10 @@ def test_a_session_registers_its_keys_however_many_names_it_knows():
     assert len(known) == KNOWN_MAX
 
 
-def test_no_delay_is_a_shelf():
-    assert not shelved(1_800_000_000_000 + round(DELAY_MAX_S * 1000))
-    assert shelved(shelf_ms("q", "name"))
-    assert SHELVES_FROM_MS <= shelf_ms("", "") < SHELVES_FROM_MS + (1 << 40)
-    assert len({shelf_ms("a", "b"), shelf_ms("ab", ""), shelf_ms("b", "a")}) == 3
+def test_each_queue_and_name_has_a_shelf():
+    assert not any(map(shelved, ["shelf", "/later", ""]))
+    assert shelved(shelf_line("q", "name"))
+    assert len({shelf_line("a", "b"), shelf_line("ab", ""), shelf_line("b", "a")}) == 3
 
 
 @given(st.sets(st.text(max_size=20).filter(lambda name: not is_mark(name)), max_size=20))

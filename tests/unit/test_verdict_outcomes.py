@@ -19,7 +19,7 @@ from callboard.core.errorrecord import (
     error_record,
 )
 from callboard.core.errors import CodecError
-from callboard.core.leading.shelves import shelf_ms
+from callboard.core.leading.shelves import shelf_line
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob, Token
 from callboard.core.running.runs import EndKind, RunEnd
 from callboard.core.running.verdict import QueueDefaults, outcome_of
@@ -213,7 +213,7 @@ def test_what_ended_an_at_most_once_job_from_outside_is_a_loss_and_what_an_opera
 def test_arguments_that_do_not_fit_wait_for_a_node_that_takes_them(once):
     unfit, needs = job(3)._replace(at_most_once=once), mark("work", "language")
     assert verdict(EndKind.RAISED, unfit, error=BOOM, permanent=True, result=needs.encode()) == Outcome(
-        HELD, OutcomeKind.NOT_KNOWN, shelf_ms(unfit.queue, unfit.name, needs) / 1000)
+        HELD, OutcomeKind.NOT_KNOWN, shelf=shelf_line(unfit.queue, unfit.name, needs))
 
 
 @pytest.mark.parametrize("step", list(Step))
@@ -221,7 +221,7 @@ def test_arguments_that_do_not_fit_wait_for_a_node_that_takes_them(once):
 def test_what_the_app_does_not_define_is_put_on_its_shelf_uncharged(step, once):
     unknown = job(3, step=step)._replace(at_most_once=once, losses=1)
     assert verdict(EndKind.UNKNOWN_JOB, unknown) == Outcome(
-        HELD, OutcomeKind.NOT_KNOWN, shelf_ms(unknown.queue, unknown.name) / 1000)
+        HELD, OutcomeKind.NOT_KNOWN, shelf=shelf_line(unknown.queue, unknown.name))
 
 
 def test_what_must_run_alone_and_the_app_does_not_define_comes_again_after_a_while():

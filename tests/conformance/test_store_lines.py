@@ -1,0 +1,111 @@
+"""Whoever waits stands in one line, which says what it waits for; what a run leaves in notes goes with its job."""
+
+from __future__ import annotations
+
+import pytest
+from storekit import BOOM, Rig, held, job
+
+from callboard.core.errors import InvalidArgument
+from callboard.core.leading.shelves import shelf_line
+from callboard.core.lifecycle import Event
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.limits.lines import KEY, TENANT
+from callboard.core.notes.runs import OF_A_JOB, put_steps
+from callboard.core.notes.values import Change, InLine, Move
+from callboard.core.records import Front, JobState, OutcomeKind, Progress
+from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storing.lines import ALONE, FLOW, FOR_GATE, GATE_LATER, LATER, STEP, state_in
+
+KEYED = pack_about(About("q", ("k",), None, 0))
+
+
+def where(rig: Rig, job_id: str) -> tuple[str, int]:
+    """Its line, and when it is due."""
+    found = rig.record(job_id)
+    assert not found.line or found.state is state_in(found.line)
+    assert not found.line or job_id in [one.id for one in rig.store.lines([Front(found.line, 100)]).fronts[0]]
+    return found.line, found.due_ms
+
+
+def test_a_new_job_stands_in_the_line_of_what_it_waits_for(rig: Rig):
+    now_ms = rig.store.store_now_ms()
+    rig.store.push([job("ready"), job("later", delay_s=5.0), job("f", name=FLOW_NAME), job("f~a", waits=True),
+                    job("f~b", gate=KEYED), job("keyed", gate=KEYED), job("both", gate=KEYED, delay_s=5.0)])
+    assert {one: where(rig, one) for one in ("ready", "later", "f", "f~a", "f~b", "keyed", "both")} == {
+        "ready": ("q", now_ms), "later": (LATER, now_ms + 5_000), "f": (f"{FLOW}q", 0), "f~a": (f"{STEP}q", 0),
+        "f~b": (f"{STEP}q", 0), "keyed": (f"{KEY}k", 0), "both": (GATE_LATER, 0)}
+    assert rig.record("both").place == now_ms + 5_000
+    assert {rig.record(one).name for one in ("f~a", "keyed")} == {rig.record("keyed").stored_name} == {"app.work"}
+
+
+def test_a_job_that_is_held_or_has_ended_stands_in_no_line(rig: Rig):
+    rig.push("a")
+    now_ms, session = rig.store.store_now_ms(), rig.node()
+    found = rig.run_one(session)
+    assert where(rig, "a") == ("", now_ms)
+    rig.succeed(session, found)
+    assert where(rig, "a") == ("", now_ms)
+    assert rig.store.lines([Front("q", 9)]).fronts == ((),)
+
+
+def test_shelves_and_those_that_run_alone_have_lines_of_their_own(rig: Rig):
+    rig.push("unknown", "poison")
+    session = rig.node()
+    rig.shelve(session, rig.get_one(session))
+    for _ in range(2):
+        rig.succeed(session, rig.run_one(session), OutcomeKind.LOST, error=BOOM)
+    assert where(rig, "unknown") == (shelf_line("q", "app.work"), 0)
+    assert where(rig, "poison")[0] == f"{ALONE}q"
+
+
+def test_a_step_with_keys_asks_once_however_often_it_is_told_to_begin(rig: Rig):
+    rig.store.push([job("f~a", gate=KEYED)])
+    begin = [Change(moves=[Move("f~a", Event.BEGIN, 5.0, needed=True)])]
+    assert rig.store.note(begin, rig.epoch).done == (True,)
+    assert (rig.record("f~a").line, rig.record("f~a").place) == (GATE_LATER, rig.store.store_now_ms() + 5_000)
+    assert rig.store.note(begin, rig.epoch).done == (False,)
+
+
+def test_lines_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
+    names = ["acme", "Acme", "acme x", "äcme", "a" * 100]
+    rig.store.push([job(f"j{n}", gate=pack_about(About("q", (), Tenant(name), 0))) for n, name in enumerate(names)])
+    rig.push("ready")
+    found = rig.store.lines([Front(f"{TENANT}q {name}", 9) for name in names], lengths_of=FOR_GATE)
+    assert [[one.id for one in front] for front in found.fronts] == [[f"j{n}"] for n in range(len(names))]
+    assert found.lengths == {f"{TENANT}q {name}": 1 for name in names}
+    assert rig.store.lines([]) == ((), {})
+
+
+def test_nobody_is_put_back_into_a_line_that_is_no_gates(rig: Rig):
+    rig.push("a")
+    with pytest.raises(InvalidArgument, match="no job can wait to be let in"):
+        rig.store.note([Change(moves=[Move("a", Event.STAND_BACK, line="other")])])
+    assert rig.state("a") is JobState.READY
+
+
+@pytest.mark.parametrize("how", ["pruned", "purged", "forgotten"])
+@pytest.mark.parametrize("said", ["meanwhile", "at its end"])
+def test_the_notes_of_a_run_go_with_its_job(rig: Rig, how: str, said: str):
+    rig.push("a", "other")
+    session = rig.node()
+    found, other = rig.run(session, 2)
+    rig.store.remember("other", other.token, b"done")
+    if said == "meanwhile":
+        rig.store.remember("a", found.token, b"done")
+        rig.store.report_progress(session, [Progress(held(found), 0.5)])
+    kind = {"pruned": OutcomeKind.COMPLETED, "purged": OutcomeKind.RETRY, "forgotten": OutcomeKind.FAILED}[how]
+    rig.finish(session, found, kind, progress=(0.9, "") if said == "at its end" else None)
+
+    def notes(job_id: str) -> int:
+        return sum(map(len, rig.store.notes([InLine(one, job_id) for one in OF_A_JOB]).notes))
+
+    assert notes("a") == (2 if said == "meanwhile" else 1)
+    rig.clock.advance(1.0)
+    {"pruned": rig.store.prune_finished, "purged": lambda: rig.store.purge("q"),
+     "forgotten": lambda: rig.store.forget_failed(["a"])}[how]()
+    assert (notes("a"), notes("other")) == (0, 1)
+
+
+def test_only_a_run_puts_the_notes_that_go_with_its_job(rig: Rig):
+    with pytest.raises(InvalidArgument, match="whose run has to put it"):
+        rig.store.note([Change([put_steps("nobody", b"")])])
