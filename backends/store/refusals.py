@@ -144,6 +144,12 @@ def too_old(name: str, *, begun: bool) -> SchemaTooOld:
                         "run `callboard migrate`")
 
 
+def never_released(name: str, version: int) -> StoreError:
+    """The store has a format that only builds between two releases wrote."""
+    return StoreError(f"job store {name}: it has schema version {version}, which was never released and can't be "
+                      "migrated; let the build that wrote it finish its jobs, and begin with an empty store")
+
+
 def too_new(name: str, has: int, known: int) -> SchemaTooNew:
     """A newer version has changed what this one needs."""
     return SchemaTooNew(f"job store {name}: has schema version {has}, this callboard knows {known}; upgrade callboard "

@@ -6,12 +6,14 @@ from typing import Final, NamedTuple
 
 from callboard.backends.store import refusals
 
-SCHEMA_VERSION: Final = 11
+SCHEMA_VERSION: Final = 12
 """Of the tables in schemas/."""
-NEEDS_VERSION: Final = 11
+NEEDS_VERSION: Final = 12
 """The oldest version whose code may work on them. A version that only adds leaves it as it is."""
-UNDER_WAY: Final = 1011
+UNDER_WAY: Final = 1012
 """Stands for that number while `callboard migrate` carries a store over: no version may work on it then."""
+_NEVER_RELEASED: Final = (11, 1011)
+"""A format between two releases, whole and half migrated to: nothing carries it over."""
 
 
 class Versions(NamedTuple):
@@ -35,12 +37,14 @@ def readable_versions(name: str, has: list[object], needs: list[object]) -> Vers
     """The versions from the rows of both tables.
 
     Raises:
-        StoreError: Raised when they are no numbers.
+        StoreError: Raised when they are no numbers, or those of a format that was never released.
         SchemaTooNew: Raised when a newer callboard has changed what this one needs.
     """
     if len(has) != 1 or not str(has[0]).isdecimal() or not all(isinstance(one, int) for one in needs):
         raise refusals.unreadable_version(name)
     found = Versions(int(str(has[0])), int(str(needs[0] if needs else has[0])))
+    if found.has in _NEVER_RELEASED or found.needs in _NEVER_RELEASED:
+        raise refusals.never_released(name, _NEVER_RELEASED[0])
     if found.has > SCHEMA_VERSION and found.needs > SCHEMA_VERSION:
         raise refusals.too_new(name, found.has, SCHEMA_VERSION)
     return found

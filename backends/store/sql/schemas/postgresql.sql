@@ -15,61 +15,99 @@ INSERT INTO callboard_store VALUES (1, {needs}, replace(gen_random_uuid()::text,
 CREATE TABLE callboard_bell (one integer PRIMARY KEY CHECK (one = 1), waiting integer NOT NULL) WITH (fillfactor = 50);
 INSERT INTO callboard_bell VALUES (1, 0);
 
--- The numbers of tokens and of jobs' rows never go back.
-CREATE SEQUENCE callboard_tokens;
-CREATE SEQUENCE callboard_jobs_n;
+-- The numbers of packs and of hands never go back.
+CREATE SEQUENCE callboard_packs_n;
+CREATE SEQUENCE callboard_hands_n;
 
--- States: 0 delayed, 1 ready, 2 assigned, 3 running, 4 completed, 5 failed, 6 cancelled, 7 forgotten.
-CREATE TABLE callboard_jobs (
-    n bigint PRIMARY KEY,
-    epoch bigint, seq bigint, session bigint,
-    rank bigint NOT NULL, due_ms bigint NOT NULL, pushed_ms bigint NOT NULL, finished_ms bigint,
-    timeout_s double precision,
-    priority integer NOT NULL,
-    losses integer NOT NULL DEFAULT 0,
-    attempts integer NOT NULL DEFAULT 0,
-    max_attempts bigint,
-    state smallint NOT NULL CHECK (state BETWEEN 0 AND 7),
-    step smallint NOT NULL DEFAULT 0 CHECK (step BETWEEN 0 AND 1),
-    outcome smallint,
-    cancel smallint NOT NULL DEFAULT 0,
-    has_failed_hook smallint NOT NULL,
-    id text COLLATE "C" NOT NULL,
-    queue text COLLATE "C" NOT NULL,
-    name text COLLATE "C" NOT NULL,
-    unique_key text COLLATE "C",
-    backoff bytea CHECK (backoff IS NULL OR length(backoff) = 32),
-    body bytea NOT NULL,
-    error bytea,
-    doubts integer NOT NULL DEFAULT 0,
-    once smallint NOT NULL DEFAULT 0,
-    unique_until smallint NOT NULL DEFAULT 1,
-    awaited smallint NOT NULL DEFAULT 0,
-    expires_ms bigint,
-    result_ttl_ms bigint NOT NULL DEFAULT 3600000,
-    assigned_ms bigint, taken_ms bigint, started_ms bigint,
-    node text COLLATE "C",
-    progress_fraction double precision, progress_message text, progress_ms bigint,
-    result_until_ms bigint, result bytea,
-    history bytea,
-    remembered bytea
+-- Jobs that were pushed together and are alike but for their ids and bodies; a job pushed alone is a pack of one. Each
+-- job is in exactly one of waits, hands and ends: that is its state.
+--   pack     grows with each push                  id, at   what its jobs' ids begin with, and the place of the first;
+--   due_ms   at the push; 0: at no time                     of a pack of one the job's whole id, and 0
+--   gate     its keys and tenant, if it has some   options  see core/storing/options.py
+--   bodies   of a pack of one the bare body; empty once it is forgotten, or its room was needed
+CREATE TABLE callboard_packs (
+    pack bigint PRIMARY KEY,
+    due_ms bigint NOT NULL, pushed_ms bigint NOT NULL, expires_ms bigint,
+    at integer NOT NULL, jobs integer NOT NULL, priority integer NOT NULL,
+    id text COLLATE "C" NOT NULL, queue text COLLATE "C" NOT NULL, name text COLLATE "C" NOT NULL,
+    unique_key text COLLATE "C", gate bytea, options bytea NOT NULL, bodies bytea NOT NULL
+) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 5000);
+CREATE UNIQUE INDEX callboard_packs_id ON callboard_packs (id, at);
+
+-- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
+-- says what place means in each. While a run that can expire stands here, its pack has a note of kind 'expires' (id:
+-- the pack's number; line: ''; place: the instant).
+CREATE TABLE callboard_waits (
+    place bigint NOT NULL, pack bigint NOT NULL, till integer NOT NULL, first integer NOT NULL,
+    line text COLLATE "C" NOT NULL,
+    PRIMARY KEY (line, place, pack, till)
 ) WITH (
-    autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 5000, autovacuum_vacuum_cost_delay = 0,
-    autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
+    fillfactor = 90, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 5000,
+    autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
 );
-CREATE UNIQUE INDEX callboard_jobs_id ON callboard_jobs (id);
--- Partial indexes keep each hot path as small as what waits on it.
-CREATE INDEX callboard_jobs_ready ON callboard_jobs (queue, rank, n) WHERE state = 1 AND losses < 2;
-CREATE INDEX callboard_jobs_isolated ON callboard_jobs (queue, rank, n) WHERE state = 1 AND losses >= 2;
-CREATE INDEX callboard_jobs_delayed ON callboard_jobs (due_ms, n) WHERE state = 0;
-CREATE INDEX callboard_jobs_held ON callboard_jobs (session, state) WHERE state IN (2, 3);
-CREATE INDEX callboard_jobs_over ON callboard_jobs (state, finished_ms, n) WHERE state >= 4;
-CREATE INDEX callboard_jobs_alone ON callboard_jobs (session) WHERE state IN (2, 3) AND losses >= 2;
-CREATE INDEX callboard_jobs_expires ON callboard_jobs (expires_ms)
-    WHERE expires_ms IS NOT NULL AND state IN (0, 1) AND step = 0;
-CREATE INDEX callboard_jobs_results ON callboard_jobs (result_until_ms) WHERE result IS NOT NULL;
+CREATE UNIQUE INDEX callboard_waits_pack ON callboard_waits (pack, till);
 
--- Which job holds a unique key: the primary key decides a race.
+-- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
+--   pack, first  its first run                     jobs, has   how many it had, and how many have not ended
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark
+--   plain        1: no job of it has a row in lives, a unique key or a gate
+--   alone        1: its job must run alone         parts, over, begun  NULL in a hand of one
+CREATE TABLE callboard_hands (
+    hand bigint PRIMARY KEY,
+    session bigint NOT NULL, epoch bigint NOT NULL, pack bigint NOT NULL,
+    assigned_ms bigint NOT NULL, taken_ms bigint, started_ms bigint,
+    first integer NOT NULL, jobs integer NOT NULL, has integer NOT NULL,
+    plain smallint NOT NULL, alone smallint NOT NULL,
+    queue text COLLATE "C" NOT NULL, pool text COLLATE "C" NOT NULL,
+    parts bytea, over bytea, begun bytea
+) WITH (
+    fillfactor = 50, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 500,
+    autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
+);
+CREATE INDEX callboard_hands_session ON callboard_hands (session);
+CREATE UNIQUE INDEX callboard_hands_pack ON callboard_hands (pack, first);
+CREATE INDEX callboard_hands_alone ON callboard_hands (session) WHERE alone = 1;
+
+-- Runs that ended alike. States: 4 completed, 5 failed, 6 cancelled, 7 forgotten (only the id is known).
+--   freed    1: forgotten by a purge or an operator, so a new job may have the id
+--   epoch, hand, hand_place  the last token of its first job; NULL: it never had one
+--   outcome  what the node said of that run (OutcomeKind), which it may say once more; NULL: it said nothing
+--   node, assigned_ms, taken_ms, started_ms  of that run
+--   results  of a run of one the bare result; NULL, and results_until_ms too, where there is none or it is over
+CREATE TABLE callboard_ends (
+    pack bigint NOT NULL, finished_ms bigint NOT NULL,
+    epoch bigint, hand bigint, assigned_ms bigint, taken_ms bigint, started_ms bigint, results_until_ms bigint,
+    first integer NOT NULL, jobs integer NOT NULL,
+    state smallint NOT NULL CHECK (state BETWEEN 4 AND 7), freed smallint NOT NULL DEFAULT 0,
+    hand_place smallint, outcome smallint,
+    node text COLLATE "C", results bytea,
+    PRIMARY KEY (pack, first)
+) WITH (
+    fillfactor = 100, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 5000,
+    autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
+);
+CREATE INDEX callboard_ends_over ON callboard_ends (state, finished_ms, pack);
+CREATE INDEX callboard_ends_results ON callboard_ends (results_until_ms) WHERE results_until_ms IS NOT NULL;
+
+-- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one
+-- attempt in which it completed. Only who has locked the job's row in waits, hands or ends writes here.
+--   step     0 its handle() is to run, 1 its failed()
+--   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/notes/runs.py), 8 it does not
+--            expire any more
+--   epoch to started_ms  its last run, as in ends; they count while it waits
+CREATE TABLE callboard_lives (
+    pack bigint NOT NULL, due_ms bigint NOT NULL,
+    epoch bigint, hand bigint, assigned_ms bigint, taken_ms bigint, started_ms bigint,
+    place integer NOT NULL,
+    attempts integer NOT NULL DEFAULT 0, losses integer NOT NULL DEFAULT 0, doubts integer NOT NULL DEFAULT 0,
+    flags integer NOT NULL DEFAULT 0, step smallint NOT NULL DEFAULT 0 CHECK (step BETWEEN 0 AND 1),
+    hand_place smallint, outcome smallint,
+    node text COLLATE "C", error bytea, history bytea,
+    PRIMARY KEY (pack, place)
+) WITH (fillfactor = 80);
+
+-- Which job holds a unique key: the primary key decides a race. It names the job by id: a key is taken before the pack
+-- has a number, and one that is held for a period outlives the pack.
 CREATE TABLE callboard_keys (unique_key text COLLATE "C" PRIMARY KEY, id text COLLATE "C" NOT NULL, until_ms bigint);
 CREATE INDEX callboard_keys_until ON callboard_keys (until_ms) WHERE until_ms IS NOT NULL;
 

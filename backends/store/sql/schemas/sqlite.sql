@@ -1,6 +1,6 @@
 -- callboard's tables on SQLite.
 
--- One row. It fences the leader's acts (epoch, owner), counts tokens (seq) and anchors the store's clock (boot_id and
+-- One row. It fences the leader's acts (epoch, owner), counts hands (seq) and anchors the store's clock (boot_id and
 -- what follows). schema_version is the oldest version that may work here: each transaction reads it.
 CREATE TABLE callboard_store (
     one INTEGER PRIMARY KEY CHECK (one = 1),
@@ -15,57 +15,84 @@ CREATE TABLE callboard_store (
 ) STRICT;
 INSERT INTO callboard_store VALUES (1, {needs}, lower(hex(randomblob(16))), 0, '', '', '', 0, 0, 0, 'none', 0, 0, NULL, 0);
 
--- States: 0 delayed, 1 ready, 2 assigned, 3 running, 4 completed, 5 failed, 6 cancelled, 7 forgotten.
-CREATE TABLE callboard_jobs (
-    n INTEGER PRIMARY KEY,
-    id TEXT NOT NULL UNIQUE,
-    queue TEXT NOT NULL,
-    state INTEGER NOT NULL CHECK (state BETWEEN 0 AND 7),
-    step INTEGER NOT NULL DEFAULT 0 CHECK (step BETWEEN 0 AND 1),
-    losses INTEGER NOT NULL DEFAULT 0,
-    attempts INTEGER NOT NULL DEFAULT 0,
-    epoch INTEGER, seq INTEGER,
-    session INTEGER,
-    outcome INTEGER,
-    cancel INTEGER NOT NULL DEFAULT 0,
-    has_failed_hook INTEGER NOT NULL,
-    priority INTEGER NOT NULL,
-    rank INTEGER NOT NULL,
-    due_ms INTEGER NOT NULL,
-    pushed_ms INTEGER NOT NULL,
-    finished_ms INTEGER,
-    name TEXT NOT NULL,
-    max_attempts INTEGER,
-    timeout_s REAL,
-    backoff BLOB CHECK (backoff IS NULL OR length(backoff) = 32),
-    unique_key TEXT,
-    body BLOB NOT NULL,
-    error BLOB,
-    doubts INTEGER NOT NULL DEFAULT 0,
-    once INTEGER NOT NULL DEFAULT 0,
-    unique_until INTEGER NOT NULL DEFAULT 1,
-    expires_ms INTEGER,
-    result_ttl_ms INTEGER NOT NULL DEFAULT 3600000,
-    assigned_ms INTEGER, taken_ms INTEGER, started_ms INTEGER,
-    node TEXT,
-    awaited INTEGER NOT NULL DEFAULT 0,
-    progress_fraction REAL, progress_message TEXT, progress_ms INTEGER,
-    result_until_ms INTEGER, result BLOB,
-    history BLOB,
-    remembered BLOB
+-- Jobs that were pushed together and are alike but for their ids and bodies; a job pushed alone is a pack of one. Each
+-- job is in exactly one of waits, hands and ends: that is its state.
+--   pack     grows with each push                  id, at   what its jobs' ids begin with, and the place of the first;
+--   due_ms   at the push; 0: at no time                     of a pack of one the job's whole id, and 0
+--   gate     its keys and tenant, if it has some   options  see core/storing/options.py
+--   bodies   of a pack of one the bare body; empty once it is forgotten, or its room was needed
+CREATE TABLE callboard_packs (
+    pack INTEGER PRIMARY KEY,
+    id TEXT NOT NULL, at INTEGER NOT NULL, jobs INTEGER NOT NULL,
+    queue TEXT NOT NULL, name TEXT NOT NULL, priority INTEGER NOT NULL,
+    due_ms INTEGER NOT NULL, pushed_ms INTEGER NOT NULL, expires_ms INTEGER,
+    unique_key TEXT, gate BLOB, options BLOB NOT NULL, bodies BLOB NOT NULL
 ) STRICT;
--- Partial indexes keep each hot path as small as what waits on it. Statements name them (INDEXED BY).
-CREATE INDEX callboard_jobs_ready ON callboard_jobs (queue, rank) WHERE state = 1 AND losses < 2;
-CREATE INDEX callboard_jobs_isolated ON callboard_jobs (queue, rank) WHERE state = 1 AND losses >= 2;
-CREATE INDEX callboard_jobs_delayed ON callboard_jobs (due_ms) WHERE state = 0;
-CREATE INDEX callboard_jobs_held ON callboard_jobs (session, state) WHERE state IN (2, 3);
-CREATE INDEX callboard_jobs_over ON callboard_jobs (state, finished_ms) WHERE state >= 4;
-CREATE INDEX callboard_jobs_alone ON callboard_jobs (session) WHERE state IN (2, 3) AND losses >= 2;
-CREATE INDEX callboard_jobs_expires ON callboard_jobs (expires_ms)
-    WHERE expires_ms IS NOT NULL AND state IN (0, 1) AND step = 0;
-CREATE INDEX callboard_jobs_results ON callboard_jobs (result_until_ms) WHERE result IS NOT NULL;
+CREATE UNIQUE INDEX callboard_packs_id ON callboard_packs (id, at);
 
--- Which job holds a unique key: the primary key decides a race.
+-- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
+-- says what place means in each. While a run that can expire stands here, its pack has a note of kind 'expires' (id:
+-- the pack's number; line: ''; place: the instant).
+CREATE TABLE callboard_waits (
+    line TEXT NOT NULL, place INTEGER NOT NULL, pack INTEGER NOT NULL, till INTEGER NOT NULL, first INTEGER NOT NULL,
+    PRIMARY KEY (line, place, pack, till)
+) STRICT, WITHOUT ROWID;
+CREATE UNIQUE INDEX callboard_waits_pack ON callboard_waits (pack, till);
+
+-- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
+--   pack, first  its first run                     jobs, has   how many it had, and how many have not ended
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark
+--   plain        1: no job of it has a row in lives, a unique key or a gate
+--   alone        1: its job must run alone         parts, over, begun  NULL in a hand of one
+CREATE TABLE callboard_hands (
+    hand INTEGER PRIMARY KEY,
+    session INTEGER NOT NULL, queue TEXT NOT NULL, pool TEXT NOT NULL, epoch INTEGER NOT NULL,
+    pack INTEGER NOT NULL, first INTEGER NOT NULL, jobs INTEGER NOT NULL, has INTEGER NOT NULL,
+    assigned_ms INTEGER NOT NULL, taken_ms INTEGER, started_ms INTEGER,
+    plain INTEGER NOT NULL, alone INTEGER NOT NULL,
+    parts BLOB, over BLOB, begun BLOB
+) STRICT;
+CREATE INDEX callboard_hands_session ON callboard_hands (session);
+CREATE UNIQUE INDEX callboard_hands_pack ON callboard_hands (pack, first);
+CREATE INDEX callboard_hands_alone ON callboard_hands (session) WHERE alone = 1;
+
+-- Runs that ended alike. States: 4 completed, 5 failed, 6 cancelled, 7 forgotten (only the id is known).
+--   freed    1: forgotten by a purge or an operator, so a new job may have the id
+--   epoch, hand, hand_place  the last token of its first job; NULL: it never had one
+--   outcome  what the node said of that run (OutcomeKind), which it may say once more; NULL: it said nothing
+--   node, assigned_ms, taken_ms, started_ms  of that run
+--   results  of a run of one the bare result; NULL, and results_until_ms too, where there is none or it is over
+CREATE TABLE callboard_ends (
+    pack INTEGER NOT NULL, first INTEGER NOT NULL, jobs INTEGER NOT NULL,
+    state INTEGER NOT NULL CHECK (state BETWEEN 4 AND 7), freed INTEGER NOT NULL DEFAULT 0,
+    finished_ms INTEGER NOT NULL,
+    epoch INTEGER, hand INTEGER, hand_place INTEGER, outcome INTEGER,
+    node TEXT, assigned_ms INTEGER, taken_ms INTEGER, started_ms INTEGER,
+    results_until_ms INTEGER, results BLOB,
+    PRIMARY KEY (pack, first)
+) STRICT;
+CREATE INDEX callboard_ends_over ON callboard_ends (state, finished_ms, pack);
+CREATE INDEX callboard_ends_results ON callboard_ends (results_until_ms) WHERE results_until_ms IS NOT NULL;
+
+-- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one
+-- attempt in which it completed. Only who has locked the job's row in waits, hands or ends writes here.
+--   step     0 its handle() is to run, 1 its failed()
+--   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/notes/runs.py), 8 it does not
+--            expire any more
+--   epoch to started_ms  its last run, as in ends; they count while it waits
+CREATE TABLE callboard_lives (
+    pack INTEGER NOT NULL, place INTEGER NOT NULL,
+    attempts INTEGER NOT NULL DEFAULT 0, losses INTEGER NOT NULL DEFAULT 0, doubts INTEGER NOT NULL DEFAULT 0,
+    step INTEGER NOT NULL DEFAULT 0 CHECK (step BETWEEN 0 AND 1), flags INTEGER NOT NULL DEFAULT 0,
+    due_ms INTEGER NOT NULL,
+    epoch INTEGER, hand INTEGER, hand_place INTEGER, outcome INTEGER,
+    node TEXT, assigned_ms INTEGER, taken_ms INTEGER, started_ms INTEGER,
+    error BLOB, history BLOB,
+    PRIMARY KEY (pack, place)
+) STRICT;
+
+-- Which job holds a unique key: the primary key decides a race. It names the job by id: a key is taken before the pack
+-- has a number, and one that is held for a period outlives the pack.
 CREATE TABLE callboard_keys (unique_key TEXT PRIMARY KEY, id TEXT NOT NULL, until_ms INTEGER) STRICT, WITHOUT ROWID;
 CREATE INDEX callboard_keys_until ON callboard_keys (until_ms) WHERE until_ms IS NOT NULL;
 
