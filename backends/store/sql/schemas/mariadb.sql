@@ -12,7 +12,7 @@ CREATE TABLE IF NOT EXISTS callboard_store (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 INSERT IGNORE INTO callboard_store VALUES (1, {needs}, lower(hex(random_bytes(16))), 0, '', '', '', 0);
 
--- The last token, and whether the leader waits for a ring: apart from the row that fences it.
+-- The number of the last hand, and whether the leader waits for a ring: apart from the row that fences it.
 CREATE TABLE IF NOT EXISTS callboard_tokens (
     one INT PRIMARY KEY CHECK (one = 1), seq BIGINT NOT NULL
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
@@ -30,61 +30,86 @@ CREATE TABLE IF NOT EXISTS callboard_bells (
     rung_s BIGINT NOT NULL
 ) ENGINE = MEMORY CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
--- States: 0 delayed, 1 ready, 2 assigned, 3 running, 4 completed, 5 failed, 6 cancelled, 7 forgotten.
--- MariaDB has no partial indexes, and each index that an act changes costs as much as the row. So one index does for all
--- that is looked for by state, on generated columns: phase is the state (-1: ready, and must run alone), lane is the
--- queue of a ready job, place what counts in that state: its rank, when it is due, its session, or when it ended.
-CREATE TABLE IF NOT EXISTS callboard_jobs (
-    n BIGINT AUTO_INCREMENT PRIMARY KEY,
-    id VARCHAR(255) NOT NULL,
-    queue VARCHAR(255) NOT NULL,
-    state TINYINT NOT NULL CHECK (state BETWEEN 0 AND 7),
-    step TINYINT NOT NULL DEFAULT 0 CHECK (step BETWEEN 0 AND 1),
-    losses BIGINT NOT NULL DEFAULT 0,
-    attempts BIGINT NOT NULL DEFAULT 0,
-    epoch BIGINT, seq BIGINT,
-    session BIGINT,
-    outcome TINYINT,
-    cancel TINYINT NOT NULL DEFAULT 0,
-    has_failed_hook TINYINT NOT NULL,
-    priority BIGINT NOT NULL,
-    rank BIGINT NOT NULL,
-    due_ms BIGINT NOT NULL,
-    pushed_ms BIGINT NOT NULL,
-    finished_ms BIGINT,
-    name VARCHAR(255) NOT NULL,
-    max_attempts BIGINT,
-    timeout_s DOUBLE,
-    backoff VARBINARY(32) CHECK (backoff IS NULL OR length(backoff) = 32),
-    unique_key VARCHAR(255),
-    body LONGBLOB NOT NULL,
-    error LONGBLOB,
-    phase TINYINT AS (IF(state = 1 AND losses >= 2, -1, state)) PERSISTENT,
-    lane VARCHAR(255) AS (IF(state = 1, queue, '')) PERSISTENT,
-    place BIGINT AS (CASE state WHEN 0 THEN due_ms WHEN 1 THEN rank WHEN 2 THEN session WHEN 3 THEN session
-        ELSE finished_ms END) PERSISTENT,
-    doubts BIGINT NOT NULL DEFAULT 0,
-    once TINYINT NOT NULL DEFAULT 0,
-    unique_until TINYINT NOT NULL DEFAULT 1,
-    expires_ms BIGINT,
-    result_ttl_ms BIGINT NOT NULL DEFAULT 3600000,
-    assigned_ms BIGINT, taken_ms BIGINT, started_ms BIGINT,
-    node VARCHAR(255),
-    awaited TINYINT NOT NULL DEFAULT 0,
-    progress_fraction DOUBLE, progress_message TEXT, progress_ms BIGINT,
-    result_until_ms BIGINT, result LONGBLOB,
-    history LONGBLOB,
-    expiring_ms BIGINT AS (IF(state IN (0, 1) AND step = 0, expires_ms, NULL)) PERSISTENT,
-    kept_until_ms BIGINT AS (IF(result IS NULL, NULL, result_until_ms)) PERSISTENT,
-    remembered LONGBLOB,
-    given BIGINT,
-    UNIQUE INDEX callboard_jobs_id (id),
-    INDEX callboard_jobs_work (phase, lane, place),
-    INDEX callboard_jobs_expires (expiring_ms),
-    INDEX callboard_jobs_results (kept_until_ms)
+-- Jobs that were pushed together and are alike but for their ids and bodies; a job pushed alone is a pack of one. Each
+-- job is in exactly one of waits, hands and ends: that is its state.
+--   pack     grows with each push                  id, at   what its jobs' ids begin with, and the place of the first;
+--   due_ms   at the push; 0: at no time                     of a pack of one the job's whole id, and 0
+--   gate     its keys and tenant, if it has some   options  see core/storing/options.py
+--   bodies   of a pack of one the bare body; empty once it is forgotten, or its room was needed
+CREATE TABLE IF NOT EXISTS callboard_packs (
+    pack BIGINT AUTO_INCREMENT PRIMARY KEY,
+    due_ms BIGINT NOT NULL, pushed_ms BIGINT NOT NULL, expires_ms BIGINT,
+    at INT NOT NULL, jobs INT NOT NULL, priority BIGINT NOT NULL,
+    id VARCHAR(255) NOT NULL, queue VARCHAR(255) NOT NULL, name VARCHAR(255) NOT NULL,
+    unique_key VARCHAR(255), gate LONGBLOB, options LONGBLOB NOT NULL, bodies LONGBLOB NOT NULL,
+    UNIQUE INDEX callboard_packs_id (id, at)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
--- Which job holds a unique key: the primary key decides a race.
+-- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
+-- says what place means in each. While a run that can expire stands here, its pack has a note of kind 'expires' (id:
+-- the pack's number; line: ''; place: the instant).
+-- The index by pack is not UNIQUE, here and in hands: where a run comes back, the check would lock its neighbour.
+CREATE TABLE IF NOT EXISTS callboard_waits (
+    line VARCHAR(320) NOT NULL, place BIGINT NOT NULL, pack BIGINT NOT NULL, till INT NOT NULL, first INT NOT NULL,
+    PRIMARY KEY (line, place, pack, till),
+    INDEX callboard_waits_pack (pack, till)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
+
+-- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
+--   pack, first  its first run                     jobs, has   how many it had, and how many have not ended
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark
+--   plain        1: no job of it has a row in lives, a unique key or a gate
+--   alone        1: its job must run alone         parts, over, begun  NULL in a hand of one
+--   given        1: by its push, on a standing order
+CREATE TABLE IF NOT EXISTS callboard_hands (
+    hand BIGINT PRIMARY KEY,
+    session BIGINT NOT NULL, epoch BIGINT NOT NULL, pack BIGINT NOT NULL,
+    assigned_ms BIGINT NOT NULL, taken_ms BIGINT, started_ms BIGINT,
+    first INT NOT NULL, jobs INT NOT NULL, has INT NOT NULL,
+    plain TINYINT NOT NULL, alone TINYINT NOT NULL, given TINYINT NOT NULL DEFAULT 0,
+    queue VARCHAR(255) NOT NULL, pool VARCHAR(255) NOT NULL,
+    parts LONGBLOB, `over` LONGBLOB, begun LONGBLOB,
+    INDEX callboard_hands_session (session, alone),
+    INDEX callboard_hands_pack (pack, first)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
+
+-- Runs that ended alike. States: 4 completed, 5 failed, 6 cancelled, 7 forgotten (only the id is known).
+--   freed    1: forgotten by a purge or an operator, so a new job may have the id
+--   epoch, hand, hand_place  the last token of its first job; NULL: it never had one
+--   outcome  what the node said of that run (OutcomeKind), which it may say once more; NULL: it said nothing
+--   node, assigned_ms, taken_ms, started_ms  of that run
+--   results  of a run of one the bare result; NULL, and results_until_ms too, where there is none or it is over
+CREATE TABLE IF NOT EXISTS callboard_ends (
+    pack BIGINT NOT NULL, finished_ms BIGINT NOT NULL,
+    epoch BIGINT, hand BIGINT, assigned_ms BIGINT, taken_ms BIGINT, started_ms BIGINT, results_until_ms BIGINT,
+    first INT NOT NULL, jobs INT NOT NULL,
+    state TINYINT NOT NULL CHECK (state BETWEEN 4 AND 7), freed TINYINT NOT NULL DEFAULT 0,
+    hand_place SMALLINT, outcome TINYINT,
+    node VARCHAR(255), results LONGBLOB,
+    PRIMARY KEY (pack, first),
+    INDEX callboard_ends_over (state, finished_ms, pack),
+    INDEX callboard_ends_results (results_until_ms)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
+
+-- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one
+-- attempt in which it completed. Only who has locked the job's row in waits, hands or ends writes here.
+--   step     0 its handle() is to run, 1 its failed()
+--   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/notes/runs.py), 8 it does not
+--            expire any more
+--   epoch to started_ms  its last run, as in ends; they count while it waits
+CREATE TABLE IF NOT EXISTS callboard_lives (
+    pack BIGINT NOT NULL, due_ms BIGINT NOT NULL,
+    epoch BIGINT, hand BIGINT, assigned_ms BIGINT, taken_ms BIGINT, started_ms BIGINT,
+    place INT NOT NULL,
+    attempts BIGINT NOT NULL DEFAULT 0, losses BIGINT NOT NULL DEFAULT 0, doubts BIGINT NOT NULL DEFAULT 0,
+    flags INT NOT NULL DEFAULT 0, step TINYINT NOT NULL DEFAULT 0 CHECK (step BETWEEN 0 AND 1),
+    hand_place SMALLINT, outcome TINYINT,
+    node VARCHAR(255), error LONGBLOB, history LONGBLOB,
+    PRIMARY KEY (pack, place)
+) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
+
+-- Which job holds a unique key: the primary key decides a race. It names the job by id: a key is taken before the pack
+-- has a number, and one that is held for a period outlives the pack.
 CREATE TABLE IF NOT EXISTS callboard_keys (
     unique_key VARCHAR(255) PRIMARY KEY, id VARCHAR(255) NOT NULL, until_ms BIGINT,
     INDEX callboard_keys_until (until_ms)
