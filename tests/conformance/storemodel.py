@@ -250,6 +250,7 @@ class Model:
         job.state, job.session, job.token, job.done, job.touched = JobState.ASSIGNED, session, token, None, False
         job.node, job.assigned_ms = self.sessions[session], self.now_ms
         job.taken_ms = job.started_ms = job.progress = None
+        job.rank = self.rank(job.new, job.due_ms)  # for when it comes back
         if run:
             self.take(job)
 

@@ -54,6 +54,9 @@ class OperatorActs:
         queue, limits = draw(st.sampled_from(QUEUES)), draw(LIMITS)
         self.store.set_limits(queue, limits)
         self.model.limits[queue] = limits
+        for one in self.model.jobs.values():  # a job gets its rank whenever it becomes ready
+            if one.state is not JobState.READY:
+                one.rank = self.model.rank(one.new, one.due_ms)
 
     def drain(self, draw: Draw) -> None:
         node, draining = draw(st.sampled_from(NODES)), draw(RARELY)

@@ -95,16 +95,17 @@ def test_what_could_not_be_done_is_not_taken_for_done(rig: Rig):
 def check_old_news_and_a_look_do_not_let_in_two(rig: Rig) -> None:
     """It failed and was retried, which is not heard yet when the leader looks who holds keys and does not run."""
     leader = Leader(rig)
-    rig.store.push(limited("a", "b"))
+    rig.store.push([*limited("a"), *limited("late", keys=("other",), delay_s=1.0)])
     leader.settle()
     session = rig.node()
     found = rig.run_one(session)
-    for other in ("c", "d", "e"):
+    for other in "cdefg":
         rig.store.push(limited(other, keys=(other,)))
     rig.succeed(session, found, OutcomeKind.FAILED, error=BOOM)
     rig.store.retry_failed("a", None)
+    rig.store.push(limited("b", keys=("m", "k")))
     rig.clock.advance(61)
-    for _ in range(10):
+    for _ in range(15):
         flows.advance(rig.store, rig.epoch, 1, (), leader.gating)
         assert [rig.state(one) for one in "ab"].count(S.READY) <= 1
     assert [rig.state(one) for one in "ab"].count(S.READY) == 1

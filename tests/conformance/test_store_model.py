@@ -284,8 +284,8 @@ class Acts(OperatorActs, RuleBasedStateMachine):
             run, text = self.run_of(draw), draw(st.sampled_from(["", "half", "all"]))
             session = self.of_session(draw, run)
             self.store.report_progress(session, [Progress(run, 0.5, text)])
-            one = self.model.runs(session, run)
-            if one is not None:
+            one = self.model.jobs.get(run.id)
+            if one is not None and (one.state, one.token) == (JobState.RUNNING, run.token):
                 one.progress = text
 
     def finish(self, draw: Draw) -> None:

@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 from mutantkit import Patch, Plant, expect_caught, pairs
 
-from callboard.backends.store.memory import MemoryStore, nodes, table
+from callboard.backends.store.memory import MemoryStore, nodes, notes, table
 from callboard.backends.store.memory.rows import JobRow, QueueRow
 from callboard.backends.store.memory.table import Table
 from callboard.backends.store.memory.unique import UniqueKeys
@@ -41,6 +41,12 @@ def doubts_not_counted(patch: Patch) -> None:
 def marks_by_id_alone(patch: Patch) -> None:
     """A mark counts for whichever run is under way."""
     patch.setattr(nodes, "_runs", lambda row, _session, held: row.job.id == held.id)
+
+
+def progress_of_any_run(patch: Patch) -> None:
+    """What is said of a job is kept, whichever run says it."""
+    holds = notes.holds
+    patch.setattr(notes, "holds", lambda change, facts: holds(change._replace(run=None), facts))
 
 
 def the_last_mark_counts(patch: Patch) -> None:
@@ -91,7 +97,7 @@ def results_before_tokens(patch: Patch) -> None:
 def results_never_end(patch: Patch) -> None:
     """A result stays as long as its row."""
     record = JobRow.record
-    patch.setattr(JobRow, "record", lambda self, _now_ms: record(self, 0))
+    patch.setattr(JobRow, "record", lambda self, _now_ms, progress: record(self, 0, progress))
     patch.setattr(Table, "drop_results", lambda _self, _now_ms: None)
 
 
@@ -195,8 +201,8 @@ def the_last_run_is_forgotten(patch: Patch) -> None:
     """A job that no session holds has no node."""
     enter = Table._enter
 
-    def mutant(self: Table, row: JobRow, state: JobState) -> None:
-        enter(self, row, state)
+    def mutant(self: Table, row: JobRow, state: JobState, *spot: Any) -> None:
+        enter(self, row, state, *spot)
         row.node = row.node if state in HELD else None
 
     patch.setattr(Table, "_enter", mutant)
@@ -233,7 +239,7 @@ PLANTED: dict[str, list[Plant]] = {
     "a stale finish leaves no result": [results_before_tokens],
     "the first result stays": [results_before_tokens],
     "a result ends": [results_never_end],
-    "stale progress is dropped": [marks_by_id_alone],
+    "stale progress is dropped": [progress_of_any_run],
     "who waits for an end is rung": [nobody_is_awaited],
     "who waits for an end is rung when the job expires": [expiry_rings_nobody],
     "until started is free once taken": [started_as_done, periods_end_with_their_job],
