@@ -154,7 +154,7 @@ class History:
     """Runs by evidence, rows by the store, events by the logs; and the rules that hold whatever happened."""
 
     def __init__(self, fleet) -> None:
-        self._file, self._folder = fleet.file, fleet.folder
+        self._file, self._folder, self._slots = fleet.file, fleet.folder, fleet.slots
         self.runs = read_evidence(fleet.folder)
         self.deaths = list(fleet.deaths)
         self.events = [{**event, "label": process.label} for process in fleet.processes for event in process.events()]
@@ -242,9 +242,15 @@ class History:
             wrong = [run for run in again if run.end_s is not None and run.token not in self.dropped]
             hold(not wrong, promise, f"{job} ran again though it had ended and its node lived: {runs}")
 
-    def _marked_ahead(self, job):
-        """Its runs on nodes that died after one had died with it: these are marked before they start."""
-        return set([death.running[job] for death in self.deaths if job in death.running][1:])
+    @functools.cached_property
+    def _marked_ahead(self):
+        """Runs that were marked before they started, for a dead node had held their job: one for each slot at most."""
+        started, held_before, ahead = {run.token for run in self.runs} | self.called, set(), set()
+        for death in self.deaths:
+            tokens = {token for job, token in death.lost.items() if job in held_before} - started
+            ahead |= tokens if len(tokens) <= self._slots else set()
+            held_before |= death.running.keys()
+        return ahead
 
     def check_charges(self, promise):
         """Each start cost what its end was: a loss where its node died under it, else an attempt; nothing else did.
@@ -261,7 +267,7 @@ class History:
             landed = {row.token} if self._file.lands_late and row.state == COMPLETED else set()
             dropped = {death.running[row.id] for death in self.deaths if row.id in death.running} - landed
             lost = {death.lost[row.id] for death in self.deaths if row.id in death.lost} - landed
-            wrong = lost - started and lost - started - self.called - self._marked_ahead(row.id)
+            wrong = lost - started and lost - started - self.called - self._marked_ahead
             hold(not wrong, promise, f"{row.id} is charged for a run that never started: {wrong}; {row}")
             free = (started & dropped) - lost
             late = row.losses - len(lost) if self._file.lands_late else 0

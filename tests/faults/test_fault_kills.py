@@ -166,6 +166,8 @@ def test_what_was_only_assigned_to_a_node_that_died_costs_nothing(fleet, caught)
         nodes = fleet(mutant, slots=4, session_ttl_s=4.0)
         nodes.start_all("n1", "n2")
         follower = next(node for node in nodes.nodes.values() if node is not nodes.leader())
+        # A leader that looked before it was a member suspects it, until its next beat.
+        eventually(lambda: all(view.counter > 1 for view in nodes.queue.store.sessions()), 20, "both have beaten")
         death = nodes.kill(follower)
         ids = nodes.queue.push_many(faultjobs.work.bind(0.2) for _ in range(20))
         eventually(lambda: nodes.file.held_by(follower).assigned, 5, "jobs are assigned to the dead node")
