@@ -17,9 +17,9 @@ if TYPE_CHECKING:
 
 READS: Final = frozenset({
     "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_in_line",
-    "flow", "flows", "gated", "in_line", "in_order", "job", "job_states", "jobs", "key_limits", "listen", "minutes",
-    "notes", "opens", "records", "rings_surely", "schedules", "sealing", "shelves", "step_results", "store_now_ms",
-    "waiting", "workflows",
+    "flow", "flows", "holders", "in_line", "in_order", "job", "job_states", "jobs", "key_limits", "lines", "listen",
+    "minutes", "notes", "opens", "records", "rings_surely", "schedules", "sealing", "shelves", "step_results",
+    "store_now_ms", "waiting", "workflows",
 })
 """What goes through to the store as it is."""
 

@@ -103,7 +103,7 @@ def check_old_news_and_a_look_do_not_let_in_two(rig: Rig) -> None:
         rig.store.push(limited(other, keys=(other,)))
     rig.succeed(session, found, OutcomeKind.FAILED, error=BOOM)
     rig.store.retry_failed("a", None)
-    rig.store.push(limited("b", keys=("m", "k")))
+    rig.store.push(limited("b", keys=("another", "k")))
     rig.clock.advance(61)
     for _ in range(15):
         flows.advance(rig.store, rig.epoch, 1, (), leader.gating)

@@ -36,12 +36,12 @@ def rule_6_the_leader_never_looks(patch):
 
 
 def what_waits_for_a_key_holds_up_others(patch):
-    patch(gates, "line_of", lambda _about, _key: "k:besieged")
+    patch(gates, "line_of", lambda _about, _key: f"{gates.KEY}besieged")
 
 
 def tenants_come_in_the_order_of_their_names(patch):
     patch(Gates, "_turns", lambda self, slots: [
-        (line, gates.AHEAD * slots.get("b", 10)) for line in sorted(self._lines) if line.startswith("t:")][:1])
+        (line, gates.AHEAD * slots.get("b", 10)) for line in sorted(self._lines) if line.startswith(gates.TENANT)][:1])
 
 
 def a_rate_counts_nothing(patch):
