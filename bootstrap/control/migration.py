@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.backends.store.migration.links import SqliteLink
@@ -10,6 +10,7 @@ from callboard.backends.store.migration.run import Stage, carry_over
 from callboard.backends.store.migration.sql import OldSql
 from callboard.config.addresses import SQL_SERVICES, mask_url, service_of, split_prefix
 from callboard.config.addressfiles import remember_file_of
+from callboard.core.errors import SchemaTooOld
 from callboard.stores import kind_and_place, migrate_store, migration_sql, tables_of
 
 if TYPE_CHECKING:
@@ -78,7 +79,10 @@ def _open(url: str) -> OldStore | None:
         from callboard.backends.store.migration.redis import OldRedis  # noqa: PLC0415 - needs its driver
 
         return OldRedis(url)
-    return _open_sql(url) if kind in SQL_SERVICES and tables_of(url) != "none" else None
+    with suppress(SchemaTooOld):
+        if kind not in SQL_SERVICES or tables_of(url) == "none":
+            return None
+    return _open_sql(url)
 
 
 def _open_sql(url: str) -> OldSql:

@@ -103,7 +103,7 @@ def test_a_drain_is_taken_back_where_there_was_never_a_node(place):
 def test_only_migrate_changes_the_tables_of_an_older_version(place, store):
     load(store.partition(":")[0], store)
     done = place.run("doctor")
-    assert (done.code, "has tables of an older version" in done.out) == (1, True), done
+    assert (done.code, "it has the format of an older version" in done.out) == (1, True), done
     for command in (*LOOKS, ("push", "send_email", "--arg", "to=x")):
         done = place.run(*command)
         assert (done.code, "run `callboard migrate`" in done.err, len(done.err.splitlines())) == (1, True, 1), done
