@@ -1,4 +1,4 @@
-"""What the old formats' values become. Payloads are not opened: sealed ones stay as they are."""
+"""Which notes the old formats' values beside the jobs become. Payloads are not opened: sealed ones stay as they are."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from callboard.core.errors import CodecError
 from callboard.core.notes.cluster import NUMBER_MAX, first_notes
 from callboard.core.notes.cron import entry_put
 from callboard.core.notes.flows import put_plan, put_result
-from callboard.core.notes.gates import put_gated, put_limit, put_spent
+from callboard.core.notes.gates import put_limit, put_spent
 from callboard.core.notes.minutes import minute_put
 from callboard.core.notes.slots import desired_puts, draining_put
 from callboard.core.records import Backoff, Desired, KeyLimit, MinuteNote, NewJob, ScheduleRow, UniqueUntil
@@ -29,13 +29,14 @@ DESIRED: Final = "orders for slots"
 DRAINING: Final = "draining nodes"
 MINUTES: Final = "notes of the history"
 LIMITS: Final = "keys with limits"
-GATED: Final = "jobs with limits"
+JOBS: Final = "jobs"
 PLANS: Final = "workflows"
 RESULTS: Final = "results of steps"
 """The parts' names, for the ledger and the report."""
 LOCKS: Final = "locks"
 BROADCASTS: Final = "broadcasts"
 MEMBERS: Final = "members"
+SESSIONS: Final = "sessions"
 """What is not carried over."""
 
 _PAUSE_MS: Final = 126_227_808_000_000
@@ -81,7 +82,7 @@ def cron_of_redis(name: str, data: bytes, tick: bytes | None, program: str, fire
     return _cron(name, read, program)
 
 
-def desired(orders: Sequence[tuple[str, str, Any]]) -> list[Entry]:
+def desired(orders: Sequence[tuple[str, str, Any]]) -> list[Entry[Sequence[Put]]]:
     """Orders, the newest last. A node's share one note, which goes with its first order."""
     sound = [Desired(queue, node, int(slots)) for queue, node, slots in orders if _is_order(queue, node, slots)]
     puts = {put.id: put for put in desired_puts(sound)}
@@ -108,11 +109,6 @@ def limit(key: str, running: int | None, rate: int | None, per_s: float | None, 
     """A key's numbers, which it has only with a period, and what it has spent."""
     numbers = [] if per_s is None else [put_limit(key, KeyLimit(running, rate, float(per_s)))]
     return [*numbers, put_spent(key, spent)] if spent else numbers
-
-
-def gated(job_id: str, line: str, place: int, about: bytes) -> Sequence[Put]:
-    """A job that must be let in, at its place in its line."""
-    return [put_gated(job_id, line, int(place), about)]
 
 
 def plan(flow: str, look_ms: int, data: bytes) -> Sequence[Put]:

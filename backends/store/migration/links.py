@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sqlite3
+import time
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Protocol
@@ -74,6 +75,10 @@ class Link(Protocol):
         """Of a table, named without its prefix; none where it is not there."""
         ...
 
+    def now_ms(self) -> int:
+        """The store's time."""
+        ...
+
     def versions(self) -> Versions:
         """What the database says of itself."""
         ...
@@ -129,6 +134,10 @@ class SqliteLink:
     def columns(self, table: str) -> set[str]:
         """Of a table; none where it is not there."""
         return {name for (name,) in self.ask("SELECT name FROM pragma_table_info(?)", self.prefix + table)}
+
+    def now_ms(self) -> int:
+        """The wall's time, which the file's clock follows."""
+        return time.time_ns() // 1_000_000
 
     def versions(self) -> Versions:
         """What the file says of itself."""

@@ -82,6 +82,10 @@ class MariadbLink:
             "SELECT column_name FROM information_schema.columns WHERE table_schema = database() AND table_name = ?",
             self.prefix + table)}
 
+    def now_ms(self) -> int:
+        """The server's time."""
+        return int(self.ask("SELECT timestampdiff(MICROSECOND, '1970-01-01', utc_timestamp(3)) DIV 1000")[0][0])
+
     def versions(self) -> Versions:
         """What the database says of itself."""
         return versions_at(self._raw, self.name, self.prefix)

@@ -79,6 +79,10 @@ class PostgresqlLink:
             "WHERE attrelid = to_regclass(?) AND attnum > 0 AND NOT attisdropped",
             self.prefix + table)}
 
+    def now_ms(self) -> int:
+        """The server's time."""
+        return int(self.ask("SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint")[0][0])
+
     def versions(self) -> Versions:
         """What the database says of itself."""
         return versions_at(self._connection, self._address, self.prefix)

@@ -12,10 +12,12 @@ from callboard.backends.store.sql.versions import NEEDS_VERSION, SCHEMA_VERSION,
 from callboard.core.errors import StoreError
 from callboard.core.notes.values import Put
 
-from .additions import additions
+from .additions import additions, old_tables, refuse_strangers, removals
+from .entries import JOBS
 from .ledger import Ledger
 from .links import Denied
 from .run import Pulse, Report, Stage
+from .sql_jobs import SqlJobs
 from .sql_parts import NOT_CARRIED, PARTS
 
 if TYPE_CHECKING:
@@ -27,10 +29,10 @@ FIRST_RELEASE: Final = 5
 KIND: Final = "migration"
 ID: Final = "ledger"
 """The note that holds the ledger."""
-_NOTE_COLUMNS: Final = frozenset({"kind", "id", "version", "line", "place", "data"})
 _FORGET: Final = f"DELETE FROM callboard_notes WHERE kind = '{KIND}' AND id = '{ID}'"  # noqa: S608 - our own words
 _THEN: Final = ("-- This is not the whole migration. With all nodes stopped and a backup taken, run it, and then\n"
                 "-- `callboard migrate`, which carries the data over: for that, rights to rows are enough.\n")
+_CARRIED: Final = "-- What these tables had is carried over.\n"
 
 
 class OldSql:
@@ -39,6 +41,7 @@ class OldSql:
     def __init__(self, link: Link) -> None:
         """Work through this connection."""
         self._link = link
+        self._jobs = SqlJobs(link, self._write)
         self.name = link.name
 
     def stage(self) -> Stage:
@@ -61,13 +64,12 @@ class OldSql:
         with link.turn():
             if self._stage() is Stage.OLD:
                 link.outwait()  # first: who holds a table that is changed later must not wait for one that is changed
-                if (found := link.columns("notes")) and not found >= _NOTE_COLUMNS:
-                    raise StoreError(f"job store {self.name}: it needs a table {link.prefix}notes, and another "
-                                     "application has one of that name; rename that one. Nothing was changed")
-                link.alter(additions(link))
+                source = link.versions().has
+                refuse_strangers(link, source)
+                link.alter(additions(link, source))
                 counts = {what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - our own words
                           for what, table in NOT_CARRIED.items()}
-                self._keep(Ledger(link.versions().has, counts))
+                self._keep(Ledger(source, counts))
                 link.ask("UPDATE callboard_schema SET version_num = ?", f"{SCHEMA_VERSION:04}")
                 link.ask("UPDATE callboard_store SET schema_version = ?", UNDER_WAY)
         with link.turn():
@@ -83,10 +85,13 @@ class OldSql:
             if ledger is None:
                 raise StoreError(f"job store {self.name}: it is half migrated, and the record of how far is gone; "
                                  "restore the backup, and run `callboard migrate` again")
-            name = ledger.next_of([name for name, part in PARTS.items() if part.since <= ledger.source])
+            name = ledger.next_of([JOBS, *(name for name, part in PARTS.items() if part.since <= ledger.source)])
             if name is None:
                 return None
-            ledger = ledger.copy(name, PARTS[name].read(self._link, ledger.cursor), self._write)
+            if name == JOBS:
+                ledger = self._jobs.copy(ledger)
+            else:
+                ledger = ledger.copy(name, PARTS[name].read(self._link, ledger.cursor), self._write)
             self._keep(ledger)
             return ledger
 
@@ -106,19 +111,21 @@ class OldSql:
         with suppress(Denied):
             with link.turn():
                 if self._ledger() is not None:
-                    link.alter(_removal(ledger))
+                    link.alter([*removals(link, ledger.source), _FORGET])
             return Report(ledger)
-        return Report(ledger, [link.prefix + table for table in _old_tables(ledger)])
+        return Report(ledger, [link.prefix + table for table in old_tables(ledger.source)])
 
     def administrators_sql(self) -> str:
         """What is left to do to the tables themselves, for an owner who does not run the migration; "" for nothing."""
         link = self._link
         with link.turn(writes=False):
             stage = self._stage()
+            if stage is Stage.OLD:
+                refuse_strangers(link, link.versions().has)
             if stage in {Stage.OLD, Stage.UNDER_WAY}:
-                head, statements = _THEN, additions(link)
+                head, statements = _THEN, additions(link, link.versions().has)
             elif stage is Stage.CARRIED and (ledger := self._ledger()) is not None:
-                head, statements = "-- What these tables had is carried over.\n", _removal(ledger)
+                head, statements = _CARRIED, [*removals(link, ledger.source), _FORGET]
             else:
                 return ""
         text = "".join(f"{statement};\n" for statement in statements).replace(PREFIX, link.prefix)
@@ -161,12 +168,3 @@ class OldSql:
         version = new_version()
         self._link.many("INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)",
                         [(put.kind, put.id, version, put.line, put.place, put.data) for put in puts])
-
-
-def _old_tables(ledger: Ledger) -> list[str]:
-    """Only those that the store's version had: a table of another such name is another application's."""
-    return [table for part in PARTS.values() if part.since <= ledger.source for table in part.tables]
-
-
-def _removal(ledger: Ledger) -> list[str]:
-    return [*(f"DROP TABLE IF EXISTS callboard_{table}" for table in _old_tables(ledger)), _FORGET]

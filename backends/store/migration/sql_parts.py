@@ -1,11 +1,11 @@
-"""The parts of the copy on SQL: which old tables there are, and how each is read."""
+"""The parts of the copy on SQL that become notes: which old tables there are, and how each is read."""
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from functools import partial
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from . import entries
 from .ledger import Entry, Page
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 BATCH_MAX_ROWS: Final = 1_000
 BATCH_MAX_BYTES: Final = 16 << 20
+_T = TypeVar("_T")
 
 
 class Part(NamedTuple):
@@ -32,26 +33,26 @@ class Part(NamedTuple):
 
     since: int
     tables: tuple[str, ...]
-    read: Callable[[Link, Sequence[Any]], Page]
+    read: Callable[[Link, Sequence[Any]], Page[Sequence[Put]]]
 
 
-class Rows(NamedTuple):
+class Rows(NamedTuple, Generic[_T]):
     """Reads a table in the order of its key; each row is an entry.
 
     Attributes:
         key: one or two columns.
         others: the columns behind them.
-        large: the column that decides how many rows a batch has.
-        notes: of the columns' values.
+        large: the columns that decide how many rows a batch has.
+        make: gives an entry's value of those of the columns.
     """
 
     table: str
     key: tuple[str, ...]
     others: tuple[str, ...]
-    large: str
-    notes: Callable[..., Sequence[Put]]
+    large: tuple[str, ...]
+    make: Callable[..., _T]
 
-    def read(self, link: Link, cursor: Sequence[Any]) -> Page:
+    def read(self, link: Link, cursor: Sequence[Any]) -> Page[_T]:
         """The rows behind the key in the cursor, which has texts as bytes."""
         where, values = "", list(cursor)
         places = [link.text if isinstance(value, bytes) else "?" for value in cursor]
@@ -62,46 +63,48 @@ class Rows(NamedTuple):
             where = f"WHERE {first} >= {places[0]} AND ({first} > {places[0]} OR {second} > {places[1]})"
             values.insert(0, cursor[0])
         rest = f"FROM callboard_{self.table} {where} ORDER BY {', '.join(self.key)} LIMIT ?{link.surely}"
-        sizes = [size or 0 for (size,) in link.ask(f"SELECT length({self.large}) {rest}", *values, BATCH_MAX_ROWS)]
+        lengths = " + ".join(f"coalesce(length({column}), 0)" for column in self.large)
+        sizes = [int(size) for (size,) in link.ask(f"SELECT {lengths} {rest}", *values, BATCH_MAX_ROWS)]
         if not sizes:
             return Page(())
         fit = max(1, bisect_right(list(accumulate(sizes)), BATCH_MAX_BYTES))
         rows = link.ask(f"SELECT {', '.join((*self.key, *self.others))} {rest}", *values, fit)
         keys = len(self.key)
         last = [one.encode("utf-8", "surrogateescape") if isinstance(one, str) else one for one in rows[-1][:keys]]
-        return Page([Entry(" ".join(map(str, row[:keys])), partial(self.notes, *row)) for row in rows], last)
+        return Page([Entry(" ".join(map(str, row[:keys])), partial(self.make, *row)) for row in rows], last)
 
 
-def _table(since: int, rows: Rows) -> Part:
+def _table(since: int, rows: Rows[Sequence[Put]]) -> Part:
     return Part(since, (rows.table,), rows.read)
 
 
-def _cluster(link: Link, _cursor: Sequence[Any]) -> Page:
+def _cluster(link: Link, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     found = link.ask("SELECT cluster_id, number, lock_number FROM callboard_cluster")
     return Page([Entry("its id and numbers", lambda: entries.cluster(*found[0]))])
 
 
-def _desired(link: Link, _cursor: Sequence[Any]) -> Page:
+def _desired(link: Link, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
     found = link.ask("SELECT queue, node, slots FROM callboard_desired ORDER BY ordered, queue, node")
     return Page(entries.desired(found))
 
 
 PARTS: Final[Mapping[str, Part]] = {
     entries.CRON: _table(1, Rows(
-        "schedules", ("name",), ("cron", "timezone", "missed", "window_s", "last_tick_ms", "version", "job"), "job",
-        entries.cron_of_sql)),
+        "schedules", ("name",), ("cron", "timezone", "missed", "window_s", "last_tick_ms", "version", "job"),
+        ("job",), entries.cron_of_sql)),
     entries.DESIRED: Part(1, ("desired",), _desired),
-    entries.DRAINING: _table(1, Rows("draining", ("node",), (), "node", entries.draining)),
-    entries.MINUTES: _table(6, Rows("minutes", ("minute", "part"), ("data",), "data", entries.minute)),
-    entries.LIMITS: _table(9, Rows("limits", ("name",), ("running", "rate", "per_s", "spent"), "spent", entries.limit)),
-    entries.GATED: _table(9, Rows("gated", ("id",), ("line", "place", "about"), "about", entries.gated)),
-    entries.PLANS: _table(8, Rows("plans", ("id",), ("look_ms", "plan"), "plan", entries.plan)),
-    entries.RESULTS: _table(8, Rows("results", ("step", "place"), ("data",), "data", entries.result)),
+    entries.DRAINING: _table(1, Rows("draining", ("node",), (), ("node",), entries.draining)),
+    entries.MINUTES: _table(6, Rows("minutes", ("minute", "part"), ("data",), ("data",), entries.minute)),
+    entries.LIMITS: _table(9, Rows(
+        "limits", ("name",), ("running", "rate", "per_s", "spent"), ("spent",), entries.limit)),
+    entries.PLANS: _table(8, Rows("plans", ("id",), ("look_ms", "plan"), ("plan",), entries.plan)),
+    entries.RESULTS: _table(8, Rows("results", ("step", "place"), ("data",), ("data",), entries.result)),
     # Last: an older program that was running stops at the store's row, which its cluster does not read.
     entries.CLUSTER: Part(2, ("cluster", "cluster_nodes", "cluster_locks", "cluster_messages", "cluster_sent"),
                           _cluster),
 }
 NOT_CARRIED: Final = {
     entries.LOCKS: "cluster_locks", entries.BROADCASTS: "cluster_messages", entries.MEMBERS: "cluster_nodes",
+    entries.SESSIONS: "sessions WHERE ended_ms IS NULL",
 }
-"""The table of each."""
+"""The rows of each."""

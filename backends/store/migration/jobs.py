@@ -1,0 +1,387 @@
+"""What a job of the old formats becomes, on every store: a pack of one, in a line or at its end.
+
+The old formats had no state for who waits for something else than time. Such a job was delayed until one of three
+dates thousands of years away, and one with limits had a row beside it that named its line.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.errorrecord import encode_error
+from callboard.core.lifecycle import (
+    CALLED_OFF,
+    HELD,
+    LIVE,
+    Due,
+    ErrorFate,
+    Event,
+    Holding,
+    charged,
+    doubts_after,
+    due_ms,
+    release_event,
+    transition,
+)
+from callboard.core.limits.lines import KEY, RESTS, TENANT
+from callboard.core.notes.gates import put_holds
+from callboard.core.notes.runs import OF_A_JOB, put_progress, put_steps
+from callboard.core.notes.values import LINE_MAX, NUMBER_MAX
+from callboard.core.records import ErrorRecord, JobState, RunRecord, Step, Token, UniqueUntil
+from callboard.core.storing.enderrors import node_lost, node_stopped
+from callboard.core.storing.ids import FLOW_NAME, is_member
+from callboard.core.storing.lines import FLOW, GATE_LATER, LATER, STEP, state_in
+from callboard.core.storing.news import GATE, tells
+from callboard.core.storing.options import PackOptions
+from callboard.core.storing.placing import Placed, Spot, ready_spot
+from callboard.core.storing.rank import AGING_STRICT_S
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.notes.values import Put
+    from callboard.core.records import ProgressView
+
+WAITS_FROM_MS: Final = 100_000_000_000_000
+LINES_FROM_MS: Final = 150_000_000_000_000
+SHELVES_FROM_MS: Final = 200_000_000_000_000
+"""From these instants on a delayed job waited: for other jobs; to be let in; on a shelf."""
+WHY_ENDED: Final = "the store was migrated"
+"""Why the old sessions end."""
+HOLDERS_NEWS: Final = JobState.DELAYED, JobState.RUNNING
+"""The states of those news for who lets in that stay; see `stays_news`."""
+_NEWER: Final = "~"
+"""Stood in front of the names of jobs with limits or in workflows."""
+_LINES: Final = {"k:": KEY, "t:": TENANT, "q:": RESTS}
+_DIGITS_MAX: Final = 16
+_COUNTERS: Final = {
+    JobState.WAITING: "delayed", JobState.DELAYED: "delayed", JobState.READY: "ready", JobState.FAILED: "failed",
+    JobState.COMPLETED: "finished", JobState.CANCELLED: "finished",
+}
+
+
+class OldGate(NamedTuple):
+    """The row beside a job with limits.
+
+    Attributes:
+        line: "" where it was let in, "!" where it stood in no line.
+        about: see `core/limits/gatewords.py`.
+    """
+
+    line: str
+    place: int
+    about: bytes
+
+
+class LastRun(NamedTuple):
+    """A job's last assignment, as far as it got."""
+
+    token: Token
+    node: str = ""
+    assigned_ms: int | None = None
+    taken_ms: int | None = None
+    started_ms: int | None = None
+
+
+class Life(NamedTuple):
+    """What has happened to a job.
+
+    Attributes:
+        history: as its store has packed it.
+    """
+
+    attempts: int = 0
+    losses: int = 0
+    doubts: int = 0
+    step: Step = Step.HANDLE
+    error: bytes | None = None
+    history: bytes | None = None
+    run: LastRun | None = None
+
+
+class OldJob(NamedTuple):
+    """A job as either old format had it.
+
+    Attributes:
+        name: as it was stored.
+        state: as it was stored: never WAITING.
+        cancel: its run was asked to stop; of a forgotten one: its id is free.
+        gated: it must be let in; `gate` is its row, if that was there.
+        damage: why it must not run: what of it can't be read.
+    """
+
+    ref: int
+    id: str
+    state: JobState
+    queue: str = ""
+    name: str = ""
+    priority: int = 0
+    rank: int = 0
+    due_ms: int = 0
+    pushed_ms: int = 0
+    finished_ms: int | None = None
+    expires_ms: int | None = None
+    unique: str | None = None
+    options: PackOptions = PackOptions()
+    body: bytes = b""
+    life: Life = Life()
+    session: int | None = None
+    cancel: bool = False
+    result: bytes | None = None
+    result_until_ms: int | None = None
+    progress: ProgressView | None = None
+    remembered: bytes | None = None
+    gated: bool = False
+    gate: OldGate | None = None
+    damage: str = ""
+
+    @property
+    def shelved(self) -> bool:
+        """Whether it waits for a node that knows it."""
+        return self.state is JobState.DELAYED and self.due_ms >= SHELVES_FROM_MS
+
+
+class Scene(NamedTuple):
+    """What else decides.
+
+    Attributes:
+        aging_s: of the queues that have their own.
+        stopping: sessions whose nodes were stopping.
+        asked_ms: by id, from when on a job may ask to be let in, of which the leader had yet to hear that it asks.
+    """
+
+    now_ms: int
+    aging_s: Mapping[str, float]
+    stopping: Collection[int]
+    asked_ms: Mapping[str, int]
+
+
+class Pack(NamedTuple):
+    """A pack of one; its number is the job's old ref."""
+
+    number: int
+    id: str
+    queue: str
+    name: str
+    priority: int
+    due_ms: int
+    pushed_ms: int
+    expires_ms: int | None
+    unique: str | None
+    gate: bytes | None
+    options: PackOptions
+    body: bytes
+
+
+class End(NamedTuple):
+    """How a job ended.
+
+    Attributes:
+        free: it was purged or forgotten by an operator: its id may be another job's.
+    """
+
+    state: JobState
+    finished_ms: int
+    result: bytes | None = None
+    result_until_ms: int | None = None
+    free: bool = False
+
+
+class Carried(NamedTuple):
+    """What a store has to write of a job.
+
+    Attributes:
+        was: the old job.
+        told: the run that ends with the migration, for its history.
+        notes: progress, steps, and that it holds its keys. The note of its expiry is each store's own.
+        is_news: the leader has to hear of its end, which comes with the migration.
+        frees_key: with that end.
+    """
+
+    was: OldJob
+    pack: Pack
+    where: Spot | End
+    life: Life
+    told: RunRecord | None
+    notes: Sequence[Put]
+    is_news: bool
+    frees_key: bool
+
+    @property
+    def state(self) -> JobState:
+        """Its state from now on."""
+        return state_in(self.where.line) if isinstance(self.where, Spot) else self.where.state
+
+    @property
+    def ends_now(self) -> bool:
+        """Whether it ends with the migration."""
+        return self.was.state in LIVE and isinstance(self.where, End)
+
+    @property
+    def noted(self) -> bool:
+        """Whether it has notes that go with it."""
+        return any(put.kind in OF_A_JOB for put in self.notes)
+
+    @property
+    def has_life(self) -> bool:
+        """Whether more has happened to it than its pack and its end say: these tell of one run that completed it."""
+        life = self.life if isinstance(self.where, Spot) else self.life._replace(run=None)
+        if self.state is JobState.COMPLETED:
+            return self.noted or self.life.run is None or life != Life(attempts=1)
+        return self.noted or self.told is not None or life != Life()
+
+    @property
+    def expires(self) -> bool:
+        """Whether it waits, and may not do so for ever."""
+        return isinstance(self.where, Spot) and self.pack.expires_ms is not None and self.life.step is Step.HANDLE
+
+
+def carried(was: OldJob, scene: Scene) -> Carried:
+    """What becomes of a job."""
+    if was.state is JobState.FORGOTTEN:
+        was = was._replace(body=b"", life=Life(), progress=None, remembered=None)
+    if was.state in LIVE and was.gated and was.gate is None:  # without them it would run beyond its limits
+        was = was._replace(damage=was.damage or "the row that names its limits is gone")
+    job, told = _settled(was, scene)
+    name = job.name if job.name == FLOW_NAME else job.name.removeprefix(_NEWER)
+    where = _spot(job, scene) if job.state in LIVE else _end(job, scene)
+    ends_now = was.state in LIVE and job.state not in LIVE
+    pack = Pack(job.ref, job.id, job.queue, name, job.priority, job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
+                job.pushed_ms, job.expires_ms, job.unique, job.gate.about if job.gated and job.gate else None,
+                job.options if name == job.name else job.options._replace(sealed_name=job.name), job.body)
+    keeps_key = job.options.unique_until is UniqueUntil.PERIOD and job.state not in CALLED_OFF
+    return Carried(was, pack, where, job.life, told, _notes(was, pack, where, scene),
+                   is_news=ends_now and tells(job.id, was.state, job.state, flow=name == FLOW_NAME),
+                   frees_key=ends_now and job.unique is not None and not keeps_key)
+
+
+def counts_of(jobs: Iterable[Carried]) -> dict[str, Counter[str]]:
+    """What these jobs add to their queues' counters, of which only `completed` and `cancelled` are the old ones."""
+    counts: dict[str, Counter[str]] = {}
+    for job in jobs:
+        if (counter := _COUNTERS.get(job.state)) is not None:
+            of_queue = counts.setdefault(job.pack.queue, Counter())
+            of_queue[counter] += 1
+            of_queue["cancelled"] += job.ends_now and job.state is JobState.CANCELLED
+    return counts
+
+
+def mended(text: str) -> str:
+    r"""A text that was read with `surrogateescape`, as it can be stored: bytes that are no UTF-8 become `\xff`."""
+    return text if text.isascii() else text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
+
+
+def with_sound_texts(job: OldJob) -> OldJob:
+    """A job whose texts were read so. One that has lost its id, name or queue is damaged."""
+    spoiled = next((what for what, text in (("id", job.id), ("name", job.name), ("queue", job.queue))
+                    if mended(text) != text), None)
+    if spoiled is not None:
+        job = job._replace(id=mended(job.id), name=mended(job.name), queue=mended(job.queue),
+                           damage=job.damage or f"its {spoiled} in the store is not UTF-8")
+    return job if job.unique is None else job._replace(unique=mended(job.unique))
+
+
+def stays_news(job_id: str, state: int) -> bool:
+    """Whether the leader has yet to hear old news.
+
+    Who stands in which line it reads when its term begins, and who has ended or waits has no keys by then: an old end
+    that it heard late would take the keys of a later run. It has to hear of holders that wait for their next attempt,
+    or were told to come later.
+    """
+    return not job_id.startswith(GATE) or (job_id != GATE and state in HOLDERS_NEWS)
+
+
+def asked_ms(news: Sequence[tuple[str, int, bytes | None]]) -> dict[str, int]:
+    """`Scene.asked_ms` of old news, oldest first: each an id, a state and data."""
+    return {job_id.removeprefix(GATE): int(data) if data and data.isdigit() and len(data) < _DIGITS_MAX else 0
+            for job_id, state, data in news if state == JobState.WAITING and job_id.startswith(GATE) and job_id != GATE}
+
+
+def _settled(job: OldJob, scene: Scene) -> tuple[OldJob, RunRecord | None]:
+    """The job once no session and no shelf has it, and the run that ends with that."""
+    if job.damage and job.state in LIVE:
+        why = ErrorRecord("DamagedRow", f"{job.damage}: another program wrote it, or the disk is failing")
+        life = job.life._replace(error=encode_error(why))
+        return job._replace(state=JobState.FAILED, finished_ms=scene.now_ms, life=life), None
+    if job.shelved:
+        return _after(job, Event.UNSHELVE, None, scene), None
+    if job.state not in HELD:
+        return job, None
+    life, once, planned = job.life, job.options.at_most_once, job.session in scene.stopping
+    run = life.run or LastRun(Token(0, 0))
+    event = release_event(Holding(job.state, life.step, life.losses, started=run.started_ms is not None,
+                                  careful=life.doubts > 0 or once, once=once, has_hook=job.options.has_failed_hook,
+                                  cancel_asked=job.cancel, planned=planned))
+    error = node_stopped(run.node) if planned else node_lost(run.node, WHY_ENDED)
+    told = RunRecord(run.token, run.node, run.assigned_ms or 0, run.taken_ms or 0, run.started_ms, scene.now_ms,
+                     event.value, error)
+    return _after(job, event, error, scene), told if job.state is JobState.RUNNING else None
+
+
+def _after(job: OldJob, event: Event, error: bytes | None, scene: Scene) -> OldJob:
+    """The job after an event that makes it ready, or ends it."""
+    life = job.life
+    then = transition(job.state, life.step, event)
+    if then is None:
+        raise ValueError(f"{event.value} can't happen to a job that is {job.state.name.lower()}")
+    attempts, losses = charged(then.charge, life.attempts, life.losses)
+    life = life._replace(attempts=attempts, losses=losses, doubts=doubts_after(then.charge, life.doubts),
+                         step=life.step if then.step is None else then.step,
+                         error={ErrorFate.KEPT: life.error, ErrorFate.SET: error}.get(then.error))
+    job = job._replace(state=then.to, life=life, finished_ms=None if then.to in LIVE else scene.now_ms)
+    if then.due is Due.KEPT:
+        return job
+    job = job._replace(due_ms=due_ms(then.due, scene.now_ms, 0.0))
+    return job._replace(rank=_ready(job, scene).place)
+
+
+def _ready(job: OldJob, scene: Scene) -> Spot:
+    return ready_spot(Placed(job.queue, job.priority, job.pushed_ms, job.due_ms, job.life.losses),
+                      scene.aging_s.get(job.queue, AGING_STRICT_S))
+
+
+def _spot(job: OldJob, scene: Scene) -> Spot:
+    """A ready job keeps its rank, though its queue may have another aging by now: so the order stays."""
+    if job.state is JobState.READY:
+        spot = _ready(job, scene)._replace(place=job.rank)
+    elif job.due_ms < WAITS_FROM_MS:
+        spot = Spot(LATER, job.due_ms)
+    elif job.gated and job.gate is not None:
+        spot = _gate_spot(job, job.gate, scene)
+    else:
+        spot = Spot((FLOW if job.name == FLOW_NAME else STEP) + job.queue, job.pushed_ms)
+    return spot._replace(place=max(-NUMBER_MAX, min(spot.place, NUMBER_MAX)))
+
+
+def _gate_spot(job: OldJob, gate: OldGate, scene: Scene) -> Spot:
+    """Where a job with limits waits. Only its line, or news, say that its step had begun: its row does not."""
+    if gate.line == "later":
+        return Spot(GATE_LATER, gate.place)
+    if (kind := _LINES.get(gate.line[:2])) is not None:
+        line = kind + gate.line[2:].replace("\n", " ", 1)
+        if len(line) <= LINE_MAX and line.isprintable():
+            return Spot(line, gate.place)
+    if gate.line == "!" and is_member(job.id) and job.due_ms < LINES_FROM_MS and job.id not in scene.asked_ms:
+        return Spot(STEP + job.queue, job.pushed_ms)
+    return Spot(GATE_LATER, scene.asked_ms.get(job.id, scene.now_ms))
+
+
+def _end(job: OldJob, scene: Scene) -> End:
+    finished_ms = scene.now_ms if job.finished_ms is None else job.finished_ms
+    if job.state is JobState.COMPLETED:
+        return End(job.state, finished_ms, job.result, job.result_until_ms)
+    return End(job.state, finished_ms, free=job.state is JobState.FORGOTTEN and job.cancel)
+
+
+def _notes(was: OldJob, pack: Pack, where: Spot | End, scene: Scene) -> list[Put]:
+    """Who is ready or delayed was let in, whatever its row said: it runs without asking again."""
+    notes: list[Put] = []
+    if pack.gate is not None and isinstance(where, Spot) and state_in(where.line) is not JobState.WAITING:
+        notes.append(put_holds(was.id, pack.gate))
+    if was.progress is not None and was.life.run is not None and was.state not in HELD:
+        fraction, message, at_ms = was.progress
+        notes.append(put_progress(was.id, was.life.run.token, fraction, message)._replace(place=at_ms, from_now=False))
+    if was.remembered is not None:
+        notes.append(put_steps(was.id, was.remembered)._replace(place=scene.now_ms, from_now=False))
+    return notes

@@ -1,0 +1,213 @@
+"""The jobs of an old SQL store: read from its table, and written into today's. `jobs.py` decides what each becomes."""
+
+from __future__ import annotations
+
+import struct
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.lifecycle import stops
+from callboard.core.notes.values import Put
+from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
+from callboard.core.storing.history import add_run
+from callboard.core.storing.news import GATE
+from callboard.core.storing.options import PackOptions, pack_options
+from callboard.core.storing.placing import Spot
+
+from .entries import JOBS
+from .jobs import (
+    HOLDERS_NEWS,
+    WHY_ENDED,
+    End,
+    LastRun,
+    Life,
+    OldGate,
+    OldJob,
+    Scene,
+    asked_ms,
+    counts_of,
+    mended,
+    with_sound_texts,
+)
+from .sql_parts import Rows
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from .jobs import Carried
+    from .ledger import Ledger
+    from .links import Link
+
+_REMEMBERED_SINCE: Final = 7
+_GATED_SINCE: Final = 9
+_GATED: Final = 4
+"""A bit of the old `awaited`."""
+_NOTED: Final = 4
+"""A bit of `lives.flags`."""
+_HAND_MAX: Final = 4096
+_MESSAGE_MAX: Final = 500
+_BACKOFF: Final = struct.Struct("<4d")
+_READ: Final = (
+    "id", "state", "queue", "name", "priority", "rank", "due_ms", "pushed_ms", "finished_ms", "expires_ms",
+    "unique_key", "body", "session", "cancel", "result", "result_until_ms", "awaited",
+    "max_attempts", "timeout_s", "backoff", "has_failed_hook", "once", "result_ttl_ms", "unique_until",
+    "attempts", "losses", "doubts", "step", "error", "history",
+    "epoch", "seq", "node", "assigned_ms", "taken_ms", "started_ms",
+    "progress_fraction", "progress_message", "progress_ms",
+)
+_RUN: Final = "epoch, hand, hand_place, node, assigned_ms, taken_ms, started_ms"
+_COUNTED: Final = ("delayed", "ready", "assigned", "running", "failed", "finished")
+"""Counted anew as the jobs are written."""
+
+
+class SqlJobs:
+    """The part of the copy that has the jobs. Each of its acts runs in a batch's transaction."""
+
+    def __init__(self, link: Link, write_notes: Callable[[Sequence[Put]], None]) -> None:
+        """Work through this connection."""
+        self._link = link
+        self._write_notes = write_notes
+        self._counts = "queues" if link.dialect == "sqlite" else "counts"
+
+    def copy(self, ledger: Ledger) -> Ledger:
+        """Copy the next jobs; the ledger after that."""
+        link = self._link
+        if not ledger.cursor:
+            link.ask(f"SELECT count(*) FROM callboard_{self._counts}{link.surely}")  # noqa: S608 - our own words
+            zeros = ", ".join(f"{self._column(name)} = 0" for name in _COUNTED)
+            link.ask(f"UPDATE callboard_{self._counts} SET {zeros}")  # noqa: S608 - as above
+        scene = self._scene()
+        jobs, ledger = ledger.carry(JOBS, _rows(ledger.source).read(link, ledger.cursor), scene)
+        self._write(jobs)
+        self._count(jobs)
+        if JOBS in ledger.done:
+            self._close(scene.now_ms)
+        return ledger
+
+    def _scene(self) -> Scene:
+        ask = self._link.ask
+        slots: dict[int, list[int]] = {}
+        for session, count in ask("SELECT session, slots FROM callboard_pools"):
+            slots.setdefault(session, []).append(count)
+        agings = ask("SELECT queue, aging_ms FROM callboard_queues WHERE aging_ms IS NOT NULL")
+        return Scene(self._link.now_ms(), {queue: aging_ms / 1000 for queue, aging_ms in agings},
+                     {session for session, counts in slots.items() if stops(counts)}, self._asked_ms)
+
+    @cached_property
+    def _asked_ms(self) -> Mapping[str, int]:
+        """These news stay as they are until the last job is copied."""
+        return asked_ms(self._link.ask("SELECT id, state, data FROM callboard_news WHERE state = ? AND id <> ? "
+                                       "ORDER BY n", int(JobState.WAITING), GATE))
+
+    def _write(self, jobs: Sequence[Carried]) -> None:
+        self._insert("packs (pack, id, at, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, unique_key, "
+                     "gate, options, bodies)",
+                     [(pack.number, pack.id, 0, 1, pack.queue, pack.name, pack.priority, pack.due_ms, pack.pushed_ms,
+                       pack.expires_ms, pack.unique, pack.gate, pack_options(pack.options), pack.body)
+                      for pack in (job.pack for job in jobs)])
+        self._insert("waits (line, place, pack, till, first)",
+                     [(*job.where, job.pack.number, 1, 0) for job in jobs if isinstance(job.where, Spot)])
+        self._insert(f"ends (pack, first, jobs, state, freed, finished_ms, results_until_ms, results, {_RUN})",
+                     [_end(job, job.where) for job in jobs if isinstance(job.where, End)])
+        self._insert(f"lives (pack, place, attempts, losses, doubts, step, flags, due_ms, error, history, {_RUN})",
+                     [*_lives(jobs)])
+        self._insert("news (id, state)", [(job.pack.id, int(job.state)) for job in jobs if job.is_news])
+        expiries = [Put("expires", str(job.pack.number), b"", place=job.pack.expires_ms or 0)
+                    for job in jobs if job.expires]
+        if notes := [*(put for job in jobs for put in job.notes), *expiries]:
+            self._write_notes(notes)
+        if freed := [(job.pack.unique, job.pack.id) for job in jobs if job.frees_key]:
+            self._link.many("DELETE FROM callboard_keys WHERE unique_key = ? AND id = ?", freed)
+
+    def _insert(self, into: str, rows: Sequence[tuple[object, ...]]) -> None:
+        if rows:
+            values = ", ".join("?" * len(rows[0]))
+            self._link.many(f"INSERT INTO callboard_{into} VALUES ({values})", rows)  # noqa: S608 - our own words
+
+    def _count(self, jobs: Sequence[Carried]) -> None:
+        """Where a queue's counters are spread over rows, into its first."""
+        ask, table = self._link.ask, f"callboard_{self._counts}"
+        row = "queue = ?" if self._counts == "queues" else "queue = ? AND shard = 0"
+        for queue, counts in counts_of(jobs).items():
+            if not ask("SELECT 1 FROM callboard_queues WHERE queue = ?", queue):
+                self._insert("queues (queue)", [(queue,)])
+            if not ask(f"SELECT 1 FROM {table} WHERE {row}", queue):  # noqa: S608 - our own words
+                names = [self._column(name) for name in ("shard", *_COUNTED, "completed", "cancelled")]
+                self._insert(f"counts (queue, {', '.join(names)})", [(queue, *[0] * len(names))])
+            sums = ", ".join(f"{name} = {name} + ?" for name in map(self._column, counts))
+            ask(f"UPDATE {table} SET {sums} WHERE {row}", *counts.values(), queue)  # noqa: S608 - as above
+
+    def _column(self, name: str) -> str:
+        return f"`{name}`" if self._link.dialect == "mariadb" else name
+
+    def _close(self, now_ms: int) -> None:
+        """End the old sessions, with what they had ordered; drop the news and keys that are over."""
+        ask = self._link.ask
+        ask("UPDATE callboard_sessions SET ended_ms = ?, ended_reason = ? WHERE ended_ms IS NULL", now_ms, WHY_ENDED)
+        ask("DELETE FROM callboard_pools")
+        ask("DELETE FROM callboard_held")
+        if self._link.dialect == "sqlite":
+            ask("UPDATE callboard_store SET waiting = 0")
+        else:
+            ask("UPDATE callboard_bell SET waiting = 0")
+            ask("UPDATE callboard_queues SET standing = NULL")
+        ask("DELETE FROM callboard_news WHERE substr(id, 1, 1) = ? AND (id = ? OR state NOT IN (?, ?))",
+            GATE, GATE, *map(int, HOLDERS_NEWS))
+        # A job whose id or key was damaged could never free its key.
+        ask("DELETE FROM callboard_keys WHERE until_ms IS NULL AND NOT EXISTS ("
+            "SELECT 1 FROM callboard_packs p JOIN callboard_waits w ON w.pack = p.pack "
+            "WHERE p.id = callboard_keys.id AND p.unique_key = callboard_keys.unique_key)")
+
+
+def _rows(source: int) -> Rows[OldJob]:
+    remembered = ["j.remembered"] if source >= _REMEMBERED_SINCE else []
+    gate = ["g.line", "g.place", "g.about"] if source >= _GATED_SINCE else []
+    return Rows("jobs j LEFT JOIN callboard_gated g ON g.id = j.id" if gate else "jobs j", ("j.n",),
+                (*(f"j.{column}" for column in _READ), *(remembered or ["NULL"]), *gate),
+                ("j.body", "j.result", "j.error", "j.history", *remembered), _old_job)
+
+
+def job_tables(source: int) -> list[str]:
+    """The old tables that this part reads."""
+    return ["jobs", "gated"] if source >= _GATED_SINCE else ["jobs"]
+
+
+def _old_job(*row: Any) -> OldJob:
+    (ref, job_id, state, queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique, body, session,
+     cancel, result, result_until_ms, awaited, max_attempts, timeout_s, backoff, hook, once, result_ttl_ms, until,
+     attempts, losses, doubts, step, error, history, epoch, seq, node, assigned_ms, taken_ms, started_ms, fraction,
+     message, progress_ms, remembered, *gate) = row
+    sound = 0 <= until < len(UniqueUntil)
+    options = PackOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
+                          bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
+    run = None if epoch is None or seq is None else LastRun(
+        Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
+    said = None if progress_ms is None else ProgressView(fraction, mended(message or "")[:_MESSAGE_MAX], progress_ms)
+    return with_sound_texts(OldJob(
+        ref, job_id, JobState(state), queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique,
+        options, body, Life(attempts, losses, doubts, Step(step), error, history, run), session, bool(cancel), result,
+        result_until_ms, said, remembered, bool(awaited & _GATED),
+        OldGate(*gate) if gate and gate[0] is not None else None, "" if sound else "its options can't be read"))
+
+
+def _run(run: LastRun | None) -> tuple[object, ...]:
+    """The columns of `_RUN`. An old token is taken for a hand and a place in it, and so stays what it was."""
+    if run is None:
+        return (None,) * 7
+    return (run.token.epoch, *divmod(run.token.seq, _HAND_MAX), run.node or None, run.assigned_ms, run.taken_ms,
+            run.started_ms)
+
+
+def _end(job: Carried, end: End) -> tuple[object, ...]:
+    until_ms = None if end.result is None else end.result_until_ms
+    return (job.pack.number, 0, 1, int(end.state), int(end.free), end.finished_ms, until_ms,
+            None if until_ms is None else end.result, *_run(job.life.run))
+
+
+def _lives(jobs: Sequence[Carried]) -> Iterator[tuple[object, ...]]:
+    for job in jobs:
+        if job.has_life:
+            life, flags = job.life, _NOTED if job.noted else 0
+            history = life.history if job.told is None else add_run(life.history, job.told)
+            yield (job.pack.number, 0, life.attempts, life.losses, life.doubts, int(life.step), flags, job.pack.due_ms,
+                   life.error, history, *_run(life.run))
