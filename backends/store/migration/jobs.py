@@ -47,6 +47,12 @@ WAITS_FROM_MS: Final = 100_000_000_000_000
 LINES_FROM_MS: Final = 150_000_000_000_000
 SHELVES_FROM_MS: Final = 200_000_000_000_000
 """From these instants on a delayed job waited: for other jobs; to be let in; on a shelf."""
+HAND_MAX: Final = 4_096
+"""A token counts so many places for each hand."""
+PROGRESS_MAX: Final = 500
+"""Characters of a message of progress."""
+DIGITS_MAX: Final = 16
+"""No instant and no ref has as many."""
 WHY_ENDED: Final = "the store was migrated"
 """Why the old sessions end."""
 HOLDERS_NEWS: Final = JobState.DELAYED, JobState.RUNNING
@@ -54,7 +60,6 @@ HOLDERS_NEWS: Final = JobState.DELAYED, JobState.RUNNING
 _NEWER: Final = "~"
 """Stood in front of the names of jobs with limits or in workflows."""
 _LINES: Final = {"k:": KEY, "t:": TENANT, "q:": RESTS}
-_DIGITS_MAX: Final = 16
 _COUNTERS: Final = {
     JobState.WAITING: "delayed", JobState.DELAYED: "delayed", JobState.READY: "ready", JobState.FAILED: "failed",
     JobState.COMPLETED: "finished", JobState.CANCELLED: "finished",
@@ -294,7 +299,7 @@ def stays_news(job_id: str, state: int) -> bool:
 
 def asked_ms(news: Sequence[tuple[str, int, bytes | None]]) -> dict[str, int]:
     """`Scene.asked_ms` of old news, oldest first: each an id, a state and data."""
-    return {job_id.removeprefix(GATE): int(data) if data and data.isdigit() and len(data) < _DIGITS_MAX else 0
+    return {job_id.removeprefix(GATE): int(data) if data and data.isdigit() and len(data) < DIGITS_MAX else 0
             for job_id, state, data in news if state == JobState.WAITING and job_id.startswith(GATE) and job_id != GATE}
 
 

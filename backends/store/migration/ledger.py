@@ -61,6 +61,7 @@ class Ledger(msgspec.Struct, frozen=True):
     Attributes:
         source: the version that the store had.
         not_carried: how many there were of what ends with the stop.
+        absent: the parts that the store never had: what has their names is another application's.
         done: the parts that are copied.
         cursor: where the next part goes on.
         carried: entries, by part.
@@ -73,6 +74,7 @@ class Ledger(msgspec.Struct, frozen=True):
 
     source: int
     not_carried: dict[str, int]
+    absent: tuple[str, ...] = ()
     done: tuple[str, ...] = ()
     cursor: tuple[Any, ...] = ()
     carried: dict[str, int] = {}
@@ -103,7 +105,7 @@ class Ledger(msgspec.Struct, frozen=True):
 
     def next_of(self, parts: Iterable[str]) -> str | None:
         """The first of these parts that is not copied yet."""
-        return next((name for name in parts if name not in self.done), None)
+        return next((name for name in parts if name not in self.done + self.absent), None)
 
     def copy(self, part: str, page: Page[Sequence[Put]], write: Callable[[Sequence[Put]], None]) -> Self:
         """Have the notes of a page written, a few megabytes at a time; return the ledger after that."""
@@ -145,10 +147,14 @@ class Ledger(msgspec.Struct, frozen=True):
             not_carried={**self.not_carried, PROGRESS: self.not_carried.get(PROGRESS, 0) + progress},
             damaged=(*self.damaged, *damaged)[:NAMED_MAX], damaged_count=self.damaged_count + len(damaged))
 
+    def moved(self, part: str, cursor: Sequence[Any], unreadable: Iterable[str]) -> Self:
+        """The ledger after a page of what belongs to jobs, and is not counted beside them."""
+        return self._after(part, cursor, 0, [_named(part, name, ValueError("none of ours")) for name in unreadable])
+
     def _after(self, part: str, cursor: Sequence[Any], count: int, unreadable: Sequence[str]) -> Self:
         return msgspec.structs.replace(
             self, done=self.done if cursor else (*self.done, part), cursor=tuple(cursor),
-            carried={**self.carried, part: self.carried.get(part, 0) + count},
+            carried=dict(Counter(self.carried) + Counter({part: count})),
             unreadable=(*self.unreadable, *unreadable)[:NAMED_MAX],
             unreadable_count=self.unreadable_count + len(unreadable))
 

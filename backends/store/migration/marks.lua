@@ -1,29 +1,60 @@
 -- What a migration writes into the store's row: `schema`, at which versions stop; `id`, which each script of a running
 -- program compares; `ledger`, how far it is. Each act does nothing where another migration has done it.
 -- KEYS[1]: "{tag}:store". ARGV[1]: {act, schema while under way, today's schema, the act's own arguments}.
+-- Each answers with the writes, schema and ledger from before it.
 if redis.replicate_commands then redis.replicate_commands() end
 local CALL, P = redis.call, string.sub(KEYS[1], 1, -6)
-local act, UNDER_WAY, TODAY, first, second = unpack(cmsgpack.unpack(ARGV[1]))
-local row = CALL('HMGET', KEYS[1], 'id', 'schema', 'ledger')
+local act, UNDER_WAY, TODAY, first, second, third = unpack(cmsgpack.unpack(ARGV[1]))
+local row = CALL('HMGET', KEYS[1], 'id', 'schema', 'ledger', 'writes')
 local has_cluster = CALL('TYPE', P .. 'cluster').ok == 'hash'
 -- A server that was cluster alone has no store's row.
 local schema = row[1] and (tonumber(row[2]) or 1) or has_cluster and 1 or 0
+local TYPE_OF = {HSET = 'hash', HDEL = 'hash', HINCRBY = 'hash', ZADD = 'zset', ZREM = 'zset', SADD = 'set'}
 
+-- A server whose memory is full refuses a script only at its first write, and only if that may take memory.
 local function set(...)
+  CALL('DEL', P .. 'none')
   CALL('HSET', KEYS[1], ...)
   CALL('HINCRBY', KEYS[1], 'writes', 1)
 end
 
-if act == 'begin' and schema > 0 and schema < TODAY then
+-- Commands, each {name, key, arguments}. None may fail once one has run: the writes before it would stay.
+local function write(commands, ledger)
+  for _, one in ipairs(commands) do
+    local is, type = CALL('TYPE', P .. one[2]).ok, TYPE_OF[one[1]]
+    if type and is ~= type and is ~= 'none' then error('the key ' .. P .. one[2] .. ' is a ' .. is .. ' and no ' .. type) end
+  end
+  set('ledger', ledger)
+  for _, one in ipairs(commands) do CALL(one[1], P .. one[2], unpack(one[3])) end
+end
+
+-- What these hashes have of the first of these fields, until it is so many bytes.
+local function read(keys, fields, left)
+  local found = {}
+  for i, field in ipairs(fields) do
+    if left <= 0 then break end
+    found[i] = {}
+    for k, key in ipairs(keys) do
+      found[i][k] = CALL('HGET', P .. key, field)
+      left = left - #(found[i][k] or '')
+    end
+  end
+  return found
+end
+
+local found = false
+if act == 'begin' and schema == 1 then
   set('schema', UNDER_WAY, 'id', first, 'ledger', second)
   -- The old cluster reads no schema: it stops at a key of another type. See open.lua.
   if has_cluster then CALL('RENAME', P .. 'cluster', P .. 'cluster:old') end
   CALL('SET', P .. 'cluster', 'in notes')
-elseif act == 'advance' and schema == UNDER_WAY and row[3] == first then
-  set('ledger', second)
+elseif act == 'read' then
+  found = read(first, second, third)
+elseif act == 'write' and schema == UNDER_WAY and row[3] == first then
+  write(third, second)
 elseif act == 'finish' and schema == UNDER_WAY then
-  set('schema', TODAY, 'id', first)
+  set('schema', TODAY)
 elseif act == 'forget' and schema ~= UNDER_WAY then
   CALL('HDEL', KEYS[1], 'ledger')
 end
-return cmsgpack.pack({0, schema, row[1], row[3]})
+return cmsgpack.pack({0, tonumber(row[4]) or 0, schema, row[3], found})

@@ -1,24 +1,24 @@
-"""A Redis store on its way. Old keys stay until all is copied, and a note that is written twice is the same."""
+"""A Redis store on its way. Each write is one script, which does nothing unless the ledger is as it was read."""
 
 from __future__ import annotations
 
 import secrets
-from typing import TYPE_CHECKING, Any
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
-from callboard.backends.ownfiles import files
 from callboard.backends.store import refusals
 from callboard.backends.store.redis.address import parse_address
 from callboard.backends.store.redis.client import RedisClient
-from callboard.backends.store.redis.notes import NotePart
 from callboard.backends.store.redis.options import RedisStoreOptions
-from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY, pack_arguments, run_script
-from callboard.backends.store.redis.scripts import Script
-from callboard.core.errors import StoreError, StoreReset
-from callboard.core.notes.values import Change
+from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY
+from callboard.core.errors import StoreError
 
 from .ledger import Ledger
 from .links import WAIT_S
-from .redis_parts import PARTS, Keys, not_carried, pulses
+from .redis_jobs import RedisJobs
+from .redis_keys import Commands, Keys
+from .redis_packs import NEW_KEYS, NEW_KEYS_OF_A_QUEUE
+from .redis_parts import PARTS, absent, not_carried, pulses
 from .run import Report, Stage
 
 if TYPE_CHECKING:
@@ -28,35 +28,37 @@ if TYPE_CHECKING:
 
     from .run import Pulse
 
+RELEASED: Final = 1
+_NEVER_RELEASED: Final = (2, 1002)
 
-class OldRedis(NotePart):
-    """A `run.OldStore` on Redis. It writes notes as a store does, under the id that the store has on its way."""
+
+class OldRedis:
+    """A `run.OldStore` on Redis."""
 
     def __init__(self, url: str) -> None:
         """Connect to nothing yet."""
         address = parse_address(url)
         self.name = address.shown
-        self._options = RedisStoreOptions()
-        self._client = RedisClient(address, connect_s=self._options.connect_s, answer_s=WAIT_S, most=1)
-        self._key = address.store_key
-        self._keys = Keys(self._client, self._key.removesuffix(b"store"))
-        text = files(__package__ or "").joinpath("marks.lua").read_text(encoding="utf-8")
-        self._script = Script.of("marks", text)
-        self._seen = 0
+        self._client = RedisClient(address, connect_s=RedisStoreOptions().connect_s, answer_s=WAIT_S, most=1)
+        self._keys = Keys(self._client, address.store_key)
+        self._jobs = RedisJobs(self._keys)
 
     def stage(self) -> Stage:
         """Look.
 
         Raises:
             SchemaTooNew: Raised when a newer callboard migrated it.
+            StoreError: Raised when no release wrote it.
         """
-        schema, _, ledger = self._marks("look")
+        _, schema, ledger, _ = self._keys.marks("look")
+        if schema in _NEVER_RELEASED:
+            raise refusals.never_released(self.name, _NEVER_RELEASED[0])
         if schema == UNDER_WAY:
             return Stage.UNDER_WAY
         if schema > SCHEMA:
             raise refusals.too_new(self.name, schema, SCHEMA)
         if schema < SCHEMA:
-            return Stage.OLD if schema else Stage.EMPTY
+            return Stage.OLD if schema == RELEASED else Stage.EMPTY
         return Stage.CARRIED if ledger else Stage.CURRENT
 
     def pulses(self) -> Mapping[str, Pulse]:
@@ -65,53 +67,65 @@ class OldRedis(NotePart):
         return found if self.stage() is Stage.OLD else {}
 
     def begin(self) -> None:
-        """Give it a schema and an id at which every version stops. Scripts run one by one: none is under way."""
-        self._marks("begin", secrets.token_hex(16), Ledger(1, not_carried(self._keys)).packed())
+        """Give it a schema and an id at which every version stops. Scripts run one by one: none is under way.
+
+        Raises:
+            StoreError: Raised when another application has a key that the new layout needs.
+        """
+        keys = self._keys
+        needed = [*NEW_KEYS, *(kind + queue for queue in keys.members("queues") for kind in NEW_KEYS_OF_A_QUEUE)]
+        taken = next((key for key in needed if keys.ask("EXISTS", key)), None)
+        if taken is not None and self.stage() is Stage.OLD:
+            raise StoreError(f"job store {self.name}: it needs a key {keys.whole_name(taken)!a}, and another "
+                             "application has one of that name; rename that one. Nothing was changed")
+        keys.marks("begin", secrets.token_hex(16), Ledger(RELEASED, not_carried(keys), absent(keys)).packed())
 
     def copy_batch(self) -> Ledger | None:
         """Copy the next entries; None when all are copied."""
-        schema, self._store_id, before = self._marks("look")
+        writes, schema, before, _ = self._keys.marks("look")
         if schema != UNDER_WAY:
             return None
-        ledger = Ledger.read(self.name, before or b"")
-        name = ledger.next_of(PARTS)
+        ledger, out = Ledger.read(self.name, before or b""), Commands(writes + 1)
+        name = ledger.next_of([*self._jobs.parts, *PARTS])
         if name is None:
             return None
-        try:
-            ledger = ledger.copy(name, PARTS[name].read(self._keys, ledger.cursor), self._write)
-        except StoreReset:
-            if self.stage() in {Stage.CARRIED, Stage.CURRENT}:  # by another migration
-                return None
-            raise
-        self._marks("advance", before, ledger.packed())
+        if name in PARTS:
+            ledger = ledger.copy(name, PARTS[name].read(self._keys, ledger.cursor), partial(self._put, writes, before))
+        else:
+            ledger = self._jobs.parts[name](ledger, out)
+        self._write(before, ledger.packed(), out)
         return ledger
 
     def finish(self) -> None:
-        """Let this version in. With another id once more, a slower migration can't write over what nodes do."""
-        self._marks("finish", secrets.token_hex(16))
+        """Let this version in."""
+        self._keys.marks("finish")
 
     def remove_old(self) -> Report | None:
         """Remove the old keys, and then the ledger."""
-        schema, _, ledger = self._marks("look")
+        _, schema, packed, _ = self._keys.marks("look")
         if schema < SCHEMA or schema == UNDER_WAY:
             raise StoreError(f"job store {self.name}: it has lost writes while it was migrated; run `callboard "
                              "migrate` again")
-        if not ledger:
+        if not packed:
             return None
-        for part in PARTS.values():
-            self._keys.remove(part.keys(self._keys))
-        self._marks("forget")
-        return Report(Ledger.read(self.name, ledger))
+        ledger = Ledger.read(self.name, packed)
+        self._keys.remove(self._jobs.old_keys(ledger))
+        for name, part in PARTS.items():
+            if name not in ledger.absent:
+                self._keys.remove(part.keys(self._keys))
+        self._keys.marks("forget")
+        return Report(ledger)
 
     def close(self) -> None:
         """Close its connection."""
         self._client.close()
 
-    def _marks(self, act: str, *arguments: object) -> Sequence[Any]:
-        """Run an act of marks.lua; schema, id and ledger as they were before it."""
-        asked = pack_arguments(act, UNDER_WAY, SCHEMA, *arguments)
-        found: list[Any] = run_script(self._client, self._script, self._key, asked)
-        return found[1:]
+    def _put(self, writes: int, ledger: bytes, puts: Sequence[Put]) -> None:
+        """Notes go ahead of their batch's ledger: one that is written twice is the same."""
+        out = Commands(writes + 1)
+        for put in puts:
+            out.put(put)
+        self._write(ledger, ledger, out)
 
-    def _write(self, puts: Sequence[Put]) -> None:
-        self.note([Change(puts)])
+    def _write(self, before: bytes, after: bytes, out: Commands) -> None:
+        self._keys.marks("write", before, after, out.packed())

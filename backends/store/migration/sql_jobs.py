@@ -16,7 +16,9 @@ from callboard.core.storing.placing import Spot
 
 from .entries import JOBS
 from .jobs import (
+    HAND_MAX,
     HOLDERS_NEWS,
+    PROGRESS_MAX,
     WHY_ENDED,
     End,
     LastRun,
@@ -44,8 +46,6 @@ _GATED: Final = 4
 """A bit of the old `awaited`."""
 _NOTED: Final = 4
 """A bit of `lives.flags`."""
-_HAND_MAX: Final = 4096
-_MESSAGE_MAX: Final = 500
 _BACKOFF: Final = struct.Struct("<4d")
 _READ: Final = (
     "id", "state", "queue", "name", "priority", "rank", "due_ms", "pushed_ms", "finished_ms", "expires_ms",
@@ -182,7 +182,7 @@ def _old_job(*row: Any) -> OldJob:
                           bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
     run = None if epoch is None or seq is None else LastRun(
         Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
-    said = None if progress_ms is None else ProgressView(fraction, mended(message or "")[:_MESSAGE_MAX], progress_ms)
+    said = None if progress_ms is None else ProgressView(fraction, mended(message or "")[:PROGRESS_MAX], progress_ms)
     return with_sound_texts(OldJob(
         ref, job_id, JobState(state), queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique,
         options, body, Life(attempts, losses, doubts, Step(step), error, history, run), session, bool(cancel), result,
@@ -194,7 +194,7 @@ def _run(run: LastRun | None) -> tuple[object, ...]:
     """The columns of `_RUN`. An old token is taken for a hand and a place in it, and so stays what it was."""
     if run is None:
         return (None,) * 7
-    return (run.token.epoch, *divmod(run.token.seq, _HAND_MAX), run.node or None, run.assigned_ms, run.taken_ms,
+    return (run.token.epoch, *divmod(run.token.seq, HAND_MAX), run.node or None, run.assigned_ms, run.taken_ms,
             run.started_ms)
 
 

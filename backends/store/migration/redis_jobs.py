@@ -1,0 +1,199 @@
+"""The jobs of an old Redis store, and what names them: forgotten ids, unique keys, news.
+
+These are moved, not copied: one script writes a batch and removes what it was read from. So the server needs no room
+for the jobs twice, and a scan that meets a field again does not count it twice.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.lifecycle import stops
+from callboard.core.records import JobState
+
+from .entries import FORGOTTEN, JOBS, KEYS, NEWS
+from .jobs import DIGITS_MAX, HAND_MAX, OldJob, Scene, asked_ms, counts_of, stays_news, with_sound_texts
+from .ledger import Entry, Page
+from .redis_keys import as_lua, number, of_lua, pairs, raw, text
+from .redis_packs import write_job
+from .redis_rows import BESIDE, old_job, ref_of, row_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from .jobs import Carried
+    from .ledger import Ledger
+    from .redis_keys import Commands, Keys
+
+BATCH_MAX_JOBS: Final = 1_000
+BATCH_MAX_BYTES: Final = 8 << 20
+BATCH_MAX_NEWS: Final = 100
+"""Each may have a megabyte."""
+_AGAIN: Final = (b"0",)
+"""A cursor that is not at the end, where what was read is removed."""
+
+
+class RedisJobs:
+    """The parts that are moved, in their order. Each adds a batch to the commands, and gives the ledger after it."""
+
+    def __init__(self, keys: Keys) -> None:
+        """Of this store."""
+        self._keys = keys
+        self.parts: Mapping[str, Callable[[Ledger, Commands], Ledger]] = {
+            JOBS: self._jobs, FORGOTTEN: self._forgotten, KEYS: self._unique, NEWS: self._news}
+
+    def old_keys(self, ledger: Ledger) -> Iterator[str]:
+        """Those that are removed when all is carried over."""
+        for queue in self._keys.members("queues"):
+            yield from (f"{kind}:{queue}" for kind in ("ready", "alone", "delayed"))
+        yield from ("rows", *BESIDE, "ids", "gone", "results", "failed", "finished", "expiring", "unique", "periods",
+                    "nodes")
+        if NEWS not in ledger.absent:
+            yield from (f"line:{line}" for line in self._keys.members("lines"))
+            yield from ("lines", "let_in", "gated", "news")
+
+    def _jobs(self, ledger: Ledger, out: Commands) -> Ledger:
+        keys = self._keys
+        found, cursor = keys.scan("rows", ledger.cursor, BATCH_MAX_JOBS)
+        beside = keys.marks("read", BESIDE, [*map(raw, found)][:BATCH_MAX_JOBS], BATCH_MAX_BYTES)[-1]
+        if len(beside) < len(found):  # the others are met once more
+            cursor = ledger.cursor or _AGAIN
+        rows = {ref: row_of(data) for (ref, data), _ in zip(found.items(), beside, strict=False)}
+        nodes = keys.beside("nodes", {str(row.session) for row in rows.values() if row})
+        gates = keys.beside("gated", (row.id for row in rows.values() if row and row.gated))
+        page = Page([Entry(f"row {ref}", partial(old_job, ref, row, more, nodes, gates))
+                     for (ref, row), more in zip(rows.items(), beside, strict=True)], cursor)
+        if not ledger.cursor:
+            self._open(out)
+        jobs, ledger = ledger.carry(JOBS, page, self._scene(ledger))
+        for key in ("rows", *BESIDE):
+            out.add("HDEL", key, *rows)
+        out.add("HDEL", "ids", *(row.id for row in rows.values() if row))
+        self._write(out, jobs)
+        if not cursor:
+            self._close(out)
+        return ledger
+
+    def _scene(self, ledger: Ledger) -> Scene:
+        stopping, agings = self._settings
+        return Scene(self._keys.now_ms(), agings, stopping, {} if NEWS in ledger.absent else self._asked_ms)
+
+    @cached_property
+    def _settings(self) -> tuple[set[int], dict[str, float]]:
+        """The sessions that were stopping, and queues' aging. As `_asked_ms`, they stay until the last job is moved."""
+        keys = self._keys
+        stopping = {number(session) for _, session in keys.fields("sessions")
+                    if stops(_slots(keys.ask("HGET", f"s:{text(session)}", "pools")))}
+        agings = {queue: keys.ask("HGET", f"q:{queue}", "aging") for queue in keys.members("queues")}
+        return stopping, {queue: number(aging_ms) / 1000 for queue, aging_ms in agings.items() if aging_ms}
+
+    @cached_property
+    def _asked_ms(self) -> Mapping[str, int]:
+        found: dict[str, int] = {}
+        for start in range(0, self._keys.ask("ZCARD", "news"), BATCH_MAX_NEWS):
+            some = self._keys.ask("ZRANGE", "news", start, start + BATCH_MAX_NEWS - 1)
+            found |= asked_ms([news[1:] for data in some if (news := _news_of(data))])
+        return found
+
+    def _open(self, out: Commands) -> None:
+        """Failed jobs are counted anew, and no job is held; tokens go on above the old ones."""
+        for queue in self._keys.members("queues"):
+            out.add("HDEL", f"q:{queue}", "assigned", "running", "failed", "order")
+        out.add("HSET", "store", "hand", number(self._keys.ask("HGET", "store", "seq")) // HAND_MAX, "waiting", 0)
+        out.add("HDEL", "store", "seq", "spared")
+
+    def _close(self, out: Commands) -> None:
+        """The old sessions end."""
+        for _, session in self._keys.fields("sessions"):
+            for part in ("", ":a", ":r", ":q", ":c"):
+                out.then("UNLINK", f"s:{text(session)}{part}")
+        out.then("UNLINK", "sessions")
+        out.then("UNLINK", "changed")
+
+    def _write(self, out: Commands, jobs: Sequence[Carried]) -> None:
+        for job in jobs:
+            write_job(out, job)
+        for queue, counts in counts_of(jobs).items():
+            out.add("SADD", "queues", queue)
+            for name in ("failed", "cancelled"):
+                if counts[name]:
+                    out.then("HINCRBY", f"q:{queue}", name, counts[name])
+        if ended := [job for job in jobs if job.is_news]:
+            first = number(self._keys.ask("HGET", "store", "news")) + 1
+            for n, job in enumerate(ended, first):
+                out.add("ZADD", "told", n, as_lua(n, job.pack.id, int(job.state), b""))
+            out.add("HSET", "store", "news", first + len(ended) - 1)
+        freed = {(job.pack.unique, job.pack.number) for job in jobs if job.frees_key and job.pack.unique}
+        for key, value in self._keys.beside("unique", {key for key, _ in freed}).items():
+            if (holder := _holder(value)) and (key, holder[1]) in freed:
+                out.add("HDEL", "unique", key)
+
+    def _forgotten(self, ledger: Ledger, out: Commands) -> Ledger:
+        """Half a millisecond in its instant said that an id is free."""
+        def job(job_id: str, since_ms: float) -> OldJob:
+            return with_sound_texts(OldJob(ref_of(text(refs[job_id] or b"")), job_id, JobState.FORGOTTEN,
+                                           finished_ms=int(since_ms), cancel=since_ms % 1 > 0))
+
+        found = pairs(self._keys.ask("ZRANGE", "gone", 0, BATCH_MAX_JOBS - 1, "WITHSCORES"))
+        refs = self._keys.beside("ids", found)
+        page = Page([Entry(job_id, partial(job, job_id, float(since_ms))) for job_id, since_ms in found.items()],
+                    _AGAIN if found else ())
+        jobs, ledger = ledger.carry(FORGOTTEN, page, Scene(0, {}, (), {}))
+        out.add("ZREM", "gone", *found)
+        out.add("HDEL", "ids", *found)
+        self._write(out, jobs)
+        return ledger
+
+    def _unique(self, ledger: Ledger, out: Commands) -> Ledger:
+        """A key whose job could not be read would never be freed, unless it is held for a period."""
+        found, cursor = self._keys.scan("unique", ledger.cursor, BATCH_MAX_JOBS)
+        holders = {key: holder for key, value in found.items() if (holder := _holder(value))}
+        packs = self._keys.beside("packs", {job_id for _, _, job_id in holders.values()})
+        out.add("HDEL", "unique", *found)
+        for key, (until_ms, pack, job_id) in holders.items():
+            if until_ms or packs[job_id]:
+                out.add("HSET", "keys", key, as_lua(until_ms, pack, raw(job_id)))
+            if until_ms:
+                out.add("ZADD", "keys:until", until_ms, key)
+        return ledger.moved(KEYS, cursor, [key for key in found if key not in holders])
+
+    def _news(self, ledger: Ledger, out: Commands) -> Ledger:
+        found: list[bytes] = self._keys.ask("ZRANGE", "news", 0, BATCH_MAX_NEWS - 1)
+        read = {data: news for data in found if (news := _news_of(data))}
+        out.add("ZREM", "news", *found)
+        for data, (n, job_id, state, _) in read.items():
+            if stays_news(job_id, state):
+                out.add("ZADD", "told", n, data)
+        # The number in the cursor makes this ledger another than the last one.
+        return ledger.moved(NEWS, (len(found) + sum(ledger.cursor),) if found else (),
+                            [text(data[:40]) for data in found if data not in read])
+
+
+def _holder(value: bytes | None) -> tuple[int, int, str] | None:
+    """Until when a unique key is held, and by which ref and id; None where that can't be read."""
+    match (value or b"").split(b" ", 2):
+        case [until_ms, ref, job_id] if all(one.isdigit() and len(one) < DIGITS_MAX for one in (until_ms, ref)):
+            return int(until_ms), int(ref), text(job_id)
+        case _:
+            return None
+
+
+def _news_of(data: bytes) -> tuple[int, str, int, bytes] | None:
+    """Number, id, state and data; None where they can't be read."""
+    found: Any = None
+    with suppress(ValueError, TypeError):
+        found = of_lua(data)
+    match found:
+        case [int(n), bytes(job_id), int(state), bytes(said)] if 0 <= state < len(JobState):
+            return n, text(job_id), state, said
+        case _:
+            return None
+
+
+def _slots(pools: bytes | None) -> list[int]:
+    """Of each pool of a session; none where they can't be read."""
+    with suppress(ValueError, TypeError, LookupError):
+        return [int(pool[2]) for pool in of_lua(pools or b"")]
+    return []

@@ -1,0 +1,150 @@
+"""A job as the old Redis layout had it: a row of fixed places, and its fields in six hashes beside."""
+
+from __future__ import annotations
+
+import struct
+from contextlib import suppress
+from functools import lru_cache
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.codec import decode
+from callboard.core.errors import CodecError
+from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
+from callboard.core.storing.options import PackOptions
+
+from .jobs import PROGRESS_MAX, LastRun, Life, OldGate, OldJob, mended, with_sound_texts
+from .redis_keys import of_lua, text
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+BESIDE: Final = ("jobs", "error", "result", "progress", "history", "remembered")
+"""The hashes that have more of a job under its ref."""
+_ROW: Final = struct.Struct("<BBxHQQIIQQQQBHBBQQQqQbB")
+_LENGTH: Final = struct.Struct("<H")
+_HOOK, _CANCEL, _ONCE, _GATED = 1, 2, 4, 4096
+_HEADER_MAX_BYTES: Final = 8192
+_REF_DIGITS: Final = 14
+_NOT_OURS: Final = (CodecError, AttributeError, TypeError, ValueError, struct.error)
+
+
+class Row(NamedTuple):
+    """Its fixed places, then its three names. An instant that has not come to pass is 0."""
+
+    version: int
+    state: int
+    attempts: int
+    finished_ms: int
+    result_until_ms: int
+    session: int
+    epoch: int
+    seq: int
+    assigned_ms: int
+    taken_ms: int
+    started_ms: int
+    step: int
+    flags: int
+    losses: int
+    doubts: int
+    due_ms: int
+    expires_ms: int
+    pushed_ms: int
+    rank: int
+    result_ttl_ms: int
+    priority: int
+    unique_until: int
+    queue: str
+    id: str
+    unique: str
+
+    @property
+    def gated(self) -> bool:
+        """Whether it must be let in."""
+        return bool(self.flags & _GATED)
+
+
+def row_of(data: bytes) -> Row | None:
+    """None where the bytes are none of ours."""
+    names: list[str] = []
+    place = _ROW.size
+    try:
+        for _ in range(3):
+            (length,) = _LENGTH.unpack_from(data, place)
+            names.append(text(data[place + 2 : place + 2 + length]))
+            place += 2 + length
+    except struct.error:
+        return None
+    row = Row._make((*_ROW.unpack_from(data), *names))
+    sound = row.version == 1 and row.state <= JobState.CANCELLED and row.step < len(Step) and len(data) == place
+    return row if sound else None
+
+
+def ref_of(field: str) -> int:
+    """Raises ValueError for what is none."""
+    if not (len(field) == _REF_DIGITS and field.isascii() and field.isdigit()):
+        raise ValueError("it has no ref of ours")
+    return int(field)
+
+
+def old_job(ref: str, row: Row | None, beside: Sequence[bytes | None], nodes: Mapping[str, bytes | None],
+            gates: Mapping[str, bytes | None]) -> OldJob:
+    """The job.
+
+    Args:
+        ref: its field in the hashes.
+        row: None: it can't be read, which raises ValueError.
+        beside: what BESIDE have of it.
+        nodes: their names, by session.
+        gates: rows of limits, by id.
+    """
+    if row is None:
+        raise ValueError("its row is none of ours")
+    job, error, result, progress, history, remembered = (one or None for one in beside)
+    try:
+        body_at = _LENGTH.size + _LENGTH.unpack_from(job or b"")[0]
+        name, options = _header((job or b"")[_LENGTH.size : body_at])
+        options, damage = options._replace(unique_until=UniqueUntil(row.unique_until)), ""
+    except _NOT_OURS:
+        body_at, name, options, damage = 0, "", PackOptions(), "its name and options can't be read"
+    options = options._replace(has_failed_hook=bool(row.flags & _HOOK), at_most_once=bool(row.flags & _ONCE),
+                               result_ttl_ms=row.result_ttl_ms)
+    run = LastRun(Token(row.epoch, row.seq), mended(text(nodes.get(str(row.session)) or b"")), row.assigned_ms or None,
+                  row.taken_ms or None, row.started_ms or None) if row.seq else None
+    return with_sound_texts(OldJob(
+        ref_of(ref), row.id, JobState(row.state), row.queue, name, row.priority, row.rank, row.due_ms, row.pushed_ms,
+        row.finished_ms or None, row.expires_ms or None, row.unique or None, options, (job or b"")[body_at:],
+        Life(row.attempts, row.losses, row.doubts, Step(row.step), error, history, run), row.session,
+        bool(row.flags & _CANCEL), result, row.result_until_ms or None, _progress(progress), remembered, row.gated,
+        _gate(gates.get(row.id)), damage))
+
+
+@lru_cache(maxsize=1024)
+def _header(data: bytes) -> tuple[str, PackOptions]:
+    match decode(data, max_bytes=_HEADER_MAX_BYTES):
+        case [str(name), int() | None as attempts, float() | int() | None as timeout_s, backoff, *_]:
+            return name, PackOptions(attempts, timeout_s, None if backoff is None else Backoff(*map(float, backoff)))
+        case _:
+            raise CodecError("not the options of a job")
+
+
+def _progress(data: bytes | None) -> ProgressView | None:
+    """What can't be read was shown as none before, too."""
+    with suppress(*_NOT_OURS):
+        at_ms, said = of_lua(data) if data else (0, None)
+        match said and decode(said), at_ms:
+            case [float() | int() | None as fraction, str(message)], int():
+                return ProgressView(fraction, message[:PROGRESS_MAX], at_ms)
+            case _:
+                pass
+    return None
+
+
+def _gate(data: bytes | None) -> OldGate | None:
+    """None also where it can't be read: the job is damaged then."""
+    with suppress(*_NOT_OURS):
+        match data and of_lua(data):
+            case [_, bytes(line), int(place), bytes(about)]:
+                return OldGate(text(line), place, about)
+            case _:
+                pass
+    return None
