@@ -59,11 +59,11 @@ def test_another_applications_file_is_shared_when_it_is_migrated(place):
     assert "'auth_user'" in refused.err
     assert "`callboard migrate`" in refused.err
     assert tables(place.folder / "shop.db") == [("table", "auth_user")], "nothing is made by the way"
-    assert "CREATE TABLE callboard_jobs" in place.ok("migrate", "--sql", *store)
+    assert "CREATE TABLE callboard_packs" in place.ok("migrate", "--sql", *store)
     assert place.ok("migrate", *store) == "sqlite:///shop.db: its tables are current now\n"
     place.push("send_email", "--arg", "to=x", *store)
     with sqlite3.connect(place.folder / "shop.db") as db:
-        assert db.execute("SELECT name, (SELECT count(*) FROM callboard_jobs) FROM auth_user").fetchone() == ("ada", 1)
+        assert db.execute("SELECT name, (SELECT count(*) FROM callboard_packs) FROM auth_user").fetchone() == ("ada", 1)
 
 
 @pytest.fixture(params=["sqlite", "postgresql", "mariadb"])
@@ -110,6 +110,7 @@ def test_only_migrate_changes_the_tables_of_an_older_version(place, store):
     assert asked(store, "SELECT version_num FROM callboard_schema") == [("0005",)]
     said = place.ok("migrate")
     assert "it is current now" in said
+    assert "jobs that nodes held are released, as when a node is lost: failed: 1, ready: 2" in said
     assert "not carried over" in said
     place.push("send_email", "--arg", "to=x")
 
@@ -118,10 +119,13 @@ def test_what_was_left_out_is_said_in_words_and_as_json(place):
     for name in ("words", "json"):
         load("sqlite", f"sqlite:///{place.folder}/{name}.db")
         asked(f"sqlite:///{place.folder}/{name}.db", "INSERT INTO callboard_desired VALUES ('q', 'far', -1, 99)")
-    assert "unreadable, and left out: orders for slots: 'q on far'" in place.ok("migrate", "--store=sqlite:///words.db")
+        asked(f"sqlite:///{place.folder}/{name}.db", "UPDATE callboard_jobs SET unique_until = 9 WHERE id = 'ready'")
+    said = place.ok("migrate", "--store=sqlite:///words.db")
+    assert "unreadable, and left out: orders for slots: 'q on far'" in said
+    assert "damaged, and it will not run: job 'ready' (its options can't be read)" in said
     told = place.run("migrate", "--json", "--store=sqlite:///json.db").json
     assert (told["from_version"], told["carried"]["cron entries"], told["not_carried"]["members"],
-            told["unreadable_count"]) == (5, 2, 2, 1)
+            told["unreadable_count"], told["damaged_count"], told["jobs"]["failed"]) == (5, 2, 2, 1, 1, 4)
 
 
 def test_djangos_migrate_names_the_command_that_carries_an_old_store_over(place):

@@ -10,36 +10,52 @@ import os
 import subprocess
 import sys
 import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, nullcontext, suppress
 from urllib.parse import urlsplit, urlunsplit
 
 import pytest
 import redis
+import servers
 from old_version import FIRST, SECOND, unpack
 from servers import shared
 from stored_data import STORES, load, text_file
 from test_migrations import RIGHTS, as_it_is, asked, execute
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.store.migration import ledger, redis_parts, run, sql_parts
+from callboard.backends.store.migration import ledger, redis_jobs, redis_parts, run, sql_parts
+from callboard.backends.store.migration.links import SqliteLink
+from callboard.backends.store.migration.mariadb import MariadbLink
+from callboard.backends.store.migration.postgresql import PostgresqlLink
 from callboard.backends.store.migration.redis import OldRedis
+from callboard.backends.store.migration.redis_keys import Keys
 from callboard.backends.store.migration.sql import OldSql
 from callboard.config.addresses import with_table
 from callboard.control.migration import administrators_sql, migrate_all
+from callboard.core.errorrecord import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
 from callboard.core.notes.values import InLine
-from callboard.core.records import NewJob
+from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan, PoolReport, QueueShare, TermClaim
 from callboard.stores import migrate_store, open_cluster, open_store
 
 SQL = ("sqlite", "postgresql", "mariadb")
-KINDS = ("cluster", "cron", "desired", "draining", "minute", "limit", "spent", "gated", "plan", "result", "migration")
+KINDS = ("cluster", "cron", "desired", "draining", "minute", "limit", "spent", "holds", "plan", "result", "progress", "step",
+         "expires", "migration")
 
 
 @pytest.fixture(autouse=True)
 def no_watching(monkeypatch):
     """The stored nodes were killed long ago."""
     monkeypatch.setattr(run, "WATCH_MAX_S", 0.0)
+
+
+@pytest.fixture(autouse=True)
+def one_instant(monkeypatch):
+    """So that two migrations of one store can be compared."""
+    now_ms = time.time_ns() // 1_000_000
+    for reader in (SqliteLink, PostgresqlLink, MariadbLink, Keys):
+        monkeypatch.setattr(reader, "now_ms", lambda _self: now_ms)
 
 
 @pytest.fixture
@@ -68,14 +84,15 @@ def expected(kind, empty):
     """What a migration that nothing disturbs makes of it."""
     with empty() as address:
         load(kind, address, SECOND)
-        carried = migrate(address).ledger.carried
-        return carried, notes_of(address)
+        return migrate(address).ledger, all_of(address)
 
 
 @pytest.fixture
 def small_batches(monkeypatch):
-    for module, name, value in ((sql_parts, "BATCH_MAX_ROWS", 3), (sql_parts, "BATCH_MAX_BYTES", 300),
-                                (ledger, "WRITE_MAX_NOTES", 2), (redis_parts, "LARGE_MAX_FIELDS", 2)):
+    for module, name, value in ((sql_parts, "BATCH_MAX_ROWS", 3), (sql_parts, "BATCH_MAX_BYTES", 600),
+                                (ledger, "WRITE_MAX_NOTES", 2), (redis_parts, "LARGE_MAX_FIELDS", 2),
+                                (redis_jobs, "BATCH_MAX_JOBS", 5), (redis_jobs, "BATCH_MAX_BYTES", 600),
+                                (redis_jobs, "BATCH_MAX_NEWS", 2)):
         monkeypatch.setattr(module, name, value)
 
 
@@ -88,6 +105,17 @@ def notes_of(url):
         lines = [(kind, line) for kind in KINDS for line in store.notes([], lengths_of=kind).lengths]
         found = store.notes([InLine(*line) for line in lines]).notes
     return {line: [note._replace(version=0) for note in notes] for line, notes in zip(lines, found, strict=True)}
+
+
+def jobs_of(store):
+    return {job.id: job for state in JobState for job in store.jobs(state, None, 1_000)}
+
+
+def all_of(url):
+    """Jobs, counters, news and notes."""
+    with closing(open_store(url, SystemClock())) as store:
+        news = [one[1:] for one in store.notes([], news_max=1_000).news]
+        return jobs_of(store), store.counts(), news, notes_of(url)
 
 
 def tables(kind, url):
@@ -127,10 +155,12 @@ def test_a_migrated_store_has_the_tables_of_a_new_one(kind, release, empty):
 def test_no_old_key_stays(url):
     gone = {"schedules", "ticks", "fired", "programs", "desired", "ordered", "draining", "limits", "spent", "gated",
             "let_in", "lines", "line", "plans", "looks", "steps", "step", "minute", "term", "members", "member_infos",
-            "locks", "lock_holders", "messages"}
+            "locks", "lock_holders", "messages", "rows", "jobs", "ids", "error", "result", "results", "progress",
+            "history", "remembered", "gone", "failed", "finished", "expiring", "unique", "periods", "nodes", "news",
+            "ready", "alone", "delayed", "s", "sessions"}
     with server(url) as admin:
         admin.hset(f"{{callboard}}:minute:{admin.time()[0] // 60 - 1_000}", "", b"\x80")
-        assert len({key.decode().split(":")[1] for key in admin.scan_iter()} & gone) > 15
+        assert len({key.decode().split(":")[1] for key in admin.scan_iter()} & gone) > 35
         assert migrate(url).ledger.carried["notes of the history"] == 1
         assert {key.decode().split(":")[1] for key in admin.scan_iter()} & gone == set()
         assert (admin.keys("*cluster:old"), admin.hget("{callboard}:store", "ledger")) == ([], None)
@@ -146,10 +176,13 @@ def test_killed_after_each_act_and_within_each_batch_it_goes_on(kind, expected, 
     old, runs = OldRedis if kind == "redis" else OldSql, 0
     real_batch, real_write, real_finish = old.copy_batch, old._write, old.finish
 
-    def write(self, puts):
-        real_write(self, puts)
+    def write(self, *what):
+        if runs % 4 == 1 or kind != "redis":
+            real_write(self, *what)
         if runs % 2:
             raise Killed
+        if kind == "redis":
+            real_write(self, *what)
 
     def copy_batch(self):
         if real_batch(self) is not None:
@@ -164,11 +197,11 @@ def test_killed_after_each_act_and_within_each_batch_it_goes_on(kind, expected, 
             patch.setattr(old, name, killing)
         while not opens(url):
             runs += 1
-            assert runs < 200, "it begins anew each time"
+            assert runs < 400, "it begins anew each time"
             with pytest.raises(Killed):
                 migrate(url)
     assert runs > 20
-    assert (migrate(url).ledger.carried, notes_of(url)) == expected
+    assert (migrate(url).ledger, all_of(url)) == expected
     assert migrate(url) is None
 
 
@@ -183,25 +216,82 @@ def opens(url):
 def test_several_at_once_do_what_one_does(expected, url):
     with ThreadPoolExecutor(3) as threads:
         reports = list(threads.map(migrate, [url] * 3))
-    assert (next(filter(None, reports)).ledger.carried, notes_of(url)) == expected
+    assert (next(filter(None, reports)).ledger, all_of(url)) == expected
 
 
 @pytest.mark.parametrize("kind", ["redis"])
 def test_a_slow_migration_writes_nothing_once_another_has_ended(url, monkeypatch):
-    real = OldRedis._write
+    real = OldRedis._put
 
-    def write(self, puts):
-        monkeypatch.setattr(OldRedis, "_write", real)
+    def put(self, writes, before, puts):
+        monkeypatch.setattr(OldRedis, "_put", real)
         migrate(url)
         with closing(open_store(url, SystemClock())) as store:
             assert store.remove_schedule(puts[0].id)
-        real(self, puts)
+        real(self, writes, before, puts)
 
-    monkeypatch.setattr(OldRedis, "_write", write)
+    monkeypatch.setattr(OldRedis, "_put", put)
     with server(url) as admin:
         entries = admin.hlen("{callboard}:schedules")
     assert migrate(url) is None
     assert sum(map(len, (notes for (kind, _), notes in notes_of(url).items() if kind == "cron"))) == entries - 1
+
+
+# Jobs -----------------------------------------------------------------------------------------------------------------
+
+HELD = ("running", "running-once", "assigned", "chain~b", "no-slot-left", "stripe-0", "stripe-1", "steps-running")
+
+
+def begin_term(store):
+    fence = store.fence()
+    return store.begin_term(TermClaim(fence.cluster_id, fence.backend, fence.term_number + 1, "today"))
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_no_session_holds_a_job_and_counters_and_report_say_what_is_there(url):
+    report = migrate(url).ledger
+    jobs, counts, news, notes = all_of(url)
+    assert {job_id: jobs[job_id].state for job_id in (*HELD, "unknown")} == dict.fromkeys(
+        (*HELD, "unknown"), JobState.READY) | {"running-once": JobState.FAILED}
+    assert (jobs["running"].losses, jobs["running"].progress, jobs["running"].history[-1].end) == (1, None, "lose")
+    assert (jobs["alone"].line, jobs["for-years"].line, jobs["unheard~b"].line) == (
+        "/alone risky", "/later", "/wait job step flows")
+    assert report.states == Counter(job.state.name.lower() for job in jobs.values()) | Counter(forgotten=3)
+    assert (report.carried["jobs"], report.released, report.unshelved) == (len(jobs), {"failed": 1, "ready": 7}, 1)
+    assert (report.not_carried["sessions"], report.not_carried["progress of running jobs"]) == (3, 7)
+    there = Counter((job.queue, "delayed" if job.state is JobState.WAITING else job.state.name.lower())
+                    for job in jobs.values())
+    assert [(one.queue, state) for one in counts for state in ("delayed", "ready", "assigned", "running", "failed")
+            if getattr(one, state) != there[one.queue, state]] == []
+    assert news == [("unheard~a", JobState.COMPLETED, None), ("unseen", JobState.WAITING, None)]
+    assert [note.id for note in notes["holds", ""]] == ["account:1-0", "account:1-1", "stripe-0", "stripe-1"]
+    assert [note.place for note in notes["expires", ""]] == [jobs["careful"].expires_ms]
+    with closing(open_store(url, SystemClock())) as store:
+        assert store.sessions() == ()
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known(url):
+    migrate(url)
+    with closing(open_store(url, SystemClock())) as store:
+        old = jobs_of(store).values()
+        purged = "cron:fired:20250101T000000Z"
+        assert store.jobs(JobState.READY, None, 5, before_id=purged) == ()
+        assert store.push([NewJob(job_id, "work", "new", b"\x80") for job_id in ("forgotten", purged)]).new == 1
+        epoch = begin_term(store)
+        session = store.open_session(NodeInfo("node-1", "boot"), 5.0, (PoolReport("new", (QueueShare("new"),), 9, 9),))
+        (taken,) = store.assign(epoch, Plan((Assignment(session, "new", "new", 9),)), session).taken
+    assert taken.id == purged
+    assert taken.ref > max(job.ref for job in old)
+    assert taken.token.seq > max(job.token.seq for job in old if job.token)
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_a_server_without_room_for_the_jobs_twice_is_migrated(expected):
+    with servers.redis() as own, server(own.url) as admin:
+        load("redis", own.url, SECOND)
+        admin.config_set("maxmemory", admin.info("memory")["used_memory"] // 2)
+        assert (migrate(own.url).ledger.states, admin.exists("{callboard}:rows")) == (expected[0].states, 0)
 
 
 # Other places, and few rights -----------------------------------------------------------------------------------------
@@ -215,24 +305,70 @@ def test_tables_of_another_name_and_in_a_schema_of_their_own(kind, empty):
         if kind == "postgresql":
             text, url = "CREATE SCHEMA own;" + text.replace("public.", "own."), f"{url}&schema=own"
         execute(plain, text)
-        results = "own.shop_results" if kind == "postgresql" else "shop_results"
-        execute(plain, f"CREATE TABLE {results} (points INTEGER)")
+        theirs = [f"{'own.' * (kind == 'postgresql')}shop_{name}" for name in ("results", "gated")]
+        execute(plain, ";".join(f"CREATE TABLE {table} (points INTEGER)" for table in theirs))
         try:
             execute(plain, administrators_sql(url))
             assert migrate(url).ledger.carried["cron entries"] == 2
             assert len(notes_of(url)["cron", ""]) == 2
-            assert asked(plain, f"SELECT * FROM {results}") == [], "the application's own"  # noqa: S608 - our words
+            assert all_of(url)[0]["ready"].state is JobState.READY
+            for table in theirs:
+                assert asked(plain, f"SELECT * FROM {table}") == [], "the application's own"  # noqa: S608 - our words
         finally:
             if kind == "postgresql":
                 execute(plain, "DROP SCHEMA own CASCADE")
 
 
+@pytest.mark.parametrize("kind", SQL)
+def test_another_applications_table_is_not_taken_over(kind, empty):
+    with empty() as url:
+        load(kind, url, FIRST)
+        before = tables(kind, url)
+        for table in ("packs", "waits", "hands", "ends", "lives", "notes", "news"):
+            execute(url, f"CREATE TABLE callboard_{table} (id INTEGER)")
+            for act in (migrate, administrators_sql):
+                with pytest.raises(StoreError, match=f"callboard_{table}, and another application has one of that"):
+                    act(url)
+            execute(url, f"DROP TABLE callboard_{table}")
+        assert (tables(kind, url), asked(url, "SELECT version_num FROM callboard_schema")) == (before, [("0005",)])
+
+
 @pytest.mark.parametrize("kind", ["sqlite"])
-def test_another_applications_table_of_notes_is_in_the_way(url):
-    execute(url, "CREATE TABLE callboard_notes (text TEXT)")
-    with pytest.raises(StoreError, match="another application has one of that name"):
+def test_what_a_migration_wrote_before_a_backup_was_restored_is_not_taken_over(url):
+    execute(url, administrators_sql(url) + "INSERT INTO callboard_waits VALUES ('default', 1, 1, 1, 0)")
+    with pytest.raises(StoreError, match="needs an empty table callboard_waits"):
         migrate(url)
-    assert asked(url, "SELECT version_num FROM callboard_schema") == [("0010",)]
+
+
+@pytest.mark.parametrize("kind", ["redis"])
+def test_another_applications_keys_are_neither_taken_over_nor_removed(empty):
+    with empty() as url, server(url) as admin:
+        load("redis", url, FIRST)
+        for key in ("{callboard}:packs", "{callboard}:later:default"):
+            admin.hset(key, "tea", 3)
+            with pytest.raises(StoreError, match="another application has one of that name"):
+                migrate(url)
+            assert (admin.hget("{callboard}:store", "schema"), admin.delete(key)) == (b"1", 1)
+        theirs = [f"{{callboard}}:{name}" for name in ("plans", "limits", "news", "lines")]
+        for key in theirs:
+            admin.hset(key, "tea", 3)
+        assert migrate(url).ledger.unreadable == ()
+        assert admin.exists(*theirs) == len(theirs), "the first release had none of these"
+
+
+@pytest.mark.parametrize("kind", STORES)
+@pytest.mark.parametrize("begun", [False, True])
+def test_a_format_that_was_never_released_is_refused_by_name(kind, url, begun):
+    version = 2 if kind == "redis" else 11
+    if kind == "redis":
+        with server(url) as admin:
+            admin.hset("{callboard}:store", "schema", version + 1_000 * begun)
+    else:
+        execute(url, f"""UPDATE callboard_schema SET version_num = '0011';
+            UPDATE callboard_store SET schema_version = {version + 1_000 * begun}""")  # noqa: S608 - a number
+    for act in (migrate, opens):
+        with pytest.raises(StoreError, match=f"schema version {version}, which was never released"):
+            act(url)
 
 
 @contextmanager
@@ -242,7 +378,8 @@ def only_rows(kind, url):
     user = f"u{at.path[-12:]}"
     if kind == "postgresql":
         execute(url, RIGHTS.format(role=user) + f"""
-            ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO {user}""")
+            ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT, INSERT, UPDATE, DELETE ON TABLES TO {user};
+            ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT USAGE ON SEQUENCES TO {user}""")
     else:
         execute(url, f"""CREATE USER {user} IDENTIFIED BY 'few-rights';
             GRANT SELECT, INSERT, UPDATE, DELETE ON `{at.path[1:]}`.* TO {user}""")
@@ -264,7 +401,7 @@ def test_an_administrator_changes_the_tables_and_a_user_carries_the_rows_over(ki
         assert "callboard_plans" in migrate(user).left
         assert opens(user)
         execute(url, administrators_sql(user))
-        assert (administrators_sql(user), migrate(user), notes_of(user)) == ("", None, expected[1])
+        assert (administrators_sql(user), migrate(user), all_of(user)) == ("", None, expected[1])
     assert "callboard_plans" not in {row[0] for row in tables(kind, url)}
 
 
@@ -336,12 +473,11 @@ def test_damaged_rows_are_named_and_stop_no_others(expected, url):
     execute(url, """
         INSERT INTO callboard_schedules VALUES ('broken', '* * * * *', 'UTC', 'skip', 1, x'c1', 0, 1);
         INSERT INTO callboard_desired VALUES ('q', 'far', -1, 99);
-        INSERT INTO callboard_gated VALUES ('far', 0, '', 1 << 62, x'80');
         INSERT INTO callboard_plans VALUES (CAST(x'00ff' AS TEXT), 1, zeroblob(400), 0)""")
     report = migrate(url).ledger
     assert [entry.partition(" (")[0] for entry in report.unreadable] == [
-        "orders for slots: 'q on far'", "jobs with limits: 'far'", r"workflows: '\x00\udcff'"]
-    assert report.carried == expected[0] | {"cron entries": expected[0]["cron entries"] + 1}
+        "orders for slots: 'q on far'", r"workflows: '\x00\udcff'"]
+    assert report.carried == expected[0].carried | {"cron entries": expected[0].carried["cron entries"] + 1}
     with closing(open_store(url, SystemClock())) as store:
         assert "could not be read" in store.schedules(["broken"])[0].unreadable
 
@@ -349,14 +485,43 @@ def test_damaged_rows_are_named_and_stop_no_others(expected, url):
 @pytest.mark.parametrize("kind", ["redis"])
 def test_damaged_values_are_named_and_stop_no_others(expected, url):
     with server(url) as admin:
-        for key in ("schedules", "limits", "gated", "plans"):
+        for key in ("schedules", "limits", "plans", "rows", "unique"):
             admin.hset(f"{{callboard}}:{key}", "garbled", b"\xc1")
-        admin.hset("{callboard}:gated", b"\xff", b"\x94\x00\xa0\x00\xa0")
+        admin.zadd("{callboard}:news", {b"garbled": 1})
+        admin.zadd("{callboard}:gone", {b"garbled": 1})
     report = migrate(url).ledger
     assert sorted(entry.partition(" (")[0] for entry in report.unreadable) == [
-        r"jobs with limits: '\udcff'", "jobs with limits: 'garbled'", "keys with limits: 'garbled'",
-        "workflows: 'garbled'"]
-    assert report.carried == expected[0] | {"cron entries": expected[0]["cron entries"] + 1}
+        "forgotten ids: 'garbled'", "jobs: 'row garbled'", "keys with limits: 'garbled'", "news: 'garbled'",
+        "unique keys: 'garbled'", "workflows: 'garbled'"]
+    assert report.carried == expected[0].carried | {"cron entries": expected[0].carried["cron entries"] + 1}
+
+
+def spoil(kind, url):
+    """The id of `holds-key`, the options of `chord~parts~1`, the limits of `stripe-2`."""
+    if kind == "sqlite":
+        execute(url, """UPDATE callboard_jobs SET id = CAST(CAST('holds-ke' AS BLOB) || x'ff' AS TEXT)
+            WHERE id = 'holds-key'; UPDATE callboard_jobs SET unique_until = 9 WHERE id = 'chord~parts~1';
+            DELETE FROM callboard_gated WHERE id = 'stripe-2'""")
+        return
+    with server(url) as admin:
+        holder, part = admin.hmget("{callboard}:ids", "holds-key", "chord~parts~1")
+        admin.hset("{callboard}:rows", holder, admin.hget("{callboard}:rows", holder).replace(b"s-key", b"s-ke\xff"))
+        admin.hset("{callboard}:jobs", part, b"\x01\x00\xc1")
+        admin.hset("{callboard}:gated", "stripe-2", b"\xc1")
+
+
+@pytest.mark.parametrize("kind", ["sqlite", "redis"])
+def test_damaged_jobs_are_named_and_go_to_the_failed_list(kind, url):
+    spoil(kind, url)
+    report = migrate(url).ledger
+    ids = ["chord~parts~1", r"holds-ke\xff", "stripe-2"]
+    assert sorted(entry.partition(" (")[0] for entry in report.damaged) == [ascii(job_id) for job_id in ids]
+    jobs, _, news, _ = all_of(url)
+    assert {(jobs[job_id].state, decode_error(jobs[job_id].error).kind) for job_id in ids} == {
+        (JobState.FAILED, "DamagedRow")}
+    assert news[-1] == ("chord~parts~1", JobState.FAILED, None)
+    with closing(open_store(url, SystemClock())) as store:
+        assert store.push([NewJob("next", "work", "q", b"\x80", unique="invoice:1")]).new == 1, "its key is free"
 
 
 @pytest.mark.parametrize("kind", ["redis"])

@@ -122,7 +122,7 @@ def test_many_open_an_empty_database_at_once(url):
 
     with ThreadPoolExecutor(6) as threads:
         list(threads.map(push, range(6)))
-    assert asked(url, "SELECT count(*) FROM callboard_jobs") == [(6,)]
+    assert asked(url, "SELECT count(*) FROM callboard_packs") == [(6,)]
 
 
 def test_stores_without_tables_have_no_migrations():
@@ -180,16 +180,16 @@ def test_a_node_lives_with_what_a_newer_version_adds_and_stops_when_that_needs_a
     tables = re.findall(r"CREATE TABLE (?:IF NOT EXISTS )?(callboard_\w+)", migration_sql(url))
     store, cluster = open_store(url, SystemClock()), open_cluster(url, SystemClock())
     whole_life(store)
-    assert {"callboard_jobs", "callboard_queues", "callboard_notes"} <= set(tables)
+    assert {"callboard_packs", "callboard_queues", "callboard_notes"} <= set(tables)
     expand = [f"ALTER TABLE {table} ADD COLUMN from_later INTEGER NOT NULL DEFAULT 7;" for table in tables
               if table != "callboard_schema"]
     execute(url, "\n".join([*expand, "UPDATE callboard_schema SET version_num = '9999';"]))
     whole_life(store)
     assert cluster.campaign("owner", 30.0) is not None
     store.push([NewJob("newer", "work", "q", b"\x80")])
-    execute(url, "UPDATE callboard_jobs SET from_later = 8; UPDATE callboard_queues SET from_later = 8")
+    execute(url, "UPDATE callboard_packs SET from_later = 8; UPDATE callboard_queues SET from_later = 8")
     whole_life(store, "newer")
-    kept = "SELECT min(j.from_later), min(q.from_later), count(*) FROM callboard_jobs j, callboard_queues q"
+    kept = "SELECT min(j.from_later), min(q.from_later), count(*) FROM callboard_packs j, callboard_queues q"
     assert asked(url, kept) == [(8, 8, 3)], "what a newer version wrote was lost"
     late = open_store(url, SystemClock())
     whole_life(late)

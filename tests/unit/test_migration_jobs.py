@@ -28,7 +28,7 @@ from callboard.core.storing.placing import Spot
 
 NOW, DUE, PUSHED, RANK = 9_000, 2_000, 1_000, -77
 SCENE = Scene(NOW, {"mail": 1.0}, stopping={8}, asked_ms={"flow~asked": 9_500})
-JOB = OldJob(7, "one", JobState.READY, "mail", "send", priority=3, rank=RANK, due_ms=DUE, pushed_ms=PUSHED, body=b"\x80")
+JOB = OldJob(7, "one", JobState.READY, "mail", "send", priority=3, rank=RANK, due_ms=DUE, pushed_ms=PUSHED, body=b"b")
 TAKEN = LastRun(Token(2, 41), "n1", 3_000, 3_001)
 BEGUN = TAKEN._replace(started_ms=3_002)
 STEP, LINE = ({"state": JobState.DELAYED, "due_ms": far + PUSHED} for far in (WAITS_FROM_MS, LINES_FROM_MS))

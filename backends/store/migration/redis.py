@@ -6,6 +6,8 @@ import secrets
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+import msgspec
+
 from callboard.backends.store import refusals
 from callboard.backends.store.redis.address import parse_address
 from callboard.backends.store.redis.client import RedisClient
@@ -78,7 +80,7 @@ class OldRedis:
         if taken is not None and self.stage() is Stage.OLD:
             raise StoreError(f"job store {self.name}: it needs a key {keys.whole_name(taken)!a}, and another "
                              "application has one of that name; rename that one. Nothing was changed")
-        keys.marks("begin", secrets.token_hex(16), Ledger(RELEASED, not_carried(keys), absent(keys)).packed())
+        keys.marks("begin", secrets.token_hex(16), Ledger(RELEASED, not_carried(keys)).packed())
 
     def copy_batch(self) -> Ledger | None:
         """Copy the next entries; None when all are copied."""
@@ -86,6 +88,8 @@ class OldRedis:
         if schema != UNDER_WAY:
             return None
         ledger, out = Ledger.read(self.name, before or b""), Commands(writes + 1)
+        if not (ledger.done or ledger.cursor):  # only now no old program writes any more
+            ledger = msgspec.structs.replace(ledger, absent=absent(self._keys))
         name = ledger.next_of([*self._jobs.parts, *PARTS])
         if name is None:
             return None
