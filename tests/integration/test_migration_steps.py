@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import itertools
 import os
+import struct
 import subprocess
 import sys
 import time
@@ -15,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, nullcontext, suppress
 from urllib.parse import urlsplit, urlunsplit
 
+import msgpack
 import pytest
 import redis
 import servers
@@ -23,6 +25,8 @@ from servers import shared
 from stored_data import STORES, load, text_file
 from test_migrations import RIGHTS, as_it_is, asked, execute
 
+from callboard.actors.flows import settle
+from callboard.actors.gates import Gating
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.migration import ledger, redis_jobs, redis_parts, run, sql_parts
 from callboard.backends.store.migration.links import SqliteLink
@@ -40,8 +44,8 @@ from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan,
 from callboard.stores import migrate_store, open_cluster, open_store
 
 SQL = ("sqlite", "postgresql", "mariadb")
-KINDS = ("cluster", "cron", "desired", "draining", "minute", "limit", "spent", "holds", "plan", "result", "progress", "step",
-         "expires", "migration")
+KINDS = ("cluster", "cron", "desired", "draining", "minute", "limit", "spent", "holds", "plan", "result", "progress",
+         "step", "expires", "migration")
 
 
 @pytest.fixture(autouse=True)
@@ -270,6 +274,56 @@ def test_no_session_holds_a_job_and_counters_and_report_say_what_is_there(url):
         assert store.sessions() == ()
 
 
+def tell(kind, url, job_id, state, data):
+    """Old news that no leader has heard."""
+    if kind == "redis":
+        with server(url) as admin:
+            n = admin.hincrby("{callboard}:store", "news")
+            admin.zadd("{callboard}:news", {msgpack.packb([n, job_id, state, data]): n})
+    else:
+        execute(url, f"INSERT INTO callboard_news (id, state, data) VALUES ('{job_id}', {state}, "  # noqa: S608 - ours
+                     + (f"x'{data.encode().hex()}')" if kind == "sqlite" else f"'{data}')"))
+
+
+def change(kind, url, job_id, **columns):
+    """Of an old job; on Redis at the places of its row."""
+    if kind != "redis":
+        sets = ", ".join(f"{name} = {value}" for name, value in columns.items())
+        execute(url, f"UPDATE callboard_jobs SET {sets} WHERE id = '{job_id}'")  # noqa: S608 - our own words
+        return
+    with server(url) as admin:
+        ref = admin.hget("{callboard}:ids", job_id)
+        row = bytearray(admin.hget("{callboard}:rows", ref))
+        for name, value in columns.items():
+            form, place = {"state": ("B", 1), "losses": ("B", 64), "due_ms": ("<Q", 66)}[name]
+            struct.pack_into(form, row, place, value)
+        admin.hset("{callboard}:rows", ref, bytes(row))
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_what_no_leader_had_heard_of_limits_leaves_nobody_stuck_and_no_limit_exceeded(kind, url):
+    tell(kind, url, "~unheard~b", 8, "1234")  # its step has begun
+    change(kind, url, "account:1-0", state=0, due_ms=151_000_000_000_000)  # it had its key, failed, and was retried
+    tell(kind, url, "~account:1-0", 5, "1")
+    tell(kind, url, "~account:1-0", 8, "2345")
+    change(kind, url, "account:1-1", state=0, due_ms=9_000_000_000_000)  # it has its key, and waits for years
+    tell(kind, url, "~account:1-1", 0, "9000000000000")
+    change(kind, url, "stripe-0", losses=2)  # the migration is its last loss
+    change(kind, url, "chain~b", losses=2)
+    migrate(url)
+    jobs, _, news, notes = all_of(url)
+    assert [(jobs[job_id].line, jobs[job_id].place) for job_id in ("unheard~b", "account:1-0")] == [
+        ("/wait gate later", 1234), ("/wait gate later", 2345)]
+    assert [note.id for note in notes["holds", ""]] == ["account:1-1", "stripe-1"]
+    assert [one[:2] for one in news[2:]] == [("~account:1-1", JobState.DELAYED), ("chain~b", JobState.FAILED)]
+    with closing(open_store(url, SystemClock())) as store:
+        settle(store, begin_term(store), 2, Gating(store))
+        ready = {job.id for job in store.jobs(JobState.READY, None, 1_000)}
+        assert store.job("chain").state is JobState.FAILED
+    assert [sum(one.startswith(key) for one in ready) for key in ("stripe-", "account:1", "unheard~b")] == [2, 2, 1]
+    assert "account:1-1" not in ready
+
+
 @pytest.mark.parametrize("kind", STORES)
 def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known(url):
     migrate(url)
@@ -335,7 +389,8 @@ def test_another_applications_table_is_not_taken_over(kind, empty):
 
 @pytest.mark.parametrize("kind", ["sqlite"])
 def test_what_a_migration_wrote_before_a_backup_was_restored_is_not_taken_over(url):
-    execute(url, administrators_sql(url) + "INSERT INTO callboard_waits VALUES ('default', 1, 1, 1, 0)")
+    execute(url, administrators_sql(url))
+    execute(url, "INSERT INTO callboard_waits VALUES ('default', 1, 1, 1, 0)")
     with pytest.raises(StoreError, match="needs an empty table callboard_waits"):
         migrate(url)
 
@@ -364,8 +419,8 @@ def test_a_format_that_was_never_released_is_refused_by_name(kind, url, begun):
         with server(url) as admin:
             admin.hset("{callboard}:store", "schema", version + 1_000 * begun)
     else:
-        execute(url, f"""UPDATE callboard_schema SET version_num = '0011';
-            UPDATE callboard_store SET schema_version = {version + 1_000 * begun}""")  # noqa: S608 - a number
+        execute(url, "UPDATE callboard_schema SET version_num = '0011'")
+        execute(url, f"UPDATE callboard_store SET schema_version = {version + 1_000 * begun}")  # noqa: S608 - a number
     for act in (migrate, opens):
         with pytest.raises(StoreError, match=f"schema version {version}, which was never released"):
             act(url)
