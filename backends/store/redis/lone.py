@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-import struct
 from functools import lru_cache
-from typing import TYPE_CHECKING, Final
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.leading.standing import BODY_MAX_BYTES
-from callboard.core.records import JobState
 from callboard.core.storing.ids import MEMBER
+from callboard.core.storing.options import PackOptions, pack_options
+from callboard.core.storing.placing import ready_at_once
 
 from .client import pack
 from .part import keys_of, pack_arguments
-from .rows import flags_of, pack_end, pack_header
 
 if TYPE_CHECKING:
-    from callboard.core.records import Backoff, NewJob
+    from callboard.core.records import NewJob
 
-_BEGIN: Final = struct.Struct("<BB59xBHBB")
-"""A new row up to its times: version, state, step, flags, losses and doubts; the rest is 0."""
+_ALIKE: Final = attrgetter("queue", "priority", "name", "max_attempts", "timeout_s", "backoff", "has_failed_hook",
+                           "at_most_once", "result_ttl_s", "unique_until")
 _MORE: Final = b"", b"", b"", b""
 """Stands for what differs between jobs."""
 _MORE_BYTES: Final = len(b"$0\r\n\r\n") * len(_MORE)
@@ -26,8 +26,8 @@ _MORE_BYTES: Final = len(b"$0\r\n\r\n") * len(_MORE)
 
 def is_lone(job: NewJob) -> bool:
     """Whether lone.lua can write it; all others are for push.lua."""
-    return (job.unique is None and job.delay_s == 0 and job.expires_s is None and job.gate is None
-            and len(job.body) <= BODY_MAX_BYTES and MEMBER not in job.id)
+    return (job.unique is None and job.expires_s is None and len(job.body) <= BODY_MAX_BYTES and MEMBER not in job.id
+            and ready_at_once(job))
 
 
 def pack_lone(sha: str, key: bytes, store: tuple[object, ...], seen: int, now_ms: int, job: NewJob) -> bytes:
@@ -41,21 +41,15 @@ def pack_lone(sha: str, key: bytes, store: tuple[object, ...], seen: int, now_ms
         now_ms: 0 for the server's clock.
         job: what `is_lone` says yes to.
     """
-    job_id = job.id.encode()
-    start, header = _same(sha, key, store, len(job_id), job.queue, job.priority, flags_of(job), job.result_ttl_s,
-                          job.name, job.max_attempts, job.timeout_s, job.backoff)
-    seen_, now = b"%d" % seen, b"%d" % now_ms
-    return b"%b$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b%b\r\n" % (
-        start, len(seen_), seen_, len(now), now, len(job_id), job_id, len(header) + len(job.body), header, job.body)
+    start, job_id, seen_, now = _same(sha, key, store, _ALIKE(job)), job.id.encode(), b"%d" % seen, b"%d" % now_ms
+    return b"%b$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (
+        start, len(seen_), seen_, len(now), now, len(job_id), job_id, len(job.body), job.body)
 
 
 @lru_cache(maxsize=4096)
-def _same(  # noqa: PLR0913, PLR0917 - by name they take longer to find
-    sha: str, key: bytes, store: tuple[object, ...], id_bytes: int, queue: str, priority: int, flags: int,
-    result_ttl_s: float, name: str, max_attempts: int | None, timeout_s: float | None, backoff: Backoff | None,
-) -> tuple[bytes, bytes]:
-    """The command up to what differs between jobs, and what each job's bytes begin with."""
-    begin = _BEGIN.pack(1, JobState.READY, 0, flags, 0, 0)
-    end = pack_end(result_ttl_s, priority, queue) + struct.pack("<H", id_bytes)
-    same = pack(b"EVALSHA", sha.encode(), *keys_of(key), pack_arguments(*store, queue, priority, begin, end), *_MORE)
-    return same[:-_MORE_BYTES], pack_header(name, max_attempts, timeout_s, backoff)
+def _same(sha: str, key: bytes, store: tuple[object, ...], alike: tuple[Any, ...]) -> bytes:
+    """The command up to what differs between jobs."""
+    queue, priority, name, max_attempts, timeout_s, backoff, hook, once, result_ttl_s, until = alike
+    options = PackOptions(max_attempts, timeout_s, backoff, hook, once, round(result_ttl_s * 1000), until)
+    arguments = pack_arguments(*store, queue, priority, name, pack_options(options), options.result_ttl_ms)
+    return pack(b"EVALSHA", sha.encode(), *keys_of(key), arguments, *_MORE)[:-_MORE_BYTES]

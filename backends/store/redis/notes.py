@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.notes.rules import check
+from callboard.core.notes.rules import check, noted_jobs
 from callboard.core.notes.values import Drop, Found, Heard, Note, Noted, Sweep, These
 from callboard.core.records import JobState, News
 
 from .part import Part, Refusal
-from .rows import pack_jobs, shown_text
 from .scripts import EVENT_NUMBERS
+from .values import pack_jobs, pack_token, shown_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -60,13 +60,14 @@ def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes
 
 def pack_change(change: Change) -> tuple[object, ...]:
     """A change as `lua/noting.lua` takes it."""
-    moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops)
-             for one in change.moves]
+    moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops,
+              one.leaves, one.line, one.place) for one in change.moves]
     return (
         [_write(one) for one in change.writes], [tuple(one) for one in change.expects], list(change.hears), moves,
         [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
         pack_jobs(change.jobs) if change.jobs else (), change.fresh,
-        change.run is not None and (change.run[0], *change.run[1]), change.unless_news_of, list(change.rings))
+        change.run is not None and (change.run[0], pack_token(change.run[1]), bool(noted_jobs([change]))),
+        change.unless_news_of, list(change.rings))
 
 
 def _write(write: Put | Drop | Sweep) -> tuple[object, ...]:

@@ -7,40 +7,38 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.store import refusals
 from callboard.core.notes.slots import DRAINING, draining_put
 from callboard.core.notes.values import Change, Drop
-from callboard.core.records import CancelResult, Retried, Token
+from callboard.core.records import CancelResult, Retried
 
 from .notes import NotePart, pack_change
 from .part import Refusal
-from .rows import shown_text, stored_id
+from .values import pack_token, shown_text, stored_id, token_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.ports.operators import Told
-    from callboard.core.records import QueueLimits
+    from callboard.core.records import QueueLimits, Token
 
 _AT_ONCE: Final = 2_000
-"""Rows that one script forgets: more go in several, so that none keeps the server for long."""
+"""Jobs that one script forgets: more go in several, so that none keeps the server for long."""
 
 
 class OperatorPart(NotePart):
     """Orders of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
-        epoch, seq = (-1, 0) if token is None else token
         try:
-            self._call("retry", stored_id(job_id), epoch, seq)
+            self._call("retry", stored_id(job_id), token is not None and pack_token(token))
         except Refusal as refusal:
             if refusal.why == "not found":
                 raise refusals.not_failed(job_id) from None
-            now_epoch, now_seq, holder, unique = refusal.details
-            if holder:
-                raise refusals.key_held(job_id, shown_text(holder), shown_text(unique)) from None
-            raise refusals.ran_again(job_id, Token(now_epoch, now_seq)) from None
+            if refusal.why == "key":
+                raise refusals.key_held(job_id, *map(shown_text, refusal.details)) from None
+            raise refusals.ran_again(job_id, token_of(*refusal.details) if refusal.details[0] else None) from None
 
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        asked = [[stored_id(job_id), *(token or (-1, 0))] for job_id, token in jobs.items()]
-        (done,) = self._call("retry_these", asked)
+        tokens = [token is not None and pack_token(token) for token in jobs.values()]
+        (done,) = self._call("retry_these", list(map(stored_id, jobs)), tokens)
         return Retried(done, len(jobs) - done)
 
     def retry_all_failed(

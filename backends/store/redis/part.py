@@ -30,10 +30,12 @@ if TYPE_CHECKING:
 ROOM_BYTES: Final = 8 << 20
 """What is freed at once, at least, where a push finds the server's memory full: the next ones need not ask again."""
 _LOOK_AT: Final = 2_000
-SCHEMA: Final = 2
+SCHEMA: Final = 3
 """The layout of the keys. A version that only adds leaves it as it is: no other number may work on a store."""
-UNDER_WAY: Final = 1002
+UNDER_WAY: Final = 1003
 """Stands for it while `callboard migrate` carries a store over."""
+NEVER_RELEASED: Final = frozenset({2, 1002})
+"""The same two of builds between releases: nothing carries their stores over."""
 
 
 class Refusal(Exception):
@@ -112,7 +114,7 @@ class Part:
                                   f"{details[0]:,} and is at {details[1]:,} (restored, or a replica took over); look "
                                   f"at its jobs; {remedy}")
             case b"spoiled":
-                return refusals.spoiled("writes {}, epoch {}, last token {}".format(*map(_text, details)))
+                return refusals.spoiled("writes {}, epoch {}, last hand {}".format(*map(_text, details)))
             case b"stale epoch":
                 return refusals.stale_epoch(details[0], _text(details[1]))
             case b"session":

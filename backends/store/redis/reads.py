@@ -11,8 +11,9 @@ from callboard.core.leading.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_
 from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
 
 from .part import Part
-from .rows import job_record, name_of, shown_text, stored_id
+from .rows import job_record
 from .sessions import view
+from .values import shown_text, stored_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 _LOOK_AT: Final = 10_000
-"""Rows that one script looks at."""
+"""Runs that one script looks at."""
 
 
 class ReadPart(Part):
@@ -39,9 +40,9 @@ class ReadPart(Part):
         return tuple(map(view, found))
 
     def shelves(self) -> Shelves:
-        found, known = self._call("shelves", SHELVES_FROM_MS, SHELVES_MAX, SHELF_COUNT_MAX)
-        shelves = tuple(Shelf(shown_text(queue), name_of(options), int(at_ms), jobs, bool(paused))
-                        for queue, at_ms, jobs, options, paused in found)
+        found, known = self._call("shelves", SHELVES_MAX, SHELF_COUNT_MAX)
+        shelves = tuple(Shelf(shown_text(queue), shown_text(name), shown_text(line), jobs, bool(paused))
+                        for queue, name, line, jobs, paused in found)
         return Shelves(shelves, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
                                  for session, text in known})
 
@@ -49,8 +50,8 @@ class ReadPart(Part):
         return self._job(job_id, awaited=False)
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        found, now_ms = self._call("known", *map(stored_id, dict.fromkeys(job_ids)))
-        return tuple(job_record(one, now_ms) for one in found)
+        (found,) = self._call("known", *map(stored_id, dict.fromkeys(job_ids)))
+        return tuple(map(job_record, found))
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
         """States by id, without the jobs' arguments."""
@@ -63,30 +64,35 @@ class ReadPart(Part):
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:
-        """It looks at 10,000 rows at a time: where there are more, some may move meanwhile."""
+        """It looks at 10,000 runs at a time: where there are more, some may move meanwhile."""
         refusals.check_page(limit)
         newest: list[bytes] = []
         place, more = 0, True
         while more:
-            floor = newest[-1] if len(newest) == limit else b""
-            before, refs, looked, more = self._call("index", int(state), queue or "", before_id or "", place, _LOOK_AT,
+            floor = _pack_in(newest[-1]) if len(newest) == limit else 0
+            before, runs, looked, more = self._call("index", int(state), queue or "", before_id or "", place, _LOOK_AT,
                                                     floor)
             if before < 0:
                 raise refusals.no_page_mark(before_id or "")
-            newest = sorted({*newest, *refs}, reverse=True)[:limit]
+            newest = sorted({*newest, *runs}, reverse=True)[:limit]
             place += looked
-        found, now_ms = self._call("page", *newest)
-        return tuple(one for one in readable(found, now_ms, self._client.address.shown) if one.state is state)
+        (found,) = self._call("page", *newest)
+        return tuple(one for one in readable(found, self._client.address.shown) if one.state is state)
 
     def _job(self, job_id: str, *, awaited: bool) -> JobRecord | None:
-        found, now_ms = self._call("job", stored_id(job_id), awaited)
-        return None if found is False else job_record(found, now_ms)
+        (found,) = self._call("job", stored_id(job_id), awaited)
+        return None if found is False else job_record(found)
 
 
-def readable(found: Sequence[Any], now_ms: int, store: str) -> Iterator[JobRecord]:
-    """All but those of which not even the id can be read: one of them must not hide the others."""
+def _pack_in(run: bytes) -> int:
+    """0 of a run that is none of ours."""
+    return int(run[:14]) if run[:14].isdigit() else 0
+
+
+def readable(found: Sequence[Any], store: str) -> Iterator[JobRecord]:
+    """All but those whose packs can't be read: one of them must not hide the others."""
     for one in found:
         try:
-            yield job_record(one, now_ms)
+            yield job_record(one)
         except StoreError as error:
             _LOG.warning("job store %s: left out: %s", store, error.message)

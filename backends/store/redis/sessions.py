@@ -13,7 +13,7 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.records import NodeInfo, PoolReport, QueueShare, SessionId, SessionView
 
-from .rows import shown_text
+from .values import shown_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

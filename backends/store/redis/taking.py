@@ -1,4 +1,4 @@
-"""Rows that a node has taken, as jobs; what can't be read goes to the failed list."""
+"""What a node has taken, as jobs; what can't be read goes to the failed list."""
 
 from __future__ import annotations
 
@@ -10,14 +10,13 @@ from callboard.core.errors import CodecError
 from callboard.core.records import ErrorRecord, OutcomeKind
 
 from .part import Part
-from .rows import held_of, named, pack_token, stored_id, taken_job
+from .rows import id_in, taken_job
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import SessionId, TakenJob, Token
 
-_DAMAGED: Final = encode_error(ErrorRecord("DamagedRow", "its arguments in the store could not be read"))
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -26,22 +25,26 @@ class TakingPart(Part):
 
     def _read_taken(self, session: SessionId, found: Sequence[Any]) -> tuple[TakenJob, ...]:
         jobs: list[TakenJob] = []
-        damaged: list[tuple[bytes, str, Token]] = []
+        damaged: list[tuple[bytes, int, int, str]] = []
         parts = iter(found)
-        for ref, data, job, error in zip(parts, parts, parts, parts, strict=True):
+        for run, epoch, hand, pack, more in zip(parts, parts, parts, parts, parts, strict=True):
             try:
-                jobs.append(taken_job(ref, data, job, error))
-            except CodecError:
-                job_id, token = held_of(ref, data)
-                damaged.append((ref, job_id, token))
+                jobs.append(taken_job(run, epoch, hand, pack, more))
+            except CodecError as error:
+                damaged.append((run, epoch, hand, error.message))
         if damaged:
-            _LOG.warning("%d jobs of session %d in job store %s can't be read: they go to the failed list",
-                         len(damaged), session, self._client.address.shown)
-            ends = {str(place): [0, _DAMAGED, b""] for place in range(1, len(damaged) + 1)}
-            self._call("finish", [ref for ref, _, _ in damaged], [named(stored_id(job_id)) for _, job_id, _ in damaged],
-                       [pack_token(token) for _, _, token in damaged], [int(OutcomeKind.FAILED)] * len(damaged), ends)
+            self._fail(session, damaged)
         jobs.sort(key=_by_token)
         return tuple(jobs)
+
+    def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
+        """Each is a run, its epoch and hand, and what is wrong with it."""
+        runs, epochs, hands, reasons = zip(*damaged, strict=True)
+        _LOG.warning("%d jobs of session %d in job store %s can't be read, and go to the failed list: %r",
+                     len(runs), session, self._client.address.shown, [id_in(run)[:100] for run in runs[:10]])
+        more = {place: [0, encode_error(ErrorRecord("DamagedRow", f"it is damaged in the store: {why}")), "", "", ""]
+                for place, why in enumerate(reasons, 1)}
+        self._call("finish", session, runs, epochs, list(map(str, hands)), [int(OutcomeKind.FAILED)] * len(runs), more)
 
 
 def _by_token(job: TakenJob) -> Token:

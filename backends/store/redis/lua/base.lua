@@ -10,7 +10,7 @@ local ASKED = cmsgpack.unpack(ARGV[1])
 local A = cmsgpack.unpack(ARGV[2])
 local DELAYED, READY, ASSIGNED, RUNNING, COMPLETED, FAILED, CANCELLED, FORGOTTEN, WAITING = 0, 1, 2, 3, 4, 5, 6, 7, 8
 
-local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'owner', 'waiting', 'seq', 'ref', 'noted', 'news')
+local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'owner', 'waiting', 'hand', 'ref', 'noted', 'news')
 local WRITES = tonumber(STORE[2]) or 0
 local SET = {}  -- fields of the store's row to be written
 
@@ -27,7 +27,7 @@ local function sound(number)
   return number >= 0 and number < 2 ^ 62
 end
 
-if not (sound(WRITES) and sound(tonumber(STORE[3]) or 0) and sound(tonumber(STORE[6]) or 0)) then
+if not (sound(WRITES) and sound(tonumber(STORE[3]) or 0) and sound((tonumber(STORE[6]) or 0) * HAND_PLACES / 2)) then
   return cmsgpack.pack({'spoiled', 0, STORE[2] or '', STORE[3] or '', STORE[6] or ''})
 end
 if STORE[1] ~= ASKED[1] then return refuse('reset', STORE[1] or '') end
@@ -48,6 +48,10 @@ local function stale()
   return refuse('stale epoch', tonumber(STORE[3]) or 0, STORE[4] or '')
 end
 
+local function exactly(number)
+  return string.format('%.0f', number)
+end
+
 -- Lua passes some thousands of arguments at most.
 local PART = 4000
 
@@ -58,7 +62,7 @@ local function bulk(command, key, list)
   for i = 1, n, PART do CALL(command, key, unpack(list, i, math.min(i + PART - 1, n))) end
 end
 
-local TYPE_OF = {HSET = 'hash', HINCRBY = 'hash', ZADD = 'zset', ZREM = 'zset', SADD = 'set', SREM = 'set', LTRIM = 'list'}
+local TYPE_OF = {HSET = 'hash', HDEL = 'hash', HINCRBY = 'hash', ZADD = 'zset', ZREM = 'zset', SADD = 'set', SREM = 'set'}
 
 local function check(key, type)
   local is = CALL('TYPE', key).ok

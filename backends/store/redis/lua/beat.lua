@@ -1,4 +1,4 @@
--- needs: rows, lifecycle, queues, change, flush, pools, note_row
+-- needs: reading, queues, pools, note_row
 -- A: {session, pools, whether it is a beat}.
 local key = P .. 's:' .. A[1]
 local node = CALL('HGET', key, 'node')
@@ -9,13 +9,13 @@ for _, name in ipairs(A[3] and {'*', node} or {}) do  -- as they are: core/notes
   local row = note_row(CALL('HGET', P .. 'notes:desired', name))
   if row then desired[#desired + 1] = {name, row[4]} end
 end
-for _, r in ipairs(rows_of(A[3] and CALL('SMEMBERS', key .. ':c') or {})) do
+for _, r in ipairs(jobs_of(A[3] and CALL('SMEMBERS', key .. ':stop') or {})) do
   if r and r.state == RUNNING and r.session == A[1] and has(r.flags, CANCEL) then
-    cancels[#cancels + 1] = {r.id, r.epoch, r.seq}
+    cancels[#cancels + 1] = {r.id, r.epoch, r.hand, r.place_in_hand}
   end
 end
 local draining = CALL('HEXISTS', P .. 'notes:draining', node) == 1
-local waiting, running = CALL('SCARD', key .. ':a'), CALL('SCARD', key .. ':r')
+local waiting, running = CALL('HLEN', hands_key(A[1], ASSIGNED)), CALL('HLEN', hands_key(A[1], RUNNING))
 local more = raised(key, A[2])
 check(P .. 'queues', 'set')
 

@@ -1,4 +1,4 @@
--- needs: rows, lifecycle, queues, change, flush, note_row, noting
+-- needs: reading, queues, pools, note_row, noting
 -- A: {node, the one change that writes or drops its note}.
 plan_notes(A[2])
 wrote()

@@ -1,4 +1,4 @@
--- Refs of jobs that failed until then, the oldest first, from a place on.
+-- Runs of jobs that failed until then, the oldest first, from a place on.
 local function failed_until(last_ms, place, count)
-  return CALL('ZRANGEBYSCORE', P .. 'failed', '-inf', string.format('%.0f', last_ms), 'LIMIT', place, count)
+  return CALL('ZRANGEBYSCORE', P .. 'over:failed', '-inf', exactly(last_ms), 'LIMIT', place, count)
 end

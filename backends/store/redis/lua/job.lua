@@ -1,12 +1,10 @@
--- needs: rows, records
+-- needs: reading, note_row, records
 -- A: {id, whether its end is awaited}.
-local ref = CALL('HGET', P .. 'ids', A[1])
-local data = ref and CALL('HGET', P .. 'rows', ref)
-if not data then return answer(false, NOW) end
-local r = parse(ref, data)
+local out, r = {}, job_by_id(A[1])
+add_record(out, r, A[1])
 if A[2] and r and is_live(r.state) and not has(r.flags, AWAITED) then
   r.flags = with(r.flags, AWAITED)
   wrote()
-  CALL('HSET', P .. 'rows', ref, packed(r))
+  CALL('HSET', P .. 'lives', r.key, life_of(r))
 end
-return answer(record_of(ref, data), NOW)
+return answer(out[1] or false)

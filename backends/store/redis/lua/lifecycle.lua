@@ -1,5 +1,5 @@
 -- The lifecycle's decisions; the strings above are made of core/lifecycle.py when the scripts are loaded: two bytes for
--- each state, step and event; one event for each case of an outcome, and of a released row.
+-- each state, step and event; one event for each case of an outcome, and of a released job.
 
 -- Next state, next step or nil, charge, due, error; nil where the event can't happen.
 local function what_then(state, step, event)
@@ -14,18 +14,18 @@ local function bit(number, condition)
   return number * 2 + (condition and 1 or 0)
 end
 
--- The event that an outcome of this kind is for the row.
+-- The event that an outcome of this kind is for the job.
 local function event_of(r, kind)
   local i = bit(kind * 2 + r.step, r.losses + 1 >= LOSSES_MAX)
-  i = bit(bit(bit(i, has(r.flags, HOOK)), has(r.flags, CANCEL)), has(r.flags, ONCE))
+  i = bit(bit(bit(i, r.options.hook), has(r.flags, CANCEL)), r.options.once)
   return string.byte(OUTCOMES, i + 1)
 end
 
--- The event that the end of its session is for the row; planned: its node was stopping.
+-- The event that the end of its session is for the job; planned: its node was stopping.
 local function release_event(r, planned)
-  local once = has(r.flags, ONCE)
+  local once = r.options.once
   local i = bit(bit(bit(0, r.state == RUNNING), r.step == 1), r.losses + 1 >= LOSSES_MAX)
   i = bit(bit(i, r.started > 0), r.doubts > 0 or once)
-  i = bit(bit(bit(bit(i, once), has(r.flags, HOOK)), has(r.flags, CANCEL)), planned)
+  i = bit(bit(bit(bit(i, once), r.options.hook), has(r.flags, CANCEL)), planned)
   return string.byte(RELEASES, i + 1)
 end

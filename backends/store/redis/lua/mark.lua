@@ -1,19 +1,18 @@
--- needs: rows, lifecycle, queues, change, flush
--- A: {session, {ref, id, epoch, seq}}. Answers with the places of those that were refused.
-local refused, refs = {}, {}
-local alive = CALL('HEXISTS', P .. 's:' .. A[1], 'node') == 1
-for i, one in ipairs(A[2]) do refs[i] = one[1] end
-for i, r in ipairs(rows_of(refs)) do
-  local one = A[2][i]
-  if alive and r and r.state == RUNNING and r.id == one[2] and r.epoch == one[3] and r.seq == one[4]
-    and r.session == A[1] then
-    if r.started == 0 then
-      r.started = NOW
-      CHANGED[r.ref] = r
-    end
-  else
+-- needs: values
+-- A: {session, {run, epoch, hand}}. Answers with the places of those that were refused.
+local key, numbers, refused, marked = hands_key(A[1], RUNNING), {}, {}, {}
+for i, one in ipairs(A[2]) do numbers[i] = one[3] end
+for i, data in ipairs(fields(key, numbers)) do
+  local hand, one = read_hand(data), A[2][i]
+  if not (hand and hand[9] == one[1] and hand[1] == one[2]) then
     refused[#refused + 1] = i
+  elseif hand[6] == 0 then
+    hand[6] = NOW
+    marked[#marked + 1], marked[#marked + 2] = one[3], cmsgpack.pack(hand)
   end
 end
-if next(CHANGED) then flush() end
+if #marked > 0 then
+  wrote()
+  bulk('HSET', key, marked)
+end
 return answer(refused)

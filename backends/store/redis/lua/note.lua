@@ -1,4 +1,4 @@
--- needs: rows, queues, keys, insert, note_row, noting
+-- needs: reading, queues, keys, insert, note_row, noting
 -- An act on notes that moves no job, and may push some. A: see noting.lua; A[3]: most jobs of a queue. For each change
 -- whether it was carried out, the version, the time.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end

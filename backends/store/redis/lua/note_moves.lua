@@ -1,39 +1,27 @@
--- needs: rows, lifecycle, queues, change, flush, keys, note_row, noting
--- An act on notes that moves jobs. A: see noting.lua; a move is {id, event, delay in ms, error, needed, stops}. For each
--- change whether it was carried out, the version, the time, how many jobs became ready.
+-- needs: changing, note_row, noting
+-- An act on notes that moves jobs. A: see noting.lua; a move is {id, event, delay in ms, error, needed, stops, the line
+-- that it leaves, line, place}. For each change whether it was carried out, the version, the time, how many jobs became
+-- ready.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
-local JOBS, MOVED, ready = {}, {}, 0
-
-local function job_of(id)
-  if JOBS[id] == nil then JOBS[id] = row_of_id(id) or false end
-  return JOBS[id]
+local ids, JOBS, ready = {}, {}, 0
+for _, change in ipairs(A[2]) do
+  for _, one in ipairs(change[4]) do ids[#ids + 1] = one[1] end
 end
+for i, r in ipairs(jobs_by_id(ids)) do JOBS[ids[i]] = r end
 
+-- As `happens` in core/notes/rules.py.
 local function happens(one)
-  local r = job_of(one[1])
-  return r and r.state ~= RUNNING and what_then(seen_state(r), r.step, one[2]) ~= nil
-end
-
-local function stop(r)
-  r.flags = with(r.flags, CANCEL)
-  CHANGED[r.ref] = r
-  add(SPUT, P .. 's:' .. r.session .. ':c', r.ref)
-  RINGS['session-' .. r.session] = true
-  RINGS.nodes = true
+  local r, event = JOBS[one[1]], one[2]
+  if not r or r.state == RUNNING or not what_then(r.state, r.step, event) then return false end
+  if event == E_BEGIN then return begins(r.line, LINE_STEP) end
+  return r.state ~= WAITING or (event ~= E_LET_IN and event ~= E_STAND_BACK) or r.line == one[7]
 end
 
 local function carry_out(one)
-  local r = job_of(one[1])
-  if MOVED[one[1]] or not r then return end
+  local r = JOBS[one[1]]
+  if not r or r.touched then return end
   if r.state == RUNNING and one[6] then return stop(r) end
-  if not happens(one) then return end
-  MOVED[one[1]] = true
-  local holds = r.holds
-  if r.state == FAILED and r.unique ~= '' and holder_of(CALL('HGET', P .. 'unique', r.unique)) then
-    r.holds = nil  -- its key is another job's by now
-  end
-  if move(r, one[2], one[3], one[4]) == READY then ready = ready + 1 end
-  r.holds = holds
+  if happens(one) and move(r, one[2], one[3], one[4], '', one[8], one[9]) == READY then ready = ready + 1 end
 end
 
 local done, held = held_changes(happens)

@@ -9,7 +9,3 @@ local function note_row(packed)
     and type(row[3]) == 'number' and type(row[4]) == 'string'
   return sane and row or {-1, '', 0, ''}
 end
-
-local function exactly(number)
-  return string.format('%.0f', number)
-end

@@ -2,11 +2,12 @@
 -- the changes, each {writes, conditions, news that it hears, moves, news that it tells, groups of jobs, whether all
 -- must be new, the run or false, the workflow that has no other news or '', topics}. A condition is {kind, id, version,
 -- unexpired}; a write {kind, id, line, place, from now, data or the number of news or false}, or {kind, id} for a drop,
--- or {kind, false, line, last place, as prefix} for a sweep.
+-- or {kind, false, line, last place, as prefix} for a sweep. A run is {id, token, whether notes go with its job}.
 local VERSION, held_changes, plan_notes, write_notes = WRITES + 1, nil, nil, nil
 do
   local ROWS, HEARD, OTHERS = {}, {}, nil  -- key to id to a note or false; number to news or false; workflow to numbers
   local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}  -- command to key to arguments; lines that change
+  local NOTED = {}  -- jobs that get their first note
 
   local function append(map, key, one, two)
     local list = map[key] or {}
@@ -24,7 +25,7 @@ do
   local function others_of(flow)
     if not OTHERS then
       OTHERS = {}
-      for _, one in ipairs(CALL('ZRANGE', P .. 'news', 0, OTHERS_MAX - 1)) do
+      for _, one in ipairs(CALL('ZRANGE', P .. 'told', 0, OTHERS_MAX - 1)) do
         local told = cmsgpack.unpack(one)
         append(OTHERS, string.match(told[2], '^[^~]*'), told[1])
       end
@@ -39,7 +40,7 @@ do
     end
     local hears = {}
     for _, n in ipairs(change[3]) do
-      HEARD[n], hears[n] = CALL('ZRANGEBYSCORE', P .. 'news', n, n)[1], true
+      HEARD[n], hears[n] = CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1], true
       if not HEARD[n] then return false end
     end
     for _, n in ipairs(change[9] ~= '' and others_of(change[9]) or {}) do
@@ -49,13 +50,15 @@ do
       if one[5] and not happens(one) then return false end
     end
     local run = change[8]
-    local r = run and row_of_id(run[1])
-    return not run or (r and r.state == RUNNING and r.epoch == run[2] and r.seq == run[3]) or false
+    local r = run and job_by_id(run[1])
+    return not run or (r and r.state == RUNNING and has_token(r, run[2])) or false
   end
 
   -- For each change whether it holds, and those that do; happens: whether a move would.
   held_changes = function(happens)
-    local done, held = {}, {}
+    local done, held, running = {}, {}, {}
+    for _, change in ipairs(A[2]) do running[#running + 1] = change[8] and change[8][1] or nil end
+    jobs_by_id(running)  -- all in one read
     for i, change in ipairs(A[2]) do
       done[i] = holds(change, happens)
       if done[i] then held[#held + 1] = change end
@@ -102,7 +105,9 @@ do
         last[key] = last[key] or {}
         if one[2] then last[key][one[2]] = one else sweep(key, one) end
       end
-      for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'news', HEARD[n]) end
+      for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'told', HEARD[n]) end
+      local r = change[8] and change[8][3] and job_by_id(change[8][1])
+      if r and not has(r.flags, HAS_NOTES) then r.flags, NOTED[#NOTED + 1] = r.flags + HAS_NOTES, r end
       for _, topic in ipairs(change[10]) do RINGS[topic] = true end
     end
     for key, writes in pairs(last) do
@@ -114,6 +119,7 @@ do
   end
 
   write_notes = function()
+    for _, r in ipairs(NOTED) do CALL('HSET', P .. 'lives', r.key, life_of(r)) end
     for _, command in ipairs({'HDEL', 'HSET', 'ZREM', 'ZADD'}) do
       for key, list in pairs(LISTS[command]) do bulk(command, key, list) end
     end

@@ -1,4 +1,4 @@
--- needs: rows, lifecycle, queues, change, flush, pools
+-- needs: lines, queues, pools
 -- A: {node, boot id, info, ttl in ms, pools, host, pid, digests of the names that it knows}.
 local held = CALL('HGET', P .. 'sessions', A[1])
 if held then
@@ -22,11 +22,10 @@ local key = P .. 's:' .. session
 local more = raised(key, A[5])
 SET.session = session
 wrote()
-CALL('DEL', key, key .. ':a', key .. ':r', key .. ':q', key .. ':c')
+CALL('DEL', key, key .. ':q', key .. ':stop', P .. 'hands:' .. session, P .. 'hands:' .. session .. ':new')
 CALL('HSET', key, 'node', A[1], 'boot', A[2], 'info', A[3], 'ttl', A[4], 'counter', 0, 'alone', 0, 'host', A[6],
   'pid', A[7], 'known', A[8], 'heard', NOW)
 CALL('HSET', P .. 'sessions', A[1], session)
-CALL('HSET', P .. 'nodes', session, A[1])
 replace_pools(session, A[5])
 if more then wake(true) end
 return answer(session)

@@ -1,7 +1,5 @@
--- needs: rows, records
--- A: refs, by their records; those that are gone are left out.
+-- needs: reading, note_row, records
+-- A: runs, by their jobs' records; those that are gone are left out.
 local out = {}
-for i, data in ipairs(fields(P .. 'rows', A)) do
-  if data then out[#out + 1] = record_of(A[i], data) end
-end
-return answer(out, NOW)
+for i, r in ipairs(jobs_of(A)) do add_record(out, r, cut(A[i], 23)) end
+return answer(out)

@@ -1,3 +1,9 @@
+-- The session's view is another from this write on, by more than the counter: see views.lua. This may fail, for the act
+-- has written already, and the leader looks at all sessions now and then.
+local function note(session)
+  if STORE[8] then redis.pcall('ZADD', P .. 'changed', WRITES, session) end
+end
+
 -- A session's pools: {name, {{queue, weight}}, slots, capacity}, kept as they came.
 local function pools_of(data)
   local fine, pools = pcall(cmsgpack.unpack, data or '')

@@ -1,126 +1,111 @@
--- needs: rows, lifecycle, queues, change, flush, views
+-- needs: changing, views, finished
 -- A: {epoch, owner, limit, finished at most, their age in ms, failed at most, their age, age of ids,
 --    finished ones stay at least so long, or false: an operator has all removed that finished until then}.
 if not A[10] and not leads(A[1], A[2]) then return stale() end
+local LIMIT, ids = A[3], 0  -- how many ids are known no more
 
-local function drop(r)
-  if r and not is_live(r.state) then
-    leave(r)
-    forget(r, r.finished)
-  end
+local function older(key, until_ms, limit)
+  return CALL('ZRANGEBYSCORE', P .. key, '-inf', '(' .. exactly(until_ms), 'LIMIT', 0, limit)
 end
 
--- Completed and cancelled rows, a list in the order of their ends.
-local function prune_finished(most, age, limit, least)
-  if limit <= 0 then return 0 end
-  local excess = CALL('LLEN', P .. 'finished') - most
-  local refs = CALL('LRANGE', P .. 'finished', 0, math.min(limit, math.max(excess, 1)) - 1)
-  local went = 0
-  while #refs > 0 do
-    for i, r in ipairs(rows_of(refs)) do
-      local young = r and (r.finished > NOW - least or (went >= excess and r.finished >= NOW - age))
-      if went >= limit or young then
-        later('LTRIM', P .. 'finished', {went, -1})
-        return went
-      end
-      drop(r)
-      went = went + 1
+-- Forgets these runs of the sets `over:NAME`. An id that is old enough goes at once.
+local function drop(runs, names)
+  for i, r in ipairs(jobs_of(runs)) do
+    if r and OVER[r.state] == names[i] then
+      r.outright = not A[10] and ids < LIMIT and r.finished < NOW - A[8]
+      if r.outright then ids = ids + 1 end
+      forget(r, r.finished)
+    else
+      add(ZDROP, P .. 'over:' .. names[i], runs[i])
     end
-    refs = went < limit and CALL('LRANGE', P .. 'finished', went, limit - 1) or {}
   end
-  later('LTRIM', P .. 'finished', {went, -1})
-  return went
+  return #runs
+end
+
+local function prune_finished(most, age, least)
+  local excess = CALL('ZCARD', P .. 'over:completed') + CALL('ZCARD', P .. 'over:cancelled') - most
+  local function ended_before(bound)
+    return CALL('ZCOUNT', P .. 'over:completed', '-inf', bound) + CALL('ZCOUNT', P .. 'over:cancelled', '-inf', bound)
+  end
+  local n = math.min(LIMIT, ended_before(exactly(NOW - least)), math.max(excess, ended_before('(' .. exactly(NOW - age))))
+  if n <= 0 then return 0 end
+  local runs, names, past = {}, {}, spared()
+  for i, one in ipairs(oldest_finished(n, {completed = 0, cancelled = 0})) do
+    runs[i], names[i], past[one[3]] = one[1], one[3], math.max(0, past[one[3]] - 1)
+  end
+  SET.spared_completed, SET.spared_cancelled = past.completed, past.cancelled
+  return drop(runs, names)
 end
 
 local function prune_failed(most, age, limit)
-  local old = CALL('ZCOUNT', P .. 'failed', '-inf', '(' .. string.format('%.0f', NOW - age))
-  local n = math.min(math.max(CALL('ZCARD', P .. 'failed') - most, old), limit)
+  local old = CALL('ZCOUNT', P .. 'over:failed', '-inf', '(' .. exactly(NOW - age))
+  local n = math.min(math.max(CALL('ZCARD', P .. 'over:failed') - most, old), limit)
   if n <= 0 then return 0 end
-  local refs = CALL('ZRANGE', P .. 'failed', 0, n - 1)
-  for i, r in ipairs(rows_of(refs)) do
-    drop(r)
-    add(ZDROP, P .. 'failed', refs[i])
-  end
-  return #refs
+  local runs, names = CALL('ZRANGE', P .. 'over:failed', 0, n - 1), {}
+  for i = 1, #runs do names[i] = 'failed' end
+  return drop(runs, names)
 end
 
-local function drop_old(key, until_ms, limit, drop)
-  local old = CALL('ZRANGEBYSCORE', P .. key, '-inf', '(' .. string.format('%.0f', until_ms), 'LIMIT', 0, limit)
-  for _, one in ipairs(old) do
-    add(ZDROP, P .. key, one)
-    drop(one)
+-- A pack goes with its end, unless its id is another job's by now.
+local function drop_ids()
+  local runs, names = older('over:forgotten', NOW - A[8], LIMIT), {}
+  for i, run in ipairs(runs) do names[i] = cut(run, 23) end
+  for i, data in ipairs(fields(P .. 'packs', names)) do
+    local pack = read_pack(data)
+    if pack and pack[1] == pack_in(runs[i]) then add(DROP, P .. 'packs', names[i]) end
+    add(DROP, P .. 'ends', cut(runs[i], 1, 18))
+    add(ZDROP, P .. 'over:forgotten', runs[i])
   end
-  return #old
+  ids = #runs
 end
 
-local function drop_results(limit)
-  local refs = CALL('ZRANGEBYSCORE', P .. 'results', '-inf', NOW, 'LIMIT', 0, limit)
-  for i, r in ipairs(rows_of(refs)) do
-    add(ZDROP, P .. 'results', refs[i])
-    add(DROP, P .. 'result', refs[i])
-    if r and has(r.flags, HAS_RESULT) then
-      r.flags = without(r.flags, HAS_RESULT)
-      CHANGED[refs[i]] = r
+local function drop_results()
+  for _, key in ipairs(older('ends:until', NOW + 1, LIMIT)) do
+    add(ZDROP, P .. 'ends:until', key)
+    add(DROP, P .. 'ends:results', key)
+  end
+end
+
+local function drop_periods()
+  for _, key in ipairs(older('keys:until', NOW, LIMIT)) do
+    add(ZDROP, P .. 'keys:until', key)
+    local until_ms = read_key(CALL('HGET', P .. 'keys', key))
+    if until_ms and until_ms ~= 0 and until_ms <= NOW then add(DROP, P .. 'keys', key) end
+  end
+end
+
+-- What a session holds, counted from its hands.
+local function recount(session)
+  local key, held, jobs, alone = P .. 's:' .. session, {}, {}, 0
+  for _, state in ipairs({ASSIGNED, RUNNING}) do
+    for _, data in ipairs(CALL('HVALS', hands_key(session, state))) do
+      local hand = read_hand(data)
+      if hand then held[hand[2]], jobs[#jobs + 1] = (held[hand[2]] or 0) + hand[8], cut(hand[9], 1, 18) end
     end
   end
-end
-
--- What sessions hold, counted from the rows.
-local function recount()
-  for _, session in ipairs(live_sessions()) do
-    local key = P .. 's:' .. session
-    local held, alone = {}, 0
-    for _, set in ipairs({':a', ':r'}) do
-      for _, r in ipairs(rows_of(CALL('SMEMBERS', key .. set))) do
-        if r and r.session == session and is_held(r.state) then
-          held[r.queue] = (held[r.queue] or 0) + 1
-          if isolated(r.losses) then alone = alone + 1 end
-        end
-      end
-    end
-    local before = CALL('HGETALL', key .. ':q')
-    for i = 1, #before, 2 do
-      local name, n = before[i], held[before[i]] or 0
-      if tonumber(before[i + 1]) ~= n then CALL('HSET', key .. ':q', name, n) end
-    end
-    if tonumber(CALL('HGET', key, 'alone') or '') ~= alone then CALL('HSET', key, 'alone', alone) end
+  for _, data in ipairs(fields(P .. 'lives', jobs)) do
+    local life = read_life(data)
+    if life and isolated(life[2]) then alone = alone + 1 end
   end
-end
-
--- Names of the nodes that sessions had, for rows that tell where they ran last: the newest 10,000 sessions'.
-local function drop_names()
-  local names = CALL('HLEN', P .. 'nodes')
-  if names <= 10000 then return end
-  local last, old = tonumber(CALL('HGET', KEYS[1], 'session') or '') or 0, {}
-  for _, session in ipairs(CALL('HKEYS', P .. 'nodes')) do
-    local number = tonumber(session) or 0
-    if number <= last - 10000 and CALL('EXISTS', P .. 's:' .. session) == 0 then old[#old + 1] = session end
+  local before = CALL('HGETALL', key .. ':q')
+  for i = 1, #before, 2 do
+    local name, n = before[i], held[before[i]] or 0
+    if tonumber(before[i + 1]) ~= n then CALL('HSET', key .. ':q', name, n) end
   end
-  bulk('HDEL', P .. 'nodes', old)
-end
-
--- Of those that spare.lua has gone past, so many are no more.
-local function note_gone(went)
-  if went > 0 then SET.spared = math.max(0, (tonumber(CALL('HGET', KEYS[1], 'spared') or '') or 0) - went) end
+  if tonumber(CALL('HGET', key, 'alone') or '') ~= alone then CALL('HSET', key, 'alone', alone) end
 end
 
 if A[10] then
-  local went = prune_finished(0, 0, A[3], math.max(0, NOW - A[10]))
-  note_gone(went)
+  local went = prune_finished(0, 0, math.max(0, NOW - A[10]))
   if went > 0 then flush() end
   return answer(went)
 end
 
-drop_results(A[3])
-local went = prune_finished(A[4], A[5], A[3], A[9])
-note_gone(went)
-went = went + prune_failed(A[6], A[7], A[3] - went)
-local ids = drop_old('gone', NOW - A[8], A[3], function(id) add(DROP, P .. 'ids', id) end)
-drop_old('periods', NOW, A[3], function(key)
-  local until_ms = string.match(CALL('HGET', P .. 'unique', key) or '', '^(%d+) ')
-  if until_ms and until_ms ~= '0' and tonumber(until_ms) <= NOW then add(DROP, P .. 'unique', key) end
-end)
-if went > 0 or next(ZDROP) then flush() end
-recount()
-drop_names()
+drop_results()
+drop_ids()
+drop_periods()
+local went = prune_finished(A[4], A[5], A[9])
+went = went + prune_failed(A[6], A[7], LIMIT - went)
+if next(ZDROP) then flush() end
+for _, session in ipairs(live_sessions()) do recount(session) end
 return answer(went + ids)

@@ -16,7 +16,7 @@ end
 local function any_waits()
   for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
     local open = CALL('HGET', P .. 'q:' .. name, 'paused') ~= '1'
-    if open and CALL('ZCARD', P .. 'ready:' .. name) + CALL('ZCARD', P .. 'alone:' .. name) > 0 then return true end
+    if open and jobs_in(name, READY) > 0 then return true end
   end
   return false
 end

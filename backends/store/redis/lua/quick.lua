@@ -7,12 +7,12 @@ if not redis.REDIS_VERSION_NUM and redis.replicate_commands then redis.replicate
 local CALL, cut = redis.call, string.sub
 local P = cut(KEYS[1], 1, -6)
 local A = cmsgpack.unpack(ARGV[1])
-local RUNNING, ROW_VERSION = 3, 1
+local DELAYED, READY, WAITING = 0, 1, 8
 
-local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'ref', 'waiting', 'seq', 'noted')  -- seq, waiting: as in `base`
-local WRITES, EPOCH, SEQ = tonumber(STORE[2] or '') or 0, tonumber(STORE[3] or '') or 0, tonumber(STORE[6] or '') or 0
+local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'ref', 'waiting', 'hand', 'noted')  -- hand, waiting: as in `base`
+local WRITES, EPOCH, HAND = tonumber(STORE[2] or '') or 0, tonumber(STORE[3] or '') or 0, tonumber(STORE[6] or '') or 0
 if STORE[1] ~= A[1] or not (WRITES >= tonumber(ARGV[2]) and WRITES < 2 ^ 53 and EPOCH >= 0 and EPOCH < 2 ^ 62
-  and SEQ >= 0 and SEQ < 2 ^ 62) then return 0 end
+  and HAND >= 0 and HAND * HAND_PLACES < 2 ^ 63) then return 0 end
 
 local NOW = tonumber(ARGV[3])
 if NOW == 0 then

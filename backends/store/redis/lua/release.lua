@@ -1,6 +1,6 @@
--- needs: rows, lifecycle, queues, change, flush, pools
+-- needs: changing, pools
 -- A: {epoch or 0 for the node itself, owner, session, counter or -1, why}. Ends a session and releases
--- its rows: one act, so that nothing is stranded in between.
+-- its jobs: one act, so that nothing is stranded in between.
 if A[1] > 0 and not leads(A[1], A[2]) then return stale() end
 if A[1] < 0 then return stale() end
 local session = A[3]
@@ -33,14 +33,14 @@ local function release(r)
   end
 end
 
-for _, set in ipairs({':a', ':r'}) do
-  for _, r in ipairs(rows_of(CALL('SMEMBERS', key .. set))) do
+for _, state in ipairs({ASSIGNED, RUNNING}) do
+  for _, r in ipairs(jobs_of(runs_in(hands_of(session, state)))) do
     if r and r.session == session and is_held(r.state) then release(r) end
   end
 end
 RINGS['session-' .. session] = true
 flush()
-CALL('DEL', key, key .. ':a', key .. ':r', key .. ':q', key .. ':c')
+CALL('DEL', key, key .. ':q', key .. ':stop', hands_key(session, ASSIGNED), hands_key(session, RUNNING))
 if STORE[8] then redis.pcall('ZREM', P .. 'changed', session) end
 if CALL('HGET', P .. 'sessions', s[1]) == tostring(session) then CALL('HDEL', P .. 'sessions', s[1]) end
 wake(true)

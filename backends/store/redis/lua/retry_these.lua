@@ -1,12 +1,10 @@
--- needs: rows, lifecycle, queues, change, flush, keys, held_key
--- A: {{id, epoch or -1, seq}, ...}. How many are ready again; the others are left as they are.
+-- needs: changing
+-- A: {ids, for each its last token or false}. How many are ready again; the others are left as they are.
 local went = 0
-for _, one in ipairs(A[1]) do
-  local r = row_of_id(one[1])
-  if r and r.state == FAILED and (one[2] < 0 or r.epoch == one[2] and r.seq == one[3]) and not is_held(r) then
-    move(r, E_OPERATOR_RETRY, 0)
-    went = went + 1
-  end
+for i, r in ipairs(jobs_by_id(A[1])) do
+  local token = A[2][i]
+  if r and r.state == FAILED and (not token or has_token(r, token)) and not key_holder(r)
+    and move(r, E_OPERATOR_RETRY) then went = went + 1 end
 end
 if went > 0 then
   flush()

@@ -1,11 +1,11 @@
--- needs: rows, lifecycle, queues, change, flush
+-- needs: changing
 -- A: {queue, whether it is to be paused, whether that is ordered at all, {depth or -1, aging in ms or -1} or {}}. Jobs
 -- that wait keep the rank that they have.
 local key = P .. 'q:' .. A[1]
 if A[2] then
   for _, session in ipairs(CALL('HVALS', P .. 'sessions')) do
-    for _, r in ipairs(rows_of(CALL('SMEMBERS', P .. 's:' .. session .. ':a'))) do
-      if r and r.queue == A[1] and r.state == ASSIGNED then move(r, E_WITHDRAW, 0) end
+    for _, r in ipairs(jobs_of(runs_in(hands_of(session, ASSIGNED, A[1])))) do
+      if r then move(r, E_WITHDRAW) end
     end
   end
 end

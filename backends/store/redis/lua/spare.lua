@@ -1,22 +1,22 @@
--- needs: rows
+-- needs: values, finished
 -- A: {bytes to free, jobs to look at, at most}. Takes their arguments from completed and cancelled jobs, which nobody runs
 -- again, the oldest first; state, result and history stay. How many bytes that freed, and whether there may be more.
-local size, from = CALL('LLEN', P .. 'finished'), tonumber(CALL('HGET', KEYS[1], 'spared') or '') or 0
-if from > size then from = 0 end  -- a migrated store may have been pruned without this count
-local refs = CALL('LRANGE', P .. 'finished', from, from + A[2] - 1)
-local freed, seen, bare = 0, 0, {}
-for _, ref in ipairs(refs) do
+local from, freed, seen, bare, apart = spared(), 0, 0, {}, {}
+local all = oldest_finished(A[2], from)
+for _, one in ipairs(all) do
   if freed >= A[1] then break end
-  seen = seen + 1
-  local job = CALL('HGET', P .. 'jobs', ref) or ''
-  local low, high = string.byte(job, 1, 2)
-  local options = high and 2 + low + 256 * high or #job
-  if #job > options then
-    bare[#bare + 1], bare[#bare + 2] = ref, string.sub(job, 1, options)
-    freed = freed + #job - options
+  seen, from[one[3]] = seen + 1, from[one[3]] + 1
+  local id = cut(one[1], 23)
+  local pack = read_pack(CALL('HGET', P .. 'packs', id))
+  if pack and pack[1] == pack_in(one[1]) and pack[14] ~= '' then
+    if type(pack[14]) == 'number' then apart[#apart + 1] = cut(one[1], 1, 14) end
+    freed, pack[14] = freed + (type(pack[14]) == 'number' and pack[14] or #pack[14]), ''
+    bare[#bare + 1], bare[#bare + 2] = id, cmsgpack.pack(pack)
   end
 end
-SET.spared = from + seen
+check(P .. 'bodies', 'hash')
+SET.spared_completed, SET.spared_cancelled = from.completed, from.cancelled
 wrote()
-bulk('HSET', P .. 'jobs', bare)
-return answer(freed, from + seen < size)
+bulk('HDEL', P .. 'bodies', apart)
+bulk('HSET', P .. 'packs', bare)
+return answer(freed, seen < #all or #all == A[2])

@@ -1,19 +1,18 @@
--- needs: rows, views
+-- needs: reading, views
 -- A: {epoch, owner, limit of ready jobs counted, limit of isolated jobs shown, the write that the leader knows, 0 or, if
 -- it keeps no views, false}. Last, the number that it may go on from, or 0; and of how many sessions only those are shown
 -- that changed, or false.
 if not leads(A[1], A[2]) then return stale() end
-local ready, alone = {}, {}
+local ready, shown = {}, {}
 for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
   if CALL('HGET', P .. 'q:' .. name, 'paused') ~= '1' then
-    local n = CALL('ZCARD', P .. 'ready:' .. name)
+    local n = CALL('ZCARD', P .. 'waits:' .. name)
     if n > 0 then ready[#ready + 1] = {name, math.min(n, A[3])} end
-    for _, ref in ipairs(CALL('ZRANGE', P .. 'alone:' .. name, 0, A[4] - 1)) do alone[#alone + 1] = ref end
+    local line = LINE_ALONE .. name
+    for _, r in ipairs(jobs_of(CALL('ZRANGE', P .. 'waits:' .. line, 0, A[4] - 1), name)) do
+      if r and r.line == line then shown[#shown + 1] = {r.pack[1], r.id, r.queue} end
+    end
   end
-end
-local shown = {}
-for _, r in ipairs(rows_of(alone)) do
-  if r then shown[#shown + 1] = {r.ref, r.id, r.queue} end
 end
 local known, noted = A[5], tonumber(STORE[8] or '')
 if known and noted and known >= noted then

@@ -1,76 +1,50 @@
--- needs: rows, lifecycle, queues, change, flush, handing
--- A: {session, queues, {ref, token's bytes} of what the node runs or false}.
-local key = P .. 's:' .. A[1]
-if CALL('HEXISTS', key, 'node') == 0 then return refuse('session', A[1]) end
+-- needs: changing, handing
+-- A: {session, queues, {run, epoch, hand} of what the node runs or false}.
+local SESSION = A[1]
+if CALL('HEXISTS', P .. 's:' .. SESSION, 'node') == 0 then return refuse('session', SESSION) end
 local wanted, known = {}, {}
 for _, name in ipairs(A[2]) do wanted[name] = true end
-local refs, rows = {}, {}  -- what the node gets
+for _, one in ipairs(A[3] or {}) do known[one[3] .. ' ' .. one[1]] = one[2] end
 
-local function by_token(one, two)
-  return one[1] < two[1]
-end
-
--- {seq, ref, row} of the rows in a set that are of the queues asked for, in this state, oldest token first.
-local function rows_in(set, state)
-  local list, all = {}, CALL('SMEMBERS', key .. set)
-  for i, data in ipairs(fields(P .. 'rows', all)) do
-    if data and #data > NAMES_AT and string.byte(data, 1) == ROW_VERSION and string.byte(data, 2) == state
-      and wanted[name_at(data, NAMES_AT)] then
-      local session, _, seq = struct.unpack('<I4I4I8', data, 22)
-      if session == A[1] then list[#list + 1] = {seq, all[i], data} end
+-- Shows the hands of this state that the node asks for and does not have. `take` is called with each, while there is
+-- room for more.
+local function hand_over(state, take)
+  local hands, ids, keys = {}, {}, {}
+  for _, one in ipairs(hands_of(SESSION, state)) do
+    local hand, n = one[1], #hands + 1
+    if wanted[hand[2]] and (take or known[one.field .. ' ' .. hand[9]] ~= hand[1]) then
+      hands[n], ids[n], keys[n] = one, cut(hand[9], 23), cut(hand[9], 1, 18)
     end
   end
-  table.sort(list, by_token)
-  return list
-end
-
-if A[3] then
-  for _, one in ipairs(A[3]) do known[one[1] .. one[2]] = true end
-  for _, one in ipairs(rows_in(':r', RUNNING)) do
-    if not known[one[2] .. cut(one[3], 26, 37)] then
-      refs[#refs + 1], rows[#rows + 1] = one[2], one[3]
+  local packs, lives = fields(P .. 'packs', ids), fields(P .. 'lives', keys)
+  for i, one in ipairs(hands) do
+    if LEFT <= 0 then return end
+    local hand, data = one[1], packs[i]
+    local pack = read_pack(data)
+    if data and not pack then
+      pack = stand_in(hand[9], hand[2])
+      data = cmsgpack.pack(pack)
+    end
+    if pack and pack[1] == pack_in(hand[9]) then
+      local size = show(hand[9], hand[1], one.number, data, pack, lives[i])
+      if take then take(one.field, hand, pack, size) end
     end
   end
 end
 
-local START, TAKEN = string.char(ROW_VERSION, RUNNING), struct.pack('<I8', NOW)
-local moved = {}
-
-local function take(ref, data)
-  if is_plain(data, true) then
-    local queue = name_at(data, NAMES_AT)
-    data = START .. cut(data, 3, 45) .. TAKEN .. cut(data, 54)
-    local list, n = list_of(A[1], ':r', queue), #OUT
-    OUT[n + 1], OUT[n + 2] = ref, data
-    list[#list + 1] = ref
-    moved[#moved + 1] = ref
-    return data
-  end
-  local r = parse(ref, data)
-  if not r then return nil end
-  leave(r)
-  start(r)
-  enter(r, RUNNING)
-  data = packed(r)
-  NEW_DATA[ref] = data
-  return data
+local taken = {}  -- by queue
+local NEW, RUNS = hands_key(SESSION, ASSIGNED), hands_key(SESSION, RUNNING)
+if A[3] then hand_over(RUNNING) end
+hand_over(ASSIGNED, function(field, hand, pack, size)
+  LEFT, hand[5] = LEFT - size, NOW
+  start(pack)
+  add(DROP, NEW, field)
+  add(PUT, RUNS, field, cmsgpack.pack(hand))
+  taken[hand[2]] = (taken[hand[2]] or 0) + 1
+end)
+for queue, n in pairs(taken) do
+  count_held(SESSION, queue, ASSIGNED, -n)
+  count_held(SESSION, queue, RUNNING, n)
 end
-
-local assigned, waiting = rows_in(':a', ASSIGNED), {}
-for i, one in ipairs(assigned) do waiting[i] = one[2] end
-for i, ref in ipairs(fitting(waiting)) do
-  local data = take(ref, assigned[i][3])
-  if data then refs[#refs + 1], rows[#rows + 1] = ref, data end
-end
-local out = {}
-show(out, refs, rows)
-if #moved > 0 or next(NEW_DATA) then
-  gather_given()
-  for queue, list in pairs(GIVEN[key .. ':r'] or {}) do
-    count(P .. 'q:' .. queue, 'assigned', -#list)
-    count(P .. 'q:' .. queue, 'running', #list)
-  end
-  later('SREM', key .. ':a', moved)
-  flush()
-end
-return answer(out)
+if next(taken) then flush() end
+return answer(OUT)

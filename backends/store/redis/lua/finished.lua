@@ -1,0 +1,25 @@
+-- Completed and cancelled runs together, the oldest end first: {run, finished, its state's name}, n at most. `from`
+-- says for each of the two names how many are gone past.
+local function oldest_finished(n, from)
+  local all = {}
+  if n <= 0 then return all end
+  local function read(name)
+    return CALL('ZRANGE', P .. 'over:' .. name, from[name], from[name] + n - 1, 'WITHSCORES')
+  end
+  local one, two, i, j = read('completed'), read('cancelled'), 1, 1
+  while #all < n and (one[i] or two[j]) do
+    local a, b = tonumber(one[i + 1] or ''), tonumber(two[j + 1] or '')
+    if not b or (a and (a < b or a == b and pack_in(one[i]) < pack_in(two[j]))) then
+      all[#all + 1], i = {one[i], a, 'completed'}, i + 2
+    else
+      all[#all + 1], j = {two[j], b, 'cancelled'}, j + 2
+    end
+  end
+  return all
+end
+
+-- How many of each spare.lua has gone past.
+local function spared()
+  local found = CALL('HMGET', KEYS[1], 'spared_completed', 'spared_cancelled')
+  return {completed = tonumber(found[1] or '') or 0, cancelled = tonumber(found[2] or '') or 0}
+end

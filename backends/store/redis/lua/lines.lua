@@ -1,0 +1,33 @@
+-- The lines in which jobs wait, by the names of core/storing/lines.py; each is the sorted set `waits:LINE`.
+local function begins(line, prefix)
+  return cut(line, 1, #prefix) == prefix
+end
+
+local function state_in(line)
+  if not begins(line, '/') or begins(line, LINE_ALONE) then return READY end
+  return begins(line, LINE_WAITING) and WAITING or DELAYED
+end
+
+-- The lines of a kind that are not empty, in their order; its prefix ends with a space.
+local function lines_of(prefix, most)
+  return CALL('ZRANGEBYLEX', P .. 'waits', '[' .. prefix, '(' .. cut(prefix, 1, -2) .. '!', 'LIMIT', 0, most or -1)
+end
+
+-- The sorted sets that have a queue's runs of this state, and no others.
+local function sets_of(state, queue)
+  local waits = P .. 'waits:'
+  if state == READY then return {waits .. LINE_ALONE .. queue, waits .. queue} end
+  if state == WAITING then return {P .. 'asks:' .. queue, waits .. LINE_FLOW .. queue, waits .. LINE_STEP .. queue} end
+  local sets = {P .. 'later:' .. queue}
+  for i, line in ipairs(lines_of(LINE_SHELF .. queue .. ' ')) do sets[i + 1] = waits .. line end
+  return sets
+end
+
+-- How many jobs of a queue are in these states.
+local function jobs_in(queue, ...)
+  local n = 0
+  for _, state in ipairs({...}) do
+    for _, key in ipairs(sets_of(state, queue)) do n = n + CALL('ZCARD', key) end
+  end
+  return n
+end

@@ -1,0 +1,115 @@
+-- The stored lists, which docs/internals/decisions/redis.md describes. Each reader gives nil for what is none of ours.
+local HAS_ERROR, HAS_HISTORY, HAS_NOTES, CANCEL, AWAITED, NO_EXPIRY = 1, 2, 4, 8, 16, 32  -- flags of a life
+local HAS_RESULT, FREE_ID = 1, 2  -- of an end
+local WHOLE = '00000001'  -- `first` and `till` of a pack of one
+
+local function has(flags, flag)
+  return math.floor(flags / flag) % 2 == 1
+end
+
+local function with(flags, flag)
+  return has(flags, flag) and flags or flags + flag
+end
+
+local function without(flags, flag)
+  return has(flags, flag) and flags - flag or flags
+end
+
+local function run_of(pack, id)
+  return string.format('%014d', pack) .. WHOLE .. id
+end
+
+local function pack_in(run)
+  return tonumber(cut(run, 1, 14)) or 0
+end
+
+local read_pack, read_hand, read_end, read_life, read_moved, options_of
+do
+  local type, pcall, unpack_list, LARGE = type, pcall, cmsgpack.unpack, 2 ^ 53
+
+  -- A list that has numbers and strings at these places.
+  local function read(data, numbers, strings)
+    if not data then return nil end
+    local fine, list = pcall(unpack_list, data)
+    if not fine or type(list) ~= 'table' then return nil end
+    for i = 1, #numbers do
+      local number = list[numbers[i]]
+      if type(number) ~= 'number' or not (number > -LARGE and number < LARGE) then return nil end
+    end
+    for i = 1, #strings do
+      if type(list[strings[i]]) ~= 'string' then return nil end
+    end
+    return list
+  end
+
+  -- {pack, at, jobs, queue, name, priority, due, pushed, expires, unique key, gate, options, line, bodies}
+  local PACK_NUMBERS, PACK_STRINGS = {1, 6, 7, 8, 9}, {4, 5, 10, 12, 13}
+  function read_pack(data)
+    local pack = read(data, PACK_NUMBERS, PACK_STRINGS)
+    if not pack or pack[2] ~= 0 or pack[3] ~= 1 or (pack[11] ~= false and type(pack[11]) ~= 'string') then return nil end
+    local bodies = type(pack[14])
+    return (bodies == 'string' or bodies == 'number' and pack[14] > 0) and pack or nil
+  end
+
+  -- {epoch, queue, pool, assigned, taken, started, jobs, has, run, how long results are kept or -1}
+  local HAND_NUMBERS, HAND_STRINGS = {1, 4, 5, 6, 8, 10}, {2, 3, 9}
+  function read_hand(data)
+    return read(data, HAND_NUMBERS, HAND_STRINGS)
+  end
+
+  -- Both end with the last run: epoch, hand, place, done, node, assigned, taken, started.
+  -- {jobs, state, finished, flags, results until, …}
+  function read_end(data)
+    local over = data and read(data, {2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13}, {10})
+    return over and over[2] >= COMPLETED and over[2] <= FORGOTTEN and over[2] % 1 == 0 and over or nil
+  end
+
+  -- {attempts, losses, doubts, step, flags, due, …}
+  function read_life(data)
+    local life = data and read(data, {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14}, {11})
+    return life and (life[4] == 0 or life[4] == 1) and life or nil
+  end
+
+  -- Of a pack's one run: its line, or its session and hand.
+  function read_moved(data)
+    local runs = read(data, {}, {})
+    local run = runs and runs[1]
+    if type(run) ~= 'table' then return nil end
+    if type(run[3]) == 'string' or (type(run[3]) == 'number' and type(run[4]) == 'number') then return run[3], run[4] end
+  end
+
+  -- What scripts need of core/storing/options.py. A job whose options can't be read is failed by who takes it.
+  local OPTIONS = {}
+  function options_of(pack)
+    local options = OPTIONS[pack[12]]
+    if not options then
+      local list = read(pack[12], {6, 7}, {}) or {[6] = 0, [7] = UNTIL_DONE}
+      options = {hook = list[4] == true, once = list[5] == true, keep = math.max(0, list[6]), holds = list[7]}
+      OPTIONS[pack[12]] = options
+    end
+    return options
+  end
+end
+
+local function hands_key(session, state)
+  return P .. 'hands:' .. session .. (state == ASSIGNED and ':new' or '')
+end
+
+-- A session's hands of this state, of one queue or of all, the oldest first; each is {hand, field =, number =}.
+local function hands_of(session, state, queue)
+  local hands, all = {}, CALL('HGETALL', hands_key(session, state))
+  for i = 1, #all, 2 do
+    local hand, number = read_hand(all[i + 1]), string.match(all[i], '^%d+$')
+    if hand and number and (not queue or hand[2] == queue) then
+      hands[#hands + 1] = {hand, field = number, number = tonumber(number)}
+    end
+  end
+  table.sort(hands, function(one, other) return one.number < other.number end)
+  return hands
+end
+
+local function runs_in(hands)
+  local runs = {}
+  for i, one in ipairs(hands) do runs[i] = one[1][9] end
+  return runs
+end
