@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import seconds
+from callboard.core.storing.lines import ALONE
 from callboard.core.storing.rank import AGING_STRICT_S, rank
 
+from .columns import storable
 from .tx import Part
 
 if TYPE_CHECKING:
@@ -19,9 +21,10 @@ class AgingPart(Part):
     """Aging by queue: beyond the port, for stores that keep ranks."""
 
     def set_aging(self, queue: str, aging_s: float | timedelta | None) -> int:
-        """Set how many seconds of waiting make up for one step of priority, and rank the waiting jobs anew.
+        """Set how many seconds of waiting make up for one step of priority, and rank the ready jobs anew.
 
-        In transactions of 2,000 jobs each: for a moment some are ranked by the old setting, none is left out.
+        In transactions of 2,000 jobs each: for a moment some are ranked by the old setting, none is left out. Other
+        jobs get their rank when they become ready.
 
         Args:
             queue: the queue; it need not have jobs yet.
@@ -37,13 +40,13 @@ class AgingPart(Part):
         with self._act(durable=True) as tx:
             tx.many("node.know_queue", [(queue,)])
             tx.run("aging.set_aging", aging_ms, queue)
-            last = tx.run("aging.last_n").fetchone()[0]
+            last = tx.run("operator.last_pack").fetchone()[0]
         ranked = place = 0
         while True:
             with self._act() as tx:
-                rows = tx.run("aging.waiting_after", place, last, queue, _BATCH_ROWS).fetchall()
-                ranks = [(rank(priority, due_ms, tx.aging_s(queue)), n) for n, priority, due_ms in rows]
-                tx.many("aging.set_rank", ranks)
+                rows = tx.run("aging.ready_after", place, last, queue, ALONE + queue, _BATCH_ROWS).fetchall()
+                tx.many("changes.move", [(line, storable(rank(priority, due_ms, tx.aging_s(queue))), pack)
+                                         for pack, line, priority, due_ms in rows])
             ranked += len(rows)
             if len(rows) < _BATCH_ROWS:
                 return ranked

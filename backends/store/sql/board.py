@@ -6,24 +6,26 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import DueTime, JobsInOrder, JobState, PageMark, WaitingCount
+from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
 from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storing.lines import ALONE, FLOW, FOR_GATE, FOR_JOBS, SPANS, span_of
 
-from .reads import record_of
+from .reads import page_of
 from .tx import Part, Tx
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
-_FIRST: Final = PageMark(-(1 << 62), 0)
-_LAST: Final = PageMark(1 << 62, 1 << 62)
-_SHELVES: Final = PageMark(0, -1)
-_QUEUE, _NAME = 2, 3
+    from callboard.core.records import Front
+
+_FIRST: Final = PageMark(-(1 << 63), 0)
+_LAST: Final = PageMark((1 << 63) - 1, 0)
+_QUEUE, _NAME = 3, 4
 """Columns of rows that are looked at."""
 
 
 class BoardPart(Part):
-    """`callboard.core.ports.BoardStore`."""
+    """`callboard.core.ports.BoardStore`, and `LineStore`."""
 
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
@@ -31,7 +33,8 @@ class BoardPart(Part):
         refusals.check_order(state, queue, limit)
         with self._look() as tx:
             if state is JobState.READY:
-                page = [PageMark(*row) for row in tx.run("board.ready_after", queue, *(after or _FIRST), limit)]
+                rows = tx.run("board.ready_after", queue, f"{ALONE}{queue}", *(after or _FIRST)[:2], limit)
+                page = [PageMark(*row) for row in rows]
                 looked_at, more = len(page), len(page) == limit
                 last = page[-1] if page else None
             else:
@@ -40,12 +43,11 @@ class BoardPart(Part):
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
         refusals.check_workflows(state, limit)
-        if state is JobState.WAITING and after is None:
-            after = PageMark(LINES_FROM_MS, 0)
         with self._look() as tx:
-            flows = [] if state is JobState.WAITING else [
-                flow for (flow,) in tx.run("board.flows", refusals.PLANS_MAX + 1)]
-            if state is not JobState.WAITING and len(flows) <= refusals.PLANS_MAX:
+            if state is JobState.WAITING:
+                return _waiting_flows(tx, limit, after or _LAST)
+            flows = [flow for (flow,) in tx.run("board.flows", refusals.PLANS_MAX + 1)]
+            if len(flows) <= refusals.PLANS_MAX:
                 rows = tx.run("board.ended_flows", tx.array(flows), int(state)) if flows else ()
                 found = [mark for mark in (PageMark(*row) for row in rows) if after is None or mark < after]
                 return _in_order(tx, found[:limit], found[limit - 1] if len(found) > limit else None, len(flows))
@@ -53,31 +55,39 @@ class BoardPart(Part):
             return _in_order(tx, page, last if more else None, looked_at)
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        kinds = (WAITS_FROM_MS, LINES_FROM_MS), (LINES_FROM_MS, SHELVES_FROM_MS)
-        calls = [("board.waiting", *kind, WAITING_MAX) for kind in kinds]
+        calls = [("board.waiting", *span_of(kind), WAITING_MAX) for kind in (FOR_JOBS, FOR_GATE)]
         with self._look(*calls) as tx:
             others, lines = (dict(tx.run(*call).fetchall()) for call in calls)
         return tuple(WaitingCount(queue, others.get(queue, 0), lines.get(queue, 0))
                      for queue in sorted({*others, *lines}))
 
-    def due_times(self, limit: int) -> tuple[DueTime, ...]:
-        refusals.check_page(limit)
-        call = ("operator.delayed_after", *_FIRST, limit)
-        with self._look(call) as tx:
-            return tuple(DueTime(queue, due_ms) for due_ms, _, queue in tx.run(*call) if not timeless(due_ms))
-
-    def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
-        calls = [("board.first_ready", queue) for queue in dict.fromkeys(queues)]
-        with self._look(*calls) as tx:
-            found = {call[1]: tx.run(*call).fetchone() for call in calls}
-        return {queue: row[0] for queue, row in found.items() if row is not None}
+    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
+        """The first jobs of lines, and the lengths of those of a kind."""
+        calls = [("board.front", *front) for front in fronts]
+        lengths = [("board.lengths", *span_of(lengths_of))] if lengths_of else []
+        reads = list(dict.fromkeys([*calls, *lengths]))
+        with self._look(*reads) as tx:
+            rows = {call: tx.run(*call).fetchall() for call in reads}
+        return Lines(tuple(tuple(map(Waiter._make, rows[call])) for call in calls),
+                     {line: jobs for call in lengths for line, jobs in rows[call]})
 
 
 def _in_order(tx: Tx, page: Sequence[PageMark], goes_on: PageMark | None, looked_at: int) -> JobsInOrder:
     """The jobs of a page."""
-    rows = tx.run("operator.page", tx.array([mark.ref for mark in page]))
-    found = {record.ref: record for record in (record_of(row, tx.now_ms) for row in rows)}
-    return JobsInOrder(tuple(found[mark.ref] for mark in page if mark.ref in found), goes_on, looked_at)
+    return JobsInOrder(page_of(tx, [mark.ref for mark in page]), goes_on, looked_at)
+
+
+def _waiting_flows(tx: Tx, limit: int, before: PageMark) -> JobsInOrder:
+    """The newest of each queue's line of workflows, merged."""
+    line, till = span_of(FLOW)
+    found: list[PageMark] = []
+    for _ in range(refusals.LOOK_AT):
+        (line,) = tx.run("board.next_line", line, till).fetchone()
+        if line is None:
+            break
+        found += [PageMark(*row) for row in tx.run("board.line_before", line, *before[:2], limit + 1)]
+    found.sort(reverse=True)
+    return _in_order(tx, found[:limit], found[limit - 1] if len(found) > limit else None, len(found))
 
 
 def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
@@ -101,27 +111,24 @@ def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
         most = min(refusals.LOOK_AT_ONCE, refusals.LOOK_AT - looked_at)
         if text is None:
             most = min(most, limit - len(page))
-        rows, jumps = _rows(tx, state, last, most), False
+        rows = _rows(tx, state, last, most)
         for row in rows:
-            if state is JobState.DELAYED and waits(row[0]):  # these are no delayed ones, and may be many
-                last, jumps = _SHELVES, True
-                break
-            last = PageMark(*row[:2])
+            last = PageMark(*row[:3])
             looked_at += 1
             if text in {None, row[column]}:
                 page.append(last)
                 if len(page) == limit:
                     return page, last, looked_at, True
-        if len(rows) < most and not jumps:
+        if len(rows) < most:
             return page, last, looked_at, False
         if looked_at >= refusals.LOOK_AT:
             return page, last, looked_at, True
 
 
 def _rows(tx: Tx, state: JobState, last: PageMark | None, most: int) -> Sequence[tuple[Any, ...]]:
-    """What its index says next: place, number, queue, and of all but delayed ones the name."""
-    if state is JobState.DELAYED:
-        return tx.run("operator.delayed_after", *(last or _FIRST), most).fetchall()
-    if state is JobState.WAITING:
-        return tx.run("board.waiting_before", *(last or _SHELVES), most).fetchall()
-    return tx.run("board.over_before", int(state), *(last or _LAST), most).fetchall()
+    """What its index says next: place, pack, line, queue, and of those that ended the name."""
+    if state not in SPANS:
+        return tx.run("board.over_before", int(state), *(last or _LAST)[:2], most).fetchall()
+    first, till = SPANS[state]
+    place, pack, line = last if last is not None and last.line >= first else _FIRST._replace(line=first)
+    return tx.run("board.lines_after", line, place, pack, till, most).fetchall()

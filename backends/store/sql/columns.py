@@ -3,64 +3,69 @@
 from __future__ import annotations
 
 import json
-import math
 import os
-import struct
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.values import NUMBER_MAX
-from callboard.core.records import Backoff, PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
+from callboard.core.records import PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
+from callboard.core.storing.options import PackOptions, unpack_options
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
 
-_BACKOFF: Final = struct.Struct("<4d")
+HAND_PLACES: Final = 4_096
+"""Jobs that a hand can have: a token counts on by so many from hand to hand."""
+_STORED_MAX: Final = 1 << 62
+_STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
+_UNREADABLE: Final = PackOptions(at_most_once=True)
 
-TakenColumns = tuple[
-    int, str, str, str, bytes, int, int, int, int | None, float | None, bytes | None, bytes | None, int, int, int, int,
-    int, str | None, int, int
-]
-"""n, id, name, queue, body, attempts, losses, step, max_attempts, timeout_s, backoff, error, hook, pushed_ms, doubts,
-once, result_ttl_ms, unique_key, unique_until, due_ms."""
-TAKEN_WIDTH: Final = 20
-_KEY: Final = 17
+TakenColumns = tuple[int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int]
+"""pack, id, name, queue, body, options, pushed_ms, unique_key, attempts, losses, doubts, step, due_ms, error, epoch,
+hand."""
+OPTIONS: Final = 5
+"""Where they are in these."""
 
 
-def taken(row: TakenColumns, token: Token) -> TakenJob:
+def token_of(epoch: int, hand: int, place: int = 0) -> Token:
+    """That of a hand's job."""
+    return Token(epoch, hand * HAND_PLACES + place)
+
+
+def options_in(column: bytes) -> PackOptions:
+    """A pack's options. One whose can't be read is never run, see `damaged.py`; it can be shown and moved."""
+    return unpack_options(column) or _UNREADABLE
+
+
+def storable(number: int) -> int:
+    """Within what a column holds: one job's absurd priority or time must not fail an act for all."""
+    return max(-_STORED_MAX, min(number, _STORED_MAX))
+
+
+def taken(row: TakenColumns) -> TakenJob:
     """A job for its node."""
-    (n, job_id, name, queue, body, attempts, losses, step_number, max_attempts, timeout_s, backoff, error, hook,
-     pushed_ms, doubts, once, result_ttl_ms, _, _, due_ms, *_) = row
+    (pack, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, epoch,
+     hand) = row
+    max_attempts, timeout_s, backoff, hook, once, result_ttl_ms, _, sealed_name = options_in(packed)
     step = _STEPS[step_number]
     return TakenJob(
-        n, job_id, token, plain_name(name), queue, body, attempt_number(attempts, step), losses, step,
-        max_attempts, timeout_s,
-        None if backoff is None else unpack_backoff(backoff), error, bool(hook), pushed_ms,
-        doubts, bool(once), result_ttl_ms > 0, due_ms, name,
+        pack, job_id, Token(epoch, hand * HAND_PLACES), name, queue, body, attempt_number(attempts, step), losses, step,
+        max_attempts, timeout_s, backoff, error, hook, pushed_ms, doubts, once, result_ttl_ms > 0, due_ms,
+        sealed_name or name,
     )
 
 
-def keys_of(rows: Sequence[tuple[Any, ...]]) -> list[tuple[str, str]]:
-    """The unique keys that are held only until a node has taken the job, and the jobs' ids; of `TakenColumns`."""
-    return [(row[_KEY], row[1]) for row in rows if row[_KEY] is not None and row[_KEY + 1] == UniqueUntil.STARTED]
+def as_given(rows: Iterable[TakenColumns]) -> list[TakenColumns]:
+    """In the order of their tokens."""
+    return sorted(rows, key=itemgetter(-2, -1))
 
 
-_STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
-
-
-def pack_backoff(backoff: Backoff | None) -> bytes | None:
-    """The column of a backoff."""
-    return None if backoff is None else _BACKOFF.pack(*backoff)
-
-
-@lru_cache(maxsize=256)
-def unpack_backoff(column: bytes) -> Backoff | None:
-    """The backoff in a column; None (the queue's setting holds) where the numbers are none of ours."""
-    base_s, factor, cap_s, jitter = _BACKOFF.unpack(column)
-    sound = all(math.isfinite(number) and number >= 0 for number in (base_s, factor, cap_s, jitter)) and jitter <= 1
-    return Backoff(base_s, factor, cap_s, jitter) if sound else None
+def frees_at_start(options: bytes) -> bool:
+    """Whether a pack's unique key is held only until a node has taken its job."""
+    return options_in(options).unique_until is UniqueUntil.STARTED
 
 
 def pack_queues(pool: PoolReport) -> str:

@@ -1,4 +1,4 @@
-"""Rows whose texts another program wrote, or a failing disk: what is not UTF-8 is read escaped; its job never runs."""
+"""Packs that another program wrote, or a failing disk: what is not UTF-8 is read escaped. Their jobs never run."""
 
 from __future__ import annotations
 
@@ -6,13 +6,17 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Held, Outcome, OutcomeKind
+from callboard.core.storing.options import pack_options, unpack_options
 
+from .columns import OPTIONS, taken
 from .tx import Part
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import FinishReceipt, SessionId, TakenJob
+
+    from .columns import TakenColumns
 
 
 class Damaged(str):
@@ -32,12 +36,12 @@ def readable(data: bytes) -> str:
         return Damaged(data.decode("utf-8", "backslashreplace"))
 
 
-def is_damaged(job: TakenJob) -> bool:
-    """Whether the job's id or name could not be read."""
-    return type(job.id) is Damaged or type(job.name) is Damaged
+def _is_damaged(row: TakenColumns) -> bool:
+    """Whether the job's id, name or options could not be read."""
+    return type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None
 
 
-_MESSAGE: Final = "its {} in the store is not UTF-8 ({}): another program wrote it, or the disk is failing"
+_CAUSE: Final = "another program wrote it, or the disk is failing"
 
 
 class DamagedPart(Part):
@@ -46,20 +50,28 @@ class DamagedPart(Part):
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
         raise NotImplementedError
 
-    def _sound(self, session: SessionId, jobs: tuple[TakenJob, ...]) -> tuple[TakenJob, ...]:
+    def _sound(self, session: SessionId, rows: Sequence[TakenColumns]) -> tuple[TakenJob, ...]:
         """The jobs without damaged ones, which go to the failed list: there each has an id that can be named."""
-        damaged = [job for job in jobs if is_damaged(job)]
+        damaged = [(taken(row), row[OPTIONS]) for row in rows if _is_damaged(row)]
         if not damaged:
-            return jobs
+            return tuple(map(taken, rows))
         with self._act() as tx:
-            for job in damaged:
+            for job, options in damaged:
                 tx.run("damaged.free_keys", job.ref)
-                tx.run("damaged.mend", str(job.id), str(job.name), job.ref)
+                tx.run("damaged.mend", str(job.id), str(job.name), _without_hook(options), job.ref)
         self.finish(session, [Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=_error(job))
-                              for job in damaged])
-        return tuple(job for job in jobs if not is_damaged(job))
+                              for job, _ in damaged])
+        return tuple(taken(row) for row in rows if not _is_damaged(row))
+
+
+def _without_hook(packed: bytes) -> bytes:
+    """A failed() can't be found by a name that was mended. What can't be read stays, so a retry fails the same way."""
+    options = unpack_options(packed)
+    return packed if options is None else pack_options(options._replace(has_failed_hook=False))
 
 
 def _error(job: TakenJob) -> bytes:
-    what, text = ("id", job.id) if type(job.id) is Damaged else ("name", job.name)
-    return encode_error(ErrorRecord("DamagedRow", _MESSAGE.format(what, text)))
+    found = [f"its {what} in the store is not UTF-8 ({text})" for what, text in (("id", job.id), ("name", job.name))
+             if type(text) is Damaged]
+    what = found[0] if found else "its options in the store can't be read"
+    return encode_error(ErrorRecord("DamagedRow", f"{what}: {_CAUSE}"))

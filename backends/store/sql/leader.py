@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.leading.backlog import READ_MAX, Backlog
@@ -20,9 +20,11 @@ from callboard.core.records import (
     SessionView,
     Survey,
 )
+from callboard.core.storing.lines import LATER, SHELF, span_of
+from callboard.core.storing.placing import Placed, ready_spot
 
 from .again import again
-from .columns import unpack_queues
+from .columns import storable, unpack_queues
 from .dialect import Fence
 from .release import expire, has_expired, release, release_reads
 from .tx import DELAYED, READY, Part, Tx
@@ -55,17 +57,17 @@ class LeaderPart(Part):
             return Survey(session_views(tx), ready, isolated)
 
     def look(self, epoch: Epoch) -> Look:
-        last_due: Call = "leader.next_shelf", SHELVES_FROM_MS - 1
+        shelf: Call = "board.next_line", *span_of(SHELF)
         comes: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
-        with self._look(("leader.ready", 1), ("leader.isolated",), *comes, last_due, ("leader.entries",), *VIEWS) as tx:
+        with self._look(("leader.ready", 1), ("leader.isolated",), *comes, shelf, ("leader.entries",), *VIEWS) as tx:
             tx.fenced(epoch)
             ready = any(k for _, k in tx.run("leader.ready", 1)) or bool(tx.run("leader.isolated").fetchall())
             found = [tx.run(*call).fetchone()[0] for call in comes]
-            instants_ms = [at_ms for at_ms in found if at_ms is not None and not timeless(at_ms)]
+            instants_ms = [at_ms for at_ms in found if at_ms is not None]
             return Look(
                 sessions=session_views(tx), ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
-                shelved=tx.run(*last_due).fetchone()[0] is not None,
+                shelved=tx.run(*shelf).fetchone()[0] is not None,
                 entries="".join(str(version) for (version,) in tx.run("leader.entries")))
 
     _backlog: Backlog | None = None
@@ -80,33 +82,30 @@ class LeaderPart(Part):
             first = tx.run("leader.next_due").fetchall()
             (next_ms,) = first[0]
             due = [] if next_ms is None or next_ms > tx.now_ms else self._due(tx, limit)
-            tx.many("leader.promote", [(n,) for n, _ in due])
-            for _, queue in due:
-                tx.count(queue, DELAYED, -1)
-                tx.count(queue, READY, 1)
-                tx.became_ready(queue)
+            _promote(tx, due)
             left = tx.ask("leader.next_due") if due or expired else first
         (next_ms,) = left[0]
-        next_s = None if next_ms is None or timeless(next_ms) else max(0.0, (next_ms - tx.now_ms) / 1000)
+        next_s = None if next_ms is None else max(0.0, (next_ms - tx.now_ms) / 1000)
         return Promoted(len(due), next_s, expired)
 
-    def _due(self, tx: Tx, limit: int) -> list[tuple[int, str]]:
-        """Number and queue of the jobs that are moved: the earliest, unless other queues wait behind them."""
-        first: list[tuple[int, str]] = tx.run("leader.due", tx.now_ms, limit).fetchall()
+    def _due(self, tx: Tx, limit: int) -> list[tuple[Any, ...]]:
+        """The part `due` of the jobs that are moved: the earliest, unless other queues wait behind them."""
+        first = tx.run("leader.due", tx.now_ms, limit).fetchall()
         if len(first) < limit:
             self._backlog = None
             return first
         if self._backlog is None:
             self._backlog = Backlog(tx.now_ms)
-        counts = Counter(queue for _, queue in first)
+        counts = Counter(queue for _, queue, *_ in first)
         others = self._backlog.turns(limit // 2, {queue for queue, jobs in counts.items() if 4 * jobs >= limit})
         if not others:
             return first
-        due: dict[int, str] = dict(tx.run("leader.due_among", tx.now_ms, tx.array(others)).fetchall())
-        return list((due | dict(first)).items())[:limit]
+        due = {row[0]: row for row in tx.run("leader.due_among", tx.array(others))
+               if row[-1] == LATER and row[3] <= tx.now_ms}
+        return list((due | {row[0]: row for row in first}).values())[:limit]
 
     def _read_ahead(self, backlog: Backlog) -> None:
-        newer = "operator.delayed_after", *backlog.newest, READ_MAX
+        newer = "leader.due_after", *backlog.newest, READ_MAX
         older = "leader.due_before", *backlog.oldest, READ_MAX
         with self._look(newer, older) as tx:
             backlog.saw_newer(tx.run(*newer), tx.now_ms)
@@ -120,6 +119,18 @@ class LeaderPart(Part):
 
 VIEWS: Final = (("leader.pools",), ("leader.held",), ("leader.sessions",))
 """What `session_views` reads."""
+
+
+def _promote(tx: Tx, due: list[tuple[Any, ...]]) -> None:
+    """Move jobs that are due to their places among the ready ones."""
+    moves: list[tuple[str, int, int]] = []
+    for pack, queue, priority, due_ms, losses, aging_ms, _ in due:
+        line, place = ready_spot(Placed(queue, priority, 0, due_ms, losses), tx.know_aging(queue, aging_ms))
+        moves.append((line, storable(place), pack))
+        tx.count(queue, DELAYED, -1)
+        tx.count(queue, READY, 1)
+        tx.became_ready(queue)
+    tx.many("changes.move", moves)
 
 
 def _next_epoch(row: StoreRow, claim: TermClaim) -> int:

@@ -6,36 +6,57 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.lifecycle import landing
-from callboard.core.records import JobState
-from callboard.core.storing.rank import rank
-
-from .columns import pack_backoff
+from callboard.core.storing.lines import state_in
+from callboard.core.storing.options import options_of, pack_options
+from callboard.core.storing.placing import pushed_due_ms, pushed_spot, waits_for_others
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.records import NewJob
+    from callboard.core.records import JobState, NewJob
+    from callboard.core.storing.placing import Spot
 
 OWN: Final = 3
 """Columns in which the rows of a group differ: the last of `producer.insert`."""
 _OPTIONS: Final = attrgetter(
     "queue", "delay_s", "priority", "name", "has_failed_hook", "max_attempts", "timeout_s", "backoff", "unique_until",
-    "at_most_once", "expires_s", "result_ttl_s", "gate")
+    "at_most_once", "expires_s", "result_ttl_s", "gate", "waits")
+
+
+class Common(NamedTuple):
+    """The columns of `producer.insert` that a group's packs have in common."""
+
+    queue: str
+    name: str
+    priority: int
+    due_ms: int
+    pushed_ms: int
+    expires_ms: int | None
+    gate: bytes | None
+    options: bytes
 
 
 class Alike(NamedTuple):
-    """Rows of jobs that follow each other and have the same options.
+    """Packs of jobs that follow each other and have the same options.
 
     Attributes:
-        common: the columns of `producer.insert` that all have in common.
+        spot: where they will wait.
         own: of each its id, unique key and body.
     """
 
-    queue: str
-    state: JobState
-    common: tuple[object, ...]
+    spot: Spot
+    common: Common
     own: Sequence[tuple[str, str | None, bytes]]
+
+    @property
+    def queue(self) -> str:
+        """Theirs."""
+        return self.common.queue
+
+    @property
+    def state(self) -> JobState:
+        """Theirs."""
+        return state_in(self.spot.line)
 
 
 def rows_of(jobs: Sequence[NewJob], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
@@ -43,19 +64,15 @@ def rows_of(jobs: Sequence[NewJob], now_ms: int, aging_s: Mapping[str, float]) -
     groups: list[Alike] = []
     for _, alike in groupby(jobs, _OPTIONS):
         some = list(alike)
-        first = some[0]
-        state = landing(JobState.DELAYED, pushed_delay_s(first))
-        common = _common(first, state, now_ms, aging_s[first.queue])
-        groups.append(Alike(first.queue, state, common, [(job.id, job.unique, job.body) for job in some]))
+        # Where a job with a gate stands depends on its id, too.
+        parts = [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
+        groups += [_group(part, now_ms, aging_s[part[0].queue]) for part in parts]
     return groups
 
 
-def _common(job: NewJob, state: JobState, now_ms: int, aging_s: float) -> tuple[object, ...]:
-    delay_s = pushed_delay_s(job)
-    due_ms = now_ms + round(delay_s * 1000) if delay_s > 0 else now_ms
-    return (
-        job.queue, stored_state(state), int(job.has_failed_hook), job.priority, rank(job.priority, due_ms, aging_s),
-        due_ms, now_ms, job.name, job.max_attempts, job.timeout_s, pack_backoff(job.backoff), int(job.unique_until),
-        int(job.at_most_once), None if job.expires_s is None else now_ms + round(job.expires_s * 1000),
-        round(job.result_ttl_s * 1000),
-    )
+def _group(jobs: Sequence[NewJob], now_ms: int, aging_s: float) -> Alike:
+    first = jobs[0]
+    expires_ms = None if first.expires_s is None else now_ms + round(first.expires_s * 1000)
+    common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
+                    first.gate, pack_options(options_of(first)))
+    return Alike(pushed_spot(first, now_ms, aging_s), common, [(job.id, job.unique, job.body) for job in jobs])

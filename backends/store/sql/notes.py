@@ -7,15 +7,28 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.lifecycle import RETRIES
-from callboard.core.notes.rules import OTHERS_MAX, Facts, Standing, check, holds, moves_of, named_jobs, writes_of
+from callboard.core.notes.rules import (
+    OTHERS_MAX,
+    Facts,
+    Standing,
+    check,
+    holds,
+    moves_of,
+    named_jobs,
+    noted_jobs,
+    writes_of,
+)
 from callboard.core.notes.values import ABSENT, NUMBER_MAX, Found, Heard, Note, Noted, These
 from callboard.core.records import JobState, News, Step
 from callboard.core.storing.ids import flow_of
+from callboard.core.storing.placing import Spot
 
 from .again import again
-from .changes import Changes, JobRow
+from .changes import Changes
 from .columns import new_version
-from .operator import ask_cancel, key_holder
+from .finding import ANYWHERE, Table, by_id
+from .jobrow import NOTED
+from .operator import key_holder
 from .producer import push_in
 from .tx import Part
 
@@ -25,6 +38,8 @@ if TYPE_CHECKING:
     from callboard.core.notes.values import Ask, Change
     from callboard.core.records import Epoch
 
+    from .finding import Finding
+    from .jobrow import JobRow
     from .tx import Call, Tx
 
 _LAST_CHARACTER: Final = "\U0010ffff"
@@ -60,10 +75,12 @@ class NotePart(Part):
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
         """Carry out the changes whose conditions hold."""
         check(changes)
-        reads = _reads(changes, self._dialect.array)
-        act = self._act(*reads, durable=durable) if epoch is None else self._fenced(epoch, *reads, durable=durable)
+        reads, jobs = _reads(changes, self._dialect.array), _jobs(changes, self._dialect.array)
+        others: list[Call] = [("news.others", OTHERS_MAX)] if any(change.unless_news_of for change in changes) else []
+        opening = *reads, *(() if jobs is None else jobs.calls), *others
+        act = self._act(*opening, durable=durable) if epoch is None else self._fenced(epoch, *opening, durable=durable)
         with act as tx:
-            facts, rows = _facts(tx, reads)
+            facts, rows = _facts(tx, reads, jobs, others)
             done = tuple(holds(change, facts) for change in changes)
             held, version = list(compress(changes, done)), new_version()
             _write(tx, held, version)
@@ -96,34 +113,39 @@ def _by_kind(named: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> list[Call]:
-    """News, notes, jobs: each act locks them in this order."""
+    """News, then notes, then `_jobs`: each act locks them in this order."""
     reads: list[Call] = []
     if heard := [n for change in changes for n in change.hears]:
         reads.append(("news.heard", array(heard)))
     expected = _by_kind((one.kind, one.id) for change in changes for one in change.expects)
     reads += [("notes.versions", kind, array(ids)) for kind, ids in expected.items()]
-    if jobs := named_jobs(changes):
-        reads.append(("changes.rows_by_id", array(jobs)))
-    if any(change.unless_news_of for change in changes):
-        reads.append(("news.others", OTHERS_MAX))
     return reads
 
 
-def _facts(tx: Tx, reads: Sequence[Call]) -> tuple[Facts, dict[str, JobRow]]:
+def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> Finding | None:
+    """Those that the changes name. Where they only ask whether jobs run, no others need be locked."""
+    ids = named_jobs(changes)
+    tables = ANYWHERE if any(change.moves for change in changes) else (Table.HANDS,)
+    return by_id(array(ids), *tables) if ids else None
+
+
+def _facts(
+    tx: Tx, reads: Sequence[Call], jobs: Finding | None, others: Sequence[Call]
+) -> tuple[Facts, dict[str, JobRow]]:
     notes: dict[tuple[str, str], tuple[int, int]] = {}
-    others: dict[str, list[Any]] = {}
+    heard: set[int] = set()
     for call in reads:
-        found = tx.run(*call).fetchall()
         if call[0] == "notes.versions":
-            notes.update(((call[1], note_id), (version, place)) for note_id, version, place in found)
+            notes.update(((call[1], note_id), (version, place)) for note_id, version, place in tx.run(*call))
         else:
-            others[call[0]] = found
-    rows = {row.id: row for row in map(JobRow._make, others.get("changes.rows_by_id", ()))}
-    jobs = {row.id: Standing(seen_state(row.state, row.due_ms), Step(row.step), row.token) for row in rows.values()}
+            heard.update(n for (n,) in tx.run(*call))
+    rows = {} if jobs is None else {row.id: row for row in jobs.rows(tx)}
+    standings = {row.id: Standing(row.state, Step(row.step), row.token, row.line or "") for row in rows.values()}
     news_of: dict[str, list[int]] = {}
-    for n, job_id in others.get("news.others", ()):
-        news_of.setdefault(flow_of(job_id), []).append(n)
-    return Facts(tx.now_ms, notes, jobs, {n for (n,) in others.get("news.heard", ())}, news_of), rows
+    for call in others:
+        for n, job_id in tx.run(*call):
+            news_of.setdefault(flow_of(job_id), []).append(n)
+    return Facts(tx.now_ms, notes, standings, heard, news_of), rows
 
 
 def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
@@ -152,14 +174,17 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
 
 
 def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, JobRow]) -> int:
-    """How many jobs became ready."""
+    """Move and flag jobs; how many became ready."""
     moves, stops = moves_of(changes, facts.jobs)
-    for job_id in stops:
-        ask_cancel(tx, rows[job_id])
     changed, ready = Changes(tx), 0
+    for job_id in noted_jobs(changes):
+        changed.flag(rows[job_id], NOTED)
+    for job_id in stops:
+        changed.stop(rows[job_id])
     for move in moves:
         if move.event in RETRIES:
             key_holder(tx, rows[move.job_id])  # it has its unique key again, unless another job has it by now
-        ready += changed.apply(rows[move.job_id], move.event, delay_s=move.delay_s, error=move.error) is JobState.READY
+        ready += changed.apply(rows[move.job_id], move.event, delay_s=move.delay_s, error=move.error,
+                               ordered=Spot(move.line, move.place)) is JobState.READY
     changed.flush()
     return ready

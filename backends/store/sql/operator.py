@@ -8,19 +8,24 @@ from callboard.backends.store import refusals
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.notes.slots import DRAINING
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
+from callboard.core.storing.lines import SPANS
 
 from .again import again
-from .changes import Changes, JobRow
+from .changes import Changes
 from .columns import new_version
 from .dialect import Fence
+from .finding import LIVING, Table, by_id, by_pack
 from .producer import take_key
+from .spans import ready_spans
 from .tx import Part, Tx
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Collection, Iterator, Mapping, Sequence
 
     from callboard.core.ports.operators import Told
     from callboard.core.records import QueueLimits, Token
+
+    from .jobrow import JobRow
 
 T = TypeVar("T")
 
@@ -28,9 +33,9 @@ BATCH_ROWS: Final = 2_000
 """Rows of one transaction where an order concerns any number: others get their turn in between."""
 _LOOK_AT: Final = 10_000
 """Rows that one statement reads where no index has them by queue: of all queues' it would take too long."""
-_BEFORE_ALL: Final = (-1, 0)
-_PURGED: Final = ("operator.purge_ready", "operator.purge_isolated", "operator.purge_assigned")
-"""After those that are delayed: so what becomes ready meanwhile goes, too."""
+_BEFORE_ALL: Final = (-(1 << 63), 0)
+_PURGED: Final = LIVE - {JobState.RUNNING}
+_FAILED: Final = frozenset({JobState.FAILED})
 _ANY_TERM: Final = -1
 """Each term of an adopted cluster is newer."""
 
@@ -41,8 +46,8 @@ class OperatorPart(Part):
     @again
     def retry_failed(self, job_id: str, token: Token | None) -> None:
         with self._act() as tx:
-            row = _row(tx, job_id)
-            if row is None or row.state != JobState.FAILED:
+            rows = by_id(tx.array([job_id]), Table.ENDS).rows(tx)
+            if not rows or (row := rows[0]).state is not JobState.FAILED:
                 raise refusals.not_failed(job_id)
             if token is not None and row.token != token:
                 raise refusals.ran_again(job_id, row.token)
@@ -54,8 +59,8 @@ class OperatorPart(Part):
     @again
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
         with self._act() as tx:
-            rows = [JobRow(*row) for row in tx.run("changes.rows_by_id", tx.array(sorted(jobs)))]
-            free = [row for row in rows if row.state == JobState.FAILED and jobs[row.id] in {None, row.token}
+            rows = by_id(tx.array(sorted(jobs)), Table.ENDS).rows(tx)
+            free = [row for row in rows if row.state is JobState.FAILED and jobs[row.id] in {None, row.token}
                     and key_holder(tx, row) is None]
             done = _change(tx, free, Event.OPERATOR_RETRY)
             return Retried(done, len(jobs) - done)
@@ -73,7 +78,7 @@ class OperatorPart(Part):
     @again
     def _retry(self, found: list[int]) -> Retried:
         with self._act() as tx:
-            rows = [row for row in _rows(tx, found) if row.state == JobState.FAILED]
+            rows = [row for row in by_pack(tx.array(found), Table.ENDS).rows(tx) if row.state is JobState.FAILED]
             free = [row for row in rows if key_holder(tx, row) is None]
             return Retried(_change(tx, free, Event.OPERATOR_RETRY), len(rows) - len(free))
 
@@ -83,7 +88,7 @@ class OperatorPart(Part):
     ) -> int:
         """In transactions of 2,000 jobs each."""
         if job_ids is None:
-            return sum(self._move(found, JobState.FAILED, Event.FORGET)
+            return sum(self._move(found, (Table.ENDS,), _FAILED, Event.FORGET)
                        for found in self._failed(queue, until_ms, told))
         unique_ids = sorted(set(job_ids))
         return sum(self._forget(part, queue) for part in _slices(unique_ids, told))
@@ -92,41 +97,62 @@ class OperatorPart(Part):
         """Slices of those that failed until then."""
         with self._look() as tx:
             last_ms = tx.now_ms if until_ms is None else until_ms
-        return self._in_slices("operator.failed_after", queue, last_ms, None, told)
+        place = _BEFORE_ALL
+        while True:
+            call = "operator.failed_after", *place, _LOOK_AT
+            with self._look(call) as tx:
+                rows = tx.run(*call).fetchall()
+            yield from _slices([pack for at_ms, pack, of in rows if queue in {None, of} and at_ms <= last_ms], told)
+            if len(rows) < _LOOK_AT or rows[-1][0] > last_ms:
+                return
+            place = rows[-1][:2]
 
     @again
     def _forget(self, job_ids: Sequence[str], queue: str | None) -> int:
         with self._act() as tx:
-            rows = [row for row in (_row(tx, job_id) for job_id in job_ids)
-                    if row is not None and row.state == JobState.FAILED and queue in {None, row.queue}]
+            rows = [row for row in by_id(tx.array(job_ids), Table.ENDS).rows(tx)
+                    if row.state is JobState.FAILED and queue in {None, row.queue}]
             return _change(tx, rows, Event.FORGET)
 
     @again
     def cancel(self, job_id: str) -> CancelResult:
-        with self._act() as tx:
-            row = _row(tx, job_id)
-            if row is None or row.state == JobState.FORGOTTEN:
+        finding = by_id(self._dialect.array([job_id]), *LIVING)
+        with self._act(*finding.calls) as tx:
+            rows = finding.rows(tx)
+            if not rows or (row := rows[0]).state is JobState.FORGOTTEN:
                 raise refusals.no_job(job_id)
-            if JobState(row.state) not in LIVE:
+            if row.state not in LIVE:
                 return CancelResult.TOO_LATE
-            if row.state == JobState.RUNNING:
-                ask_cancel(tx, row)
+            if row.state is JobState.RUNNING:
+                changes = Changes(tx)
+                changes.stop(row)
+                changes.flush()
                 return CancelResult.REQUESTED
             _change(tx, [row], Event.CANCEL)
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: Told | None = None) -> int:
-        """In transactions of 2,000 jobs each."""
+        """In transactions of 2,000 jobs each. A job that was seen goes wherever it is by then, unless it runs."""
         with self._look() as tx:
-            last = int(tx.run("operator.last_n").fetchone()[0] or 0)
-        gone = sum(self._move(found, JobState.DELAYED, Event.PURGE)
-                   for found in self._in_slices("operator.delayed_after", queue, None, last, told))
-        for select in _PURGED:
-            while moved := self._purge(select, queue, last):
-                gone += moved
-                if told is not None:
-                    told(moved)
-        return gone
+            (last,) = tx.run("operator.last_pack").fetchone()
+        return sum(self._move(part, LIVING, _PURGED, Event.PURGE) for found in self._unbegun(queue)
+                   for part in _slices([pack for pack in found if pack <= last], told))
+
+    def _unbegun(self, queue: str) -> Iterator[list[int]]:
+        """The queue's packs, state by state as jobs pass them: so what moves on meanwhile is met, too."""
+        for first, till in (SPANS[JobState.WAITING], SPANS[JobState.DELAYED], *ready_spans(queue)):
+            place = first, *_BEFORE_ALL
+            while True:
+                call = "board.lines_after", *place, till, _LOOK_AT
+                with self._look(call) as tx:
+                    rows = tx.run(*call).fetchall()
+                yield [pack for _, pack, _, of in rows if of == queue]
+                if len(rows) < _LOOK_AT:
+                    break
+                place = rows[-1][2], *rows[-1][:2]
+        with self._look() as tx:
+            assigned = [pack for (pack,) in tx.run("operator.assigned_of_queue", queue)]
+        yield assigned
 
     @again
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
@@ -156,56 +182,22 @@ class OperatorPart(Part):
         with self._act(durable=True, fence=Fence.MOVE) as tx:
             tx.run("store.set_fence", tx.row.epoch, tx.row.owner, cluster_id, backend, _ANY_TERM)
 
-    def _in_slices(
-        self, select: str, queue: str | None, last_ms: int | None, last: int | None, told: Told | None,
-    ) -> Iterator[list[int]]:
-        """Jobs that a statement finds in the order of some instant, or those of one queue among them.
-
-        Args:
-            select: the statement.
-            queue: None: all.
-            last_ms: none whose instant is later.
-            last: none that were pushed behind this one.
-            told: see `Told`.
-        """
-        place = _BEFORE_ALL
-        while True:
-            with self._look((select, *place, _LOOK_AT)) as tx:
-                rows = tx.run(select, *place, _LOOK_AT).fetchall()
-            found = [n for at_ms, n, of in rows if queue in {None, of} and (last is None or n <= last)
-                     and (last_ms is None or at_ms <= last_ms)]
-            yield from _slices(found, told)
-            if len(rows) < _LOOK_AT or (last_ms is not None and rows[-1][0] > last_ms):
-                return
-            place = rows[-1][:2]
-
     @again
-    def _move(self, found: list[int], state: JobState, event: Event) -> int:
-        """Apply the event to those that are still in the state."""
-        with self._act() as tx:
-            return _change(tx, [row for row in _rows(tx, found) if row.state == state], event)
-
-    @again
-    def _purge(self, select: str, queue: str, last: int) -> int:
-        with self._act() as tx:
-            found = [n for (n,) in tx.run(select, queue, last, BATCH_ROWS)]
-            return _change(tx, _rows(tx, found), Event.PURGE)
+    def _move(self, found: list[int], tables: Sequence[Table], states: Collection[JobState], event: Event) -> int:
+        """Apply the event to those that are still in one of the states."""
+        finding = by_pack(self._dialect.array(found), *tables)
+        with self._act(*finding.calls) as tx:
+            return _change(tx, [row for row in finding.rows(tx) if row.state in states], event)
 
 
 def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
     tx.lock("operator.lock_queue", queue)
     tx.run("operator.set_paused", int(paused), queue)
-    if paused:
-        assigned = [n for (n,) in tx.run("operator.assigned_of_queue", queue)]
-        _change(tx, _rows(tx, assigned), Event.WITHDRAW)
+    if paused and (assigned := [pack for (pack,) in tx.run("operator.assigned_of_queue", queue)]):
+        rows = by_pack(tx.array(assigned), Table.HANDS).rows(tx)
+        _change(tx, [row for row in rows if row.state is JobState.ASSIGNED], Event.WITHDRAW)
     tx.freed()
     tx.rings.add("nodes")
-
-
-def ask_cancel(tx: Tx, row: JobRow) -> None:
-    """Have the node of a running job stop it."""
-    tx.run("operator.ask_cancel", row.n)
-    tx.rings.update(("nodes", f"session-{row.session}"))
 
 
 def _slices(found: list[T], told: Told | None) -> Iterator[list[T]]:
@@ -219,7 +211,7 @@ def _slices(found: list[T], told: Told | None) -> Iterator[list[T]]:
 
 def key_holder(tx: Tx, row: JobRow) -> str | None:
     """Take the key again that a failed job had until it was done; the other job that has it, if one does."""
-    if row.unique_key is None or row.unique_until != UniqueUntil.DONE:
+    if row.unique_key is None or row.options.unique_until is not UniqueUntil.DONE:
         return None
     holder = take_key(tx, row.unique_key, row.id, None)
     return None if holder in {None, row.id} else str(holder)
@@ -232,12 +224,3 @@ def _change(tx: Tx, rows: Sequence[JobRow], event: Event) -> int:
         changes.apply(row, event)
     changes.flush()
     return len(rows)
-
-
-def _row(tx: Tx, job_id: str) -> JobRow | None:
-    found = tx.run("changes.row_by_id", job_id).fetchone()
-    return None if found is None else JobRow(*found)
-
-
-def _rows(tx: Tx, found: list[int]) -> list[JobRow]:
-    return [JobRow(*row) for row in tx.run("changes.rows_by_n", tx.array(found)).fetchall()]

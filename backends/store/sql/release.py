@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.lifecycle import Event, Holding, release_event, stops
 from callboard.core.records import JobState, Released, Step
 from callboard.core.storing.enderrors import EXPIRED, node_lost, node_stopped
 
-from .changes import Changes, JobRow
+from .changes import Changes
+from .expiries import EXPIRES
+from .finding import Table, held_by, if_free
+from .jobrow import STOP
 
 if TYPE_CHECKING:
     from callboard.core.records import SessionId
 
     from .tx import Call, Tx
 
+_PACK_DIGITS: Final = 18
 
 
 def has_expired(tx: Tx) -> bool:
@@ -25,19 +29,26 @@ def has_expired(tx: Tx) -> bool:
 
 def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
     """Cancel up to `limit` jobs that wait and have expired. Returns their number."""
-    least = int(JobState.READY if only_ready else JobState.DELAYED)
-    rows = [JobRow(*one) for one in tx.run("changes.rows_expired", least, tx.now_ms, limit)]
-    if rows:
-        changes = Changes(tx)
-        for row in rows:
+    notes = tx.run("notes.in_line", EXPIRES, "", -(1 << 63), tx.now_ms, limit).fetchall()
+    packs = {note_id: int(note_id) for note_id, *_ in notes if note_id.isdecimal() and len(note_id) <= _PACK_DIGITS}
+    rows, busy = if_free(tx.array(list(packs.values())), Table.WAITS).attempt(tx, set()) if packs else ([], [])
+    due = {row.pack: row for row in rows if row.line is not None and row.expired(tx.now_ms)}
+    left_out = {row.pack for row in busy}
+    changes, expired = Changes(tx), 0
+    for note_id, version, *_ in notes:
+        row = due.pop(packs.get(note_id, -1), None)
+        if row is None:  # it has gone on just now; or the note is not ours, and would keep the leader from resting
+            tx.do("damaged.drop_expiry", note_id, version)
+        elif row.pack not in left_out and (row.state is JobState.READY or not only_ready):
             changes.apply(row, Event.EXPIRE, error=EXPIRED)
-        changes.flush()
-    return len(rows)
+            expired += 1
+    changes.flush()
+    return expired
 
 
 def release_reads(session: SessionId) -> tuple[Call, ...]:
     """What `release` reads first."""
-    return ("node.lock_session", session), ("node.slots_of", session), ("changes.rows_held", session)
+    return ("node.lock_session", session), ("node.slots_of", session), *held_by(session).calls
 
 
 def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | None = None) -> Released:
@@ -56,12 +67,12 @@ def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | No
     quarantined: list[str] = []
     planned = stops([slots for (slots,) in tx.run("node.slots_of", session)])
     error = node_stopped(found[1]) if planned else node_lost(found[1], why)
-    rows = [JobRow(*one) for one in tx.run("changes.rows_held", session)]
+    rows = held_by(session).rows(tx)
     for row in rows:
-        state = JobState(row.state)
+        state, once = row.state, row.options.at_most_once
         event = release_event(Holding(
-            state, Step(row.step), row.losses, started=row.started_ms is not None, careful=bool(row.doubts or row.once),
-            once=bool(row.once), has_hook=bool(row.has_failed_hook), cancel_asked=bool(row.cancel), planned=planned))
+            state, Step(row.step), row.losses, started=row.started_ms is not None, careful=row.doubts > 0 or once,
+            once=once, has_hook=row.options.has_failed_hook, cancel_asked=bool(row.flags & STOP), planned=planned))
         lost += state is JobState.RUNNING and row.started_ms is not None and event is not Event.HAND_BACK
         doubted += event is Event.DOUBT
         if event is Event.QUARANTINE:

@@ -74,5 +74,5 @@ def bare(tx: Tx, excess: int, since: Place, limit: int) -> Bared:
         excess -= size
         passed += 1
         since = finished_ms, n
-    tx.many("prune.bare", [(n,) for _, n, size in over[:passed] if size])
+    tx.do_for("changes.bare", [n for _, n, size in over[:passed] if size], b"")
     return Bared(passed, since)

@@ -43,7 +43,9 @@ class Giving:
         self.epoch, self.session, self._most = int(epoch), SessionId(int(session)), int(most)
         self._queue = row.queue
         self._tell = tell
-        ((self.job_id, *_),) = row.own
+        ((_, key, _),) = row.own
+        self._plain = int(key is None and row.common.gate is None)
+        self.pack = 0
         self._locked = tx.ask("standing.lock", self.epoch, self.session, row.queue)
         self._room = tx.ask("standing.room", self.session, self.pool, row.queue)
 
@@ -52,14 +54,15 @@ class Giving:
         """What is rung for the job."""
         return given_topic(self.session, self.pool)
 
-    def carry_out(self, tx: Tx) -> bool:
-        """Give the job, which has been written as ready, to the order's pool. Returns False if the order is void."""
+    def carry_out(self, tx: Tx, pack: int) -> bool:
+        """Give the job, whose pack has been written, to the order's pool. Returns False if the order is void."""
         if not self._locked or not self._room or not self._has_room(*self._room[0]):
             return False
-        node, ttl_s, heard_ms = self._locked[0]
+        ttl_s, heard_ms = self._locked[0]
         if heard_ms is None or not beats(tx.now_ms - heard_ms, ttl_s * 1000):
             return False
-        tx.do("standing.give", self.session, self.epoch, node, tx.now_ms, self.job_id)
+        self.pack = pack
+        tx.do("standing.give", self.session, self._queue, self.pool, self.epoch, tx.now_ms, pack, self._plain)
         tx.moved(self._queue, None, JobState.RUNNING)
         tx.hold(self.session, self._queue, 1)
         self._tell(tx, self)

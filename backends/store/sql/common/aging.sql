@@ -1,12 +1,9 @@
 -- name: set_aging
 UPDATE callboard_queues SET aging_ms = ? WHERE queue = ?
 
--- name: waiting_after
-SELECT n, priority, due_ms FROM callboard_jobs {scan}
-WHERE n > ?1 AND n <= ?2 AND queue = ?3 AND state IN (0, 1) ORDER BY n LIMIT ?4 {lock}
-
--- name: set_rank
-UPDATE callboard_jobs SET rank = ? WHERE n = ?
-
--- name: last_n
-SELECT coalesce(max(n), 0) FROM callboard_jobs
+-- name: ready_after
+SELECT w.pack, w.line, p.priority, coalesce(l.due_ms, p.due_ms) FROM (
+    SELECT pack, line FROM callboard_waits {by callboard_waits_pack}
+    WHERE pack > ?1 AND pack <= ?2 AND (line = ?3 OR line = ?4) ORDER BY pack LIMIT ?5 {lock}) AS w
+{part due_joins}
+ORDER BY w.pack

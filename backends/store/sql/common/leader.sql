@@ -1,8 +1,7 @@
 -- name: sessions
 SELECT s.session, s.node, s.boot_id, s.host, s.pid, s.version, s.socket, s.started_ms, s.counter, s.ttl_s,
     EXISTS (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node),
-    EXISTS (SELECT 1 FROM callboard_jobs j {by callboard_jobs_alone}
-        WHERE j.session = s.session AND j.state IN (2, 3) AND j.losses >= 2)
+    EXISTS (SELECT 1 FROM callboard_hands h {by callboard_hands_alone} WHERE h.session = s.session AND h.alone = 1)
 FROM callboard_sessions s WHERE s.ended_ms IS NULL ORDER BY s.session
 
 -- name: pools
@@ -16,22 +15,19 @@ FROM callboard_sessions s JOIN callboard_held h ON h.session = s.session
 WHERE s.ended_ms IS NULL AND h.held > 0
 
 -- name: ready
-SELECT q.queue, (
-    SELECT count(*) FROM (
-        SELECT 1 FROM callboard_jobs {by callboard_jobs_ready}
-        WHERE queue = q.queue AND state = 1 AND losses < 2 LIMIT ?1) AS first)
+SELECT q.queue, (SELECT count(*) FROM (SELECT 1 FROM callboard_waits WHERE line = q.queue LIMIT ?1) AS front)
 FROM callboard_queues q WHERE q.paused = 0
 
 -- name: isolated
-SELECT n, id, queue FROM (
-    SELECT n, id, queue, row_number() OVER (PARTITION BY queue ORDER BY rank, n) AS place
-    FROM callboard_jobs {by callboard_jobs_isolated} WHERE state = 1 AND losses >= 2) AS placed
-WHERE place <= 4 AND queue IN (SELECT queue FROM callboard_queues WHERE paused = 0)
+SELECT w.pack, p.id, p.queue FROM (
+    SELECT pack, row_number() OVER (PARTITION BY line ORDER BY place, pack) AS turn
+    FROM callboard_waits WHERE line >= '/alone ' AND line < '/alone!') AS w
+{beside callboard_packs p pack = w.pack}
+WHERE w.turn <= 4 AND (SELECT paused FROM callboard_queues q WHERE q.queue = p.queue) = 0
 
 -- name: session_for
 SELECT EXISTS (SELECT 1 FROM callboard_notes d WHERE d.kind = 'draining' AND d.id = s.node),
-    EXISTS (SELECT 1 FROM callboard_jobs j {by callboard_jobs_alone}
-        WHERE j.session = s.session AND j.state IN (2, 3) AND j.losses >= 2), s.node
+    EXISTS (SELECT 1 FROM callboard_hands h {by callboard_hands_alone} WHERE h.session = s.session AND h.alone = 1)
 FROM callboard_sessions s WHERE s.session = ? AND s.ended_ms IS NULL
 
 -- name: pools_of
@@ -43,31 +39,8 @@ SELECT queue, held FROM callboard_held WHERE session = ?
 -- name: paused
 SELECT paused FROM callboard_queues WHERE queue = ?
 
--- name: next_n
-SELECT n, length(body) FROM callboard_jobs {by callboard_jobs_ready}
-WHERE queue = ?1 AND state = 1 AND losses < 2 AND (expires_ms IS NULL OR expires_ms > ?3 OR step = 1)
-ORDER BY rank, n LIMIT ?2 {lock skip}
-
--- name: next_jobs
-SELECT n, id, name, queue, body, attempts, losses, step, max_attempts, timeout_s, backoff, error, has_failed_hook,
-    pushed_ms, doubts, once, result_ttl_ms, unique_key, unique_until, due_ms
-FROM callboard_jobs {by callboard_jobs_ready}
-WHERE queue = ?1 AND state = 1 AND losses < 2 AND (expires_ms IS NULL OR expires_ms > ?3 OR step = 1)
-ORDER BY rank, n LIMIT ?2 {lock skip}
-
 -- name: next_expiry
-SELECT min(expires_ms) FROM callboard_jobs {by callboard_jobs_expires}
-WHERE expires_ms IS NOT NULL AND state IN (0, 1) AND step = 0
-
--- name: isolated_job
-SELECT n, id, name, queue, body, attempts, losses, step, max_attempts, timeout_s, backoff, error, has_failed_hook,
-    pushed_ms, doubts, once, result_ttl_ms, unique_key, unique_until, due_ms
-FROM callboard_jobs
-WHERE n = ?1 AND id = ?2 AND queue = ?3 AND state = 1 AND losses >= 2
-    AND (expires_ms IS NULL OR expires_ms > ?4 OR step = 1) {lock skip}
-
--- name: draw_tokens
-UPDATE callboard_store SET seq = seq + ? WHERE one = 1 RETURNING seq
+SELECT min(place) FROM callboard_notes {by callboard_notes_line} WHERE kind = 'expires' AND line = ''
 
 -- name: lock_sessions
 SELECT session FROM callboard_sessions WHERE session {ints ?} ORDER BY session {lock own}
@@ -76,44 +49,68 @@ SELECT session FROM callboard_sessions WHERE session {ints ?} ORDER BY session {
 SELECT queue FROM callboard_queues WHERE queue {texts ?} ORDER BY queue {lock key}
 
 -- name: idle_queues
-SELECT q.queue, q.idle, EXISTS (
-    SELECT 1 FROM callboard_jobs j {by callboard_jobs_ready}
-    WHERE j.queue = q.queue AND j.state = 1 AND j.losses < 2)
+SELECT q.queue, q.idle, (SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
 FROM callboard_queues q WHERE q.paused = 0
 
 -- name: set_idle
 UPDATE callboard_queues SET idle = ? WHERE queue = ?
 
 -- name: due
-SELECT n, queue FROM callboard_jobs {by callboard_jobs_delayed}
-WHERE state = 0 AND due_ms <= ? ORDER BY due_ms, n LIMIT ? {lock skip}
+{part due} FROM (
+    SELECT line, place, pack FROM callboard_waits WHERE line = '/later' AND place <= ?
+    ORDER BY place, pack LIMIT ? {lock skip}) AS w
+{part due_joins}
+ORDER BY w.place, w.pack
 
+-- In whichever line they are by now.
 -- name: due_among
-SELECT n, queue FROM callboard_jobs WHERE n {ints ?2} AND state = 0 AND due_ms <= ?1 {lock skip}
+{part due} FROM (
+    SELECT line, place, pack FROM callboard_waits {by callboard_waits_pack} WHERE pack {ints ?} {lock skip}) AS w
+{part due_joins}
 
 -- name: due_before
-SELECT due_ms, n, queue FROM callboard_jobs {by callboard_jobs_delayed}
-WHERE state = 0 AND (due_ms, n) < (?1, ?2) ORDER BY due_ms DESC, n DESC LIMIT ?3
-
--- name: promote
-UPDATE callboard_jobs SET state = 1 WHERE n = ?
+SELECT w.place, w.pack, p.queue FROM callboard_waits w {beside callboard_packs p pack = w.pack}
+WHERE w.line = '/later' AND (w.place, w.pack) < (?1, ?2) ORDER BY w.place DESC, w.pack DESC LIMIT ?3
 
 -- name: next_due
-SELECT min(due_ms) FROM callboard_jobs {by callboard_jobs_delayed} WHERE state = 0
-
--- name: next_shelf
-SELECT min(due_ms) FROM callboard_jobs {by callboard_jobs_delayed} WHERE state = 0 AND due_ms > ?
+SELECT min(place) FROM callboard_waits WHERE line = '/later'
 
 -- The guard WRITTEN of core/notes/cron.py.
 -- name: entries
 SELECT version FROM callboard_notes WHERE kind = 'guard' AND id = 'cron'
 
 -- name: shelf
-SELECT first.queue, first.name, count(*), max(q.paused) FROM (
-    SELECT queue, name FROM callboard_jobs {by callboard_jobs_delayed}
-    WHERE state = 0 AND due_ms = ?1 LIMIT ?2) AS first
-LEFT JOIN callboard_queues q ON q.queue = first.queue
-GROUP BY first.queue, first.name ORDER BY first.queue, first.name
+SELECT p.queue, p.name, w.jobs, (SELECT paused FROM callboard_queues q WHERE q.queue = p.queue) FROM (
+    SELECT min(pack) AS pack, count(*) AS jobs
+    FROM (SELECT pack FROM callboard_waits WHERE line = ?1 LIMIT ?2) AS front) AS w
+{beside callboard_packs p pack = w.pack}
+WHERE w.jobs > 0
 
 -- name: known
 SELECT session, known FROM callboard_sessions WHERE ended_ms IS NULL ORDER BY session
+
+-- The first of a line, locked until the commit, which gives them away.
+-- name: choose
+SELECT {part chosen}, {part next_hand} FROM (
+    SELECT place, pack FROM callboard_waits w WHERE line = ?1 AND {part alive}
+    ORDER BY place, pack LIMIT ?2 {lock skip}) AS w
+{beside callboard_packs p pack = w.pack}
+ORDER BY w.place, w.pack
+
+-- name: choose_alone
+SELECT {part chosen}, {part next_hand} FROM (
+    SELECT pack FROM callboard_waits w {by callboard_waits_pack}
+    WHERE pack = ?2 AND line = ?1 AND {part alive} {lock skip}) AS w
+{beside callboard_packs p pack = w.pack}
+WHERE p.id = ?4
+
+-- name: given
+SELECT {part taken} FROM callboard_hands h {by callboard_hands_pack} {part taken_joins} WHERE h.pack {ints ?}
+
+-- Who is on a shelf has been to a node, and so has a row there.
+-- name: unshelve
+UPDATE callboard_lives SET due_ms = ? WHERE pack {ints ?}
+
+-- name: due_after
+SELECT w.place, w.pack, p.queue FROM callboard_waits w {beside callboard_packs p pack = w.pack}
+WHERE w.line = '/later' AND (w.place, w.pack) > (?1, ?2) ORDER BY w.place, w.pack LIMIT ?3

@@ -7,7 +7,7 @@ INSERT INTO callboard_news (id, state, data) VALUES (?, ?, ?)
 SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data END FROM callboard_news ORDER BY n LIMIT ?
 
 -- name: heard
-SELECT n FROM callboard_news WHERE n {ints ?} {lock n}
+SELECT n FROM callboard_news WHERE n {ints ?} ORDER BY n {lock}
 
 -- name: others
 SELECT n, id FROM callboard_news ORDER BY n LIMIT ?

@@ -47,45 +47,33 @@ WHERE kind = 'desired' AND id IN ('*', (SELECT node FROM callboard_sessions WHER
 SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = (SELECT node FROM callboard_sessions WHERE session = ?)
 
 -- name: cancels
-SELECT id, epoch, seq FROM callboard_jobs {by callboard_jobs_held}
-WHERE session = ? AND state IN (2, 3) AND state = 3 AND cancel = 1
+SELECT p.id, h.epoch, h.hand FROM callboard_hands h {by callboard_hands_session} {part taken_joins}
+WHERE h.session = ? AND h.plain = 0 AND (l.flags & 1) <> 0
 
 -- name: held_rows
-SELECT count(CASE WHEN state = 2 THEN 1 END), count(CASE WHEN state = 3 THEN 1 END)
-FROM callboard_jobs {by callboard_jobs_held} WHERE session = ? AND state IN (2, 3)
+SELECT count(*) - count(taken_ms), count(taken_ms) FROM callboard_hands {by callboard_hands_session} WHERE session = ?
 
--- Those with less than so many bytes ahead of them: the first one whatever its size.
+-- Those with less than so many bytes ahead of them: the first one whatever its size. A hand that another act held
+-- meanwhile is looked at again once it is ours: so its state stands outside, too.
 -- name: assigned_jobs
-SELECT n, id, name, queue, body, attempts, losses, step, max_attempts, timeout_s, backoff, error, has_failed_hook,
-    pushed_ms, doubts, once, result_ttl_ms, unique_key, unique_until, due_ms, epoch, seq
-FROM callboard_jobs WHERE n IN (SELECT n FROM (
-    SELECT n, sum(bytes) OVER (ORDER BY epoch, seq) - bytes AS ahead FROM (
-        SELECT n, epoch, seq, length(body) AS bytes FROM callboard_jobs {by callboard_jobs_held}
-        WHERE session = ? AND state IN (2, 3) AND state = 2 AND queue {texts ?}) AS mine) AS placed WHERE ahead < ?)
-ORDER BY epoch, seq {lock}
+SELECT {part taken} FROM (
+    SELECT pack, queue, epoch, hand FROM callboard_hands WHERE taken_ms IS NULL AND hand {among
+        SELECT hand FROM (
+            SELECT m.hand, sum(length(b.bodies)) OVER (ORDER BY m.epoch, m.hand) - length(b.bodies) AS ahead
+            FROM callboard_hands m {by callboard_hands_session} {beside callboard_packs b pack = m.pack}
+            WHERE m.session = ?1 AND m.taken_ms IS NULL AND m.queue {texts ?2}) AS placed
+        WHERE ahead < ?3}
+    ORDER BY pack + 0 {lock}) AS h
+{part taken_joins}
 
 -- name: running_tokens
-SELECT n, queue, epoch, seq FROM callboard_jobs {by callboard_jobs_held}
-WHERE session = ? AND state IN (2, 3) AND state = 3
+SELECT queue, epoch, hand FROM callboard_hands {by callboard_hands_session} WHERE session = ? AND taken_ms IS NOT NULL
 
 -- name: running_job
-SELECT n, id, name, queue, body, attempts, losses, step, max_attempts, timeout_s, backoff, error, has_failed_hook,
-    pushed_ms, doubts, once, result_ttl_ms, unique_key, unique_until, due_ms, epoch, seq
-FROM callboard_jobs WHERE n = ? AND epoch = ? AND seq = ? AND state = 3
+SELECT {part taken} FROM callboard_hands h {part taken_joins} WHERE h.hand = ?
 
 -- name: take
-UPDATE callboard_jobs SET state = 3, taken_ms = ? WHERE n = ?
+UPDATE callboard_hands SET taken_ms = ? WHERE pack {ints ?}
 
 -- name: mark
-UPDATE callboard_jobs SET started_ms = coalesce(started_ms, ?)
-WHERE n = ? AND id = ? AND epoch = ? AND seq = ? AND session = ? AND state = 3
-
--- name: progress
-UPDATE callboard_jobs SET progress_fraction = ?, progress_message = ?, progress_ms = ?
-WHERE n = ? AND id = ? AND epoch = ? AND seq = ? AND session = ? AND state = 3
-
--- name: remember
-UPDATE callboard_jobs SET remembered = ? WHERE id = ? AND epoch = ? AND seq = ? AND state = 3
-
--- name: remembered
-SELECT remembered FROM callboard_jobs WHERE id = ?
+UPDATE callboard_hands SET started_ms = ? WHERE pack {ints ?} AND started_ms IS NULL

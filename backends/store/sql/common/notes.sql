@@ -38,3 +38,6 @@ DELETE FROM callboard_notes WHERE kind = ? AND line = ? AND place <= ?
 
 -- name: sweep_lines
 DELETE FROM callboard_notes WHERE kind = ? AND line >= ? AND line < ? AND place <= ?
+
+-- name: sweep_jobs
+DELETE FROM callboard_notes WHERE kind = ? AND line {texts ?}

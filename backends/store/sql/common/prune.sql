@@ -1,35 +1,31 @@
 -- name: oldest
-SELECT n, queue, finished_ms FROM callboard_jobs {by callboard_jobs_over}
-WHERE state >= 4 AND state = ? ORDER BY finished_ms, n LIMIT ? {lock skip}
+{part old} FROM (
+    SELECT pack, finished_ms FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ? ORDER BY finished_ms, pack LIMIT ? {lock skip}) AS e
+{part old_joins}
 
 -- name: older
-SELECT n, queue, finished_ms FROM callboard_jobs {by callboard_jobs_over}
-WHERE state >= 4 AND state = ? AND finished_ms < ? ORDER BY finished_ms, n LIMIT ? {lock skip}
+{part old} FROM (
+    SELECT pack, finished_ms FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ? AND finished_ms < ? ORDER BY finished_ms, pack LIMIT ? {lock skip}) AS e
+{part old_joins}
 
 -- name: totals
 SELECT coalesce(sum(finished), 0), coalesce(sum(failed), 0) FROM callboard_queues
 
--- name: delete
-DELETE FROM callboard_jobs WHERE n = ?
-
 -- name: forget
-UPDATE callboard_jobs
-SET state = 7, outcome = NULL, error = NULL, result = NULL, history = NULL, remembered = NULL, body = x'' WHERE n = ?
+UPDATE callboard_ends
+SET state = 7, epoch = NULL, hand = NULL, hand_place = NULL, outcome = NULL, node = NULL, assigned_ms = NULL,
+    taken_ms = NULL, started_ms = NULL, results_until_ms = NULL, results = NULL
+WHERE pack {ints ?}
 
 -- name: drop_results
-UPDATE callboard_jobs SET result = NULL WHERE n IN (
-    SELECT n FROM callboard_jobs {by callboard_jobs_results}
-    WHERE result IS NOT NULL AND result_until_ms <= ? LIMIT ? {lock skip})
+UPDATE callboard_ends SET results_until_ms = NULL, results = NULL WHERE pack {among
+    SELECT pack FROM callboard_ends {by callboard_ends_results} WHERE results_until_ms <= ? LIMIT ? {lock skip}}
 
 -- name: drop_keys
 DELETE FROM callboard_keys WHERE unique_key IN (
     SELECT unique_key FROM callboard_keys WHERE until_ms <= ? ORDER BY until_ms LIMIT ? {lock skip})
-
--- name: delete_forgotten
-DELETE FROM callboard_jobs WHERE n IN (
-    SELECT n FROM callboard_jobs {by callboard_jobs_over}
-    WHERE state >= 4 AND state = 7 AND finished_ms < ?
-    ORDER BY finished_ms LIMIT ? {lock skip})
 
 -- name: delete_sessions
 DELETE FROM callboard_sessions WHERE session IN (
@@ -37,8 +33,7 @@ DELETE FROM callboard_sessions WHERE session IN (
 
 -- name: held_drift
 SELECT session, queue, sum(jobs) FROM (
-    SELECT session, queue, count(*) AS jobs FROM callboard_jobs {by callboard_jobs_held}
-    WHERE state IN (2, 3) GROUP BY session, queue
+    SELECT session, queue, has AS jobs FROM callboard_hands {by callboard_hands_session} WHERE {part held}
     UNION ALL
     SELECT session, queue, -held FROM callboard_held WHERE held <> 0) AS both_ways
 GROUP BY session, queue HAVING sum(jobs) <> 0
@@ -46,31 +41,31 @@ GROUP BY session, queue HAVING sum(jobs) <> 0
 -- name: drop_zeros
 DELETE FROM callboard_held WHERE held = 0
 
--- The numbers of the jobs that ended first and last.
+-- The numbers of the packs that ended first and last.
 -- name: span
 SELECT coalesce(
-    (SELECT n FROM callboard_jobs {by callboard_jobs_over}
-        WHERE state >= 4 AND state = 4 ORDER BY finished_ms, n LIMIT 1),
-    (SELECT n FROM callboard_jobs {by callboard_jobs_over}
-        WHERE state >= 4 AND state = 6 ORDER BY finished_ms, n LIMIT 1),
+    (SELECT pack FROM callboard_ends {by callboard_ends_over} WHERE state = 4 ORDER BY finished_ms, pack LIMIT 1),
+    (SELECT pack FROM callboard_ends {by callboard_ends_over} WHERE state = 6 ORDER BY finished_ms, pack LIMIT 1),
     0), coalesce(
-    (SELECT n FROM callboard_jobs {by callboard_jobs_over}
-        WHERE state >= 4 AND state = 4 ORDER BY finished_ms DESC, n DESC LIMIT 1),
-    (SELECT n FROM callboard_jobs {by callboard_jobs_over}
-        WHERE state >= 4 AND state = 6 ORDER BY finished_ms DESC, n DESC LIMIT 1),
+    (SELECT pack FROM callboard_ends {by callboard_ends_over}
+        WHERE state = 4 ORDER BY finished_ms DESC, pack DESC LIMIT 1),
+    (SELECT pack FROM callboard_ends {by callboard_ends_over}
+        WHERE state = 6 ORDER BY finished_ms DESC, pack DESC LIMIT 1),
     0)
 
--- How many of these completed or were cancelled, and what they carry. No condition: it would lead to another index.
+-- How many of these completed or were cancelled, and what they carry. `state + 0` leads to no other index.
 -- name: sample
-SELECT count(CASE WHEN state IN (4, 6) THEN 1 END),
-    coalesce(sum(CASE WHEN state IN (4, 6) THEN length(body) END), 0)
-FROM callboard_jobs WHERE n {ints ?}
+SELECT count(*), coalesce(sum(length(p.bodies)), 0) FROM callboard_ends e {beside callboard_packs p pack = e.pack}
+WHERE e.pack {ints ?} AND e.state + 0 IN (4, 6)
 
 -- Behind a place in their order.
 -- name: carrying
-SELECT n, finished_ms, length(body) FROM callboard_jobs {by callboard_jobs_over}
-WHERE state >= 4 AND state = ?1 AND finished_ms >= ?2 AND (finished_ms > ?2 OR n > ?3)
-ORDER BY finished_ms, n LIMIT ?4 {lock skip}
+SELECT e.pack, e.finished_ms, length(p.bodies) FROM (
+    SELECT pack, finished_ms FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ?1 AND finished_ms >= ?2 AND (finished_ms > ?2 OR pack > ?3)
+    ORDER BY finished_ms, pack LIMIT ?4 {lock skip}) AS e
+{beside callboard_packs p pack = e.pack}
 
--- name: bare
-UPDATE callboard_jobs SET body = x'' WHERE n = ?
+-- name: forgotten
+SELECT pack FROM callboard_ends {by callboard_ends_over}
+WHERE state = 7 AND finished_ms < ? ORDER BY finished_ms LIMIT ? {lock skip}

@@ -7,9 +7,8 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.store.sql.columns import TAKEN_WIDTH, taken, unpack_queues
+from callboard.backends.store.sql.columns import taken, unpack_queues
 from callboard.core.errors import QueueError
-from callboard.core.records import Token
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -52,7 +51,7 @@ class Given:
             for row in given:
                 self._last = row[-1]
                 if row[3] in served:
-                    self._callback(taken(row[:TAKEN_WIDTH], Token(*row[TAKEN_WIDTH:])))
+                    self._callback(taken(row))
 
     def _last_token(self) -> int:
         (((last,),),) = self._read(("standing.last_token",))

@@ -16,23 +16,26 @@ SELECT pg_notify(?3::text, ?4::text) FROM woken
 
 -- name: missed
 UPDATE callboard_queues q SET idle = 0
-WHERE q.idle = 1 AND q.paused = 0 AND EXISTS (
-    SELECT 1 FROM callboard_jobs j WHERE j.queue = q.queue AND j.state = 1 AND j.losses < 2)
+WHERE q.idle = 1 AND q.paused = 0 AND (SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
 RETURNING q.queue
 
 -- What the bells tell of, for who can't listen: to each topic, what is another thing whenever it would be rung.
 -- name: watch
+WITH held AS (
+    SELECT session, hand, pack, taken_ms,
+        coalesce(CASE WHEN plain = 0 THEN (SELECT l.flags & 1 FROM callboard_lives l WHERE l.pack = h.pack) END, 0) AS stops
+    FROM callboard_hands h WHERE session = ANY (?1::bigint[]))
 SELECT 'leader', concat_ws(' ', CASE WHEN b.waiting = 0 THEN b.xmin::text END,
-    (SELECT min(due_ms) FROM callboard_jobs WHERE state = 0))
+    (SELECT min(place) FROM callboard_waits WHERE line = '/later'))
 FROM callboard_bell b WHERE b.one = 1
 UNION ALL SELECT 'nodes', concat_ws(' ',
     (SELECT sum(hashtext(queue)::bigint) FROM callboard_queues WHERE paused = 1),
     (SELECT sum(version) FROM callboard_notes WHERE kind IN ('desired', 'draining')),
-    (SELECT sum(n) FROM callboard_jobs
-        WHERE session = ANY (?1::bigint[]) AND state IN (2, 3) AND state = 3 AND cancel = 1))
-UNION ALL SELECT 'session-' || session, concat_ws(' ', max(seq), sum(cancel)) FROM callboard_jobs
-    WHERE session = ANY (?1::bigint[]) AND state IN (2, 3) AND (state = 2 OR cancel = 1) GROUP BY session
-UNION ALL SELECT 'job-' || id, 'over' FROM callboard_jobs WHERE id = ANY (?2::text[]) AND state >= 4
+    (SELECT sum(pack) FROM held WHERE stops = 1))
+UNION ALL SELECT 'session-' || session, concat_ws(' ', max(hand), sum(stops)) FROM held
+    WHERE taken_ms IS NULL OR stops = 1 GROUP BY session
+UNION ALL SELECT 'job-' || p.id, 'over' FROM callboard_packs p {beside callboard_ends e pack = p.pack}
+    WHERE p.id = ANY (?2::text[]) AND e.pack IS NOT NULL
 
 -- name: ring
 SELECT pg_notify(?1::text, t.topic) FROM unnest(?2::text[]) AS t (topic)

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 from base64 import b64decode, b64encode
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store.sql.columns import taken
-from callboard.core.records import Token
 
 if TYPE_CHECKING:
     from callboard.backends.store.sql.newjobs import Alike
@@ -19,22 +18,15 @@ TEXT_MAX: Final = 7_500
 
 def pack_given(row: Alike) -> str:
     """All that is known before the row is written; ASCII."""
-    (queue, _, hook, _, _, due_ms, pushed_ms, name, max_attempts, timeout_s, backoff, _, once, _, ttl_ms) = row.common
-    ((job_id, _, body),) = row.own
-    about = (job_id, name, queue, _text(body), max_attempts, timeout_s, _text(backoff), hook, pushed_ms, once,
-             ttl_ms, due_ms)
+    common, ((job_id, _, body),) = row.common, row.own
+    about = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
+             common.pushed_ms, common.due_ms)
     return json.dumps(about, separators=(",", ":"))
 
 
 def unpack_given(text: str) -> TakenJob:
-    """The job; text: its number, its token, and what was packed."""
-    n, epoch, seq, about = text.split(" ", 3)
-    (job_id, name, queue, body, max_attempts, timeout_s, backoff, hook, pushed_ms, once, ttl_ms,
-     due_ms) = json.loads(about)
-    return taken((int(n), job_id, name, queue, b64decode(body), 0, 0, 0, max_attempts, timeout_s,
-                  None if backoff is None else b64decode(backoff), None, hook, pushed_ms, 0, once, ttl_ms, None, 0,
-                  due_ms), Token(int(epoch), int(seq)))
-
-
-def _text(data: Any) -> str | None:
-    return None if data is None else b64encode(data).decode()
+    """The job; text: its pack, its epoch, its hand, and what was packed, to which a later version may add."""
+    pack, epoch, hand, about = text.split(" ", 3)
+    job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(about)
+    return taken((int(pack), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,
+                  due_ms, None, int(epoch), int(hand)))

@@ -1,20 +1,9 @@
 -- name: totals
 SELECT coalesce(sum(finished), 0)::bigint, coalesce(sum(failed), 0)::bigint FROM callboard_counts
 
--- name: delete
-DELETE FROM callboard_jobs WHERE n = ANY (?1::bigint[])
-
--- name: forget
-UPDATE callboard_jobs SET state = 7, outcome = NULL, error = NULL, result = NULL, history = NULL, remembered = NULL,
-    body = ''
-WHERE n = ANY (?1::bigint[])
-
--- name: bare
-UPDATE callboard_jobs SET body = '' WHERE n = ANY (?1::bigint[])
-
 -- name: held_drift
 SELECT session, queue, sum(jobs)::bigint FROM (
-    SELECT session, queue, count(*) AS jobs FROM callboard_jobs WHERE state IN (2, 3) GROUP BY session, queue
+    SELECT session, queue, has AS jobs FROM callboard_hands WHERE {part held}
     UNION ALL
     SELECT session, queue, -held FROM callboard_held) AS both_ways
 GROUP BY session, queue HAVING sum(jobs) <> 0
@@ -52,4 +41,4 @@ LEFT JOIN (
         AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)
         AND xact_start < clock_timestamp() - make_interval(secs => ?1::double precision)
     ORDER BY xact_start LIMIT 1) AS old ON true
-LEFT JOIN pg_stat_user_tables t ON t.relid = to_regclass('callboard_jobs')
+LEFT JOIN pg_stat_user_tables t ON t.relid = to_regclass('callboard_waits')

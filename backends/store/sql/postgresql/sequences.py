@@ -23,22 +23,22 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 WAIT_S: Final = 30.0
-TOKENS_AHEAD: Final = 1_000_000
-"""A leader does not see each token that it gives; some more than it has seen are left out."""
+HANDS_AHEAD: Final = 1_000_000
+"""A leader does not see each hand that is given; some more than it has seen are left out."""
 
 
-def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], last_token: int = 0) -> None:
+def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], last_hand: int = 0) -> None:
     """Set the sequences on, where they are behind.
 
     Args:
         connection: a connection in no transaction.
         statements: the dialect's.
-        last_token: the highest that this process has given as leader; its later ones must be higher.
+        last_hand: the highest that this process has given as leader; its later ones must be higher.
 
     Raises:
         psycopg.Error: Raised when this user may not change a sequence that is behind.
     """
-    look = statements["sequences.behind"], (last_token, TOKENS_AHEAD)
+    look = statements["sequences.behind"], (last_hand, HANDS_AHEAD)
     if not connection.run(*look).fetchall():
         return
     with connection.raw.transaction():

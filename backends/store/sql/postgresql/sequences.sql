@@ -1,12 +1,13 @@
--- What is given last: a number that is in the rows, or a token that the leader knows of.
+-- What is given last: a number that is in the rows, or a hand that the leader knows of.
 -- name: behind
 SELECT s.name::text, s.last + s.ahead FROM (
-    SELECT 'callboard_jobs_n'::regclass AS name, (SELECT max(n) FROM callboard_jobs) AS last, 0 AS ahead
+    SELECT 'callboard_packs_n'::regclass AS name, (SELECT max(pack) FROM callboard_packs) AS last, 0 AS ahead
     UNION ALL
     SELECT pg_get_serial_sequence('callboard_sessions', 'session')::regclass,
         (SELECT max(session) FROM callboard_sessions), 0
     UNION ALL
-    SELECT 'callboard_tokens'::regclass, ?1::bigint, ?2::bigint) AS s
+    SELECT 'callboard_hands_n'::regclass, greatest(?1::bigint, (SELECT max(hand) FROM callboard_hands)),
+        ?2::bigint) AS s
 WHERE s.last > coalesce(pg_sequence_last_value(s.name), 0)
 
 -- name: lock

@@ -11,7 +11,7 @@ WHERE q.queue = t.queue AND q.standing IS DISTINCT FROM t.standing
 
 -- In the order of an assign. What somebody holds is left out: so a push waits for nobody, and the leader does the rest.
 -- name: lock
-SELECT s.node, s.ttl_s, s.heard_ms
+SELECT s.ttl_s, s.heard_ms
 FROM callboard_store t, callboard_sessions s, callboard_queues q
 WHERE t.one = 1 AND t.epoch = ?1::bigint AND s.session = ?2::bigint AND s.ended_ms IS NULL
     AND q.queue = ?3::text AND q.paused = 0
@@ -28,18 +28,18 @@ WHERE p.session = ?1::bigint AND p.pool = ?2::text
     AND NOT EXISTS (
         SELECT 1 FROM callboard_sessions s JOIN callboard_notes d ON d.kind = 'draining' AND d.id = s.node
         WHERE s.session = ?1::bigint)
-    AND NOT EXISTS (SELECT 1 FROM callboard_jobs WHERE session = ?1::bigint AND state IN (2, 3) AND losses >= 2)
-    AND NOT EXISTS (SELECT 1 FROM callboard_jobs WHERE queue = ?3::text AND state = 1 AND losses < 2)
+    AND NOT EXISTS (SELECT 1 FROM callboard_hands WHERE session = ?1::bigint AND alone = 1)
+    AND (SELECT min(place) FROM callboard_waits WHERE line = ?3::text) IS NULL
     AND NOT EXISTS (
-        SELECT 1 FROM callboard_jobs j JOIN callboard_queues q ON q.queue = j.queue
-        WHERE j.state = 1 AND j.losses >= 2 AND q.paused = 0)
+        SELECT 1 FROM callboard_waits w WHERE w.line >= '/alone ' AND w.line < '/alone!'
+            AND (SELECT paused FROM callboard_queues q WHERE q.queue = substr(w.line, length('/alone ') + 1)) = 0)
 
 -- name: give
-UPDATE callboard_jobs
-SET state = 3, session = ?1, epoch = ?2, seq = nextval('callboard_tokens'), node = ?3, assigned_ms = ?4, taken_ms = ?4
-WHERE id = ?5
+INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, jobs, has,
+    alone)
+VALUES (nextval('callboard_hands_n'), ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 1, 0)
 
 -- Run after the commit: what a node hears is there.
 -- name: tell
-SELECT n, epoch, seq, pg_notify(?1::text, concat(?2::text, n, ' ', epoch, ' ', seq, ' ', ?3::text))
-FROM callboard_jobs WHERE id = ?4 AND state = 3
+SELECT pack, epoch, hand, pg_notify(?1::text, concat(?2::text, pack, ' ', epoch, ' ', hand, ' ', ?3::text))
+FROM callboard_hands WHERE pack = ?4 AND (session = ?5 AND taken_ms IS NOT NULL) IS TRUE

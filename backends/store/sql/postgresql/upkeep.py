@@ -21,7 +21,7 @@ AGAIN_S: Final = 900.0
 OLD_S: Final = 300.0
 """A transaction that has been open for so long keeps what died since from being cleaned away."""
 DEAD_MAX: Final = 200_000
-"""Dead rows among the jobs, and more of them than of the others: assigning has become slow."""
+"""Dead rows among the jobs that wait, and more of them than of the others: assigning has become slow."""
 
 
 class Upkeep:
@@ -52,5 +52,5 @@ class Upkeep:
                          "dead rows can't be cleaned away, and assigning gets slower and slower", open_s, pid, what)
         elif dead > DEAD_MAX and dead > live:
             self._warned_s = now_s
-            _LOG.warning("the table of jobs has %d dead rows beside %d live ones: is autovacuum on? Is a transaction "
-                         "open, a prepared one or a replication slot left behind?", dead, live)
+            _LOG.warning("the table of waiting jobs has %d dead rows beside %d live ones: is autovacuum on? Is a "
+                         "transaction open, a prepared one or a replication slot left behind?", dead, live)

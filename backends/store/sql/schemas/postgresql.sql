@@ -40,12 +40,13 @@ CREATE UNIQUE INDEX callboard_packs_id ON callboard_packs (id, at);
 CREATE TABLE callboard_waits (
     place bigint NOT NULL, pack bigint NOT NULL, till integer NOT NULL, first integer NOT NULL,
     line text COLLATE "C" NOT NULL,
-    PRIMARY KEY (line, place, pack, till)
+    PRIMARY KEY (pack, till)
 ) WITH (
     fillfactor = 90, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 5000,
     autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
 );
-CREATE UNIQUE INDEX callboard_waits_pack ON callboard_waits (pack, till);
+-- Its condition always holds. It keeps a plan that was made while the table was empty from looking for packs in here.
+CREATE INDEX callboard_waits_line ON callboard_waits (line, place, pack, till) WHERE line IS NOT NULL;
 
 -- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
 --   pack, first  its first run                     jobs, has   how many it had, and how many have not ended
@@ -86,7 +87,8 @@ CREATE TABLE callboard_ends (
     fillfactor = 100, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 5000,
     autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
 );
-CREATE INDEX callboard_ends_over ON callboard_ends (state, finished_ms, pack);
+-- A condition as for waits.
+CREATE INDEX callboard_ends_over ON callboard_ends (state, finished_ms, pack) WHERE state IS NOT NULL;
 CREATE INDEX callboard_ends_results ON callboard_ends (results_until_ms) WHERE results_until_ms IS NOT NULL;
 
 -- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one

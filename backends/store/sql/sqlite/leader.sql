@@ -1,6 +1,11 @@
--- All at once, for a statement for each takes half as long again. Their tokens follow ?4 in the order of the list.
--- name: claim
-UPDATE callboard_jobs
-SET state = ?1, session = ?2, epoch = ?3, seq = ?4 + chosen.key, outcome = NULL, node = ?5, assigned_ms = ?6,
-    taken_ms = ?7, started_ms = NULL, progress_fraction = NULL, progress_message = NULL, progress_ms = NULL
-FROM json_each(?8) AS chosen WHERE n = chosen.value
+-- name: draw_hands
+UPDATE callboard_store SET seq = seq + ? WHERE one = 1 RETURNING seq
+
+-- All at once, for a statement for each takes half as long again. Their numbers follow ?8 in the order of the list.
+-- name: hold
+INSERT INTO callboard_hands (session, queue, pool, epoch, assigned_ms, taken_ms, alone, hand, pack, first, jobs, has,
+    plain)
+SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8 + chosen.key, chosen.value, 0, 1, 1,
+    chosen.value NOT IN (SELECT value FROM json_each(?10))
+        AND NOT EXISTS (SELECT 1 FROM callboard_lives l WHERE l.pack = chosen.value)
+FROM json_each(?9) AS chosen

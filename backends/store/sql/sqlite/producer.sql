@@ -1,6 +1,9 @@
 -- The same as `insert` for many rows, whose columns are common but for the last three.
 -- name: insert_rows
-INSERT INTO callboard_jobs (queue, state, has_failed_hook, priority, rank, due_ms, pushed_ms, name, max_attempts,
-    timeout_s, backoff, unique_until, once, expires_ms, result_ttl_ms, id, unique_key, body)
-VALUES {rows 15}
+INSERT INTO callboard_packs (at, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
+    unique_key, bodies)
+VALUES {rows 8}
 ON CONFLICT DO NOTHING
+
+-- name: inserted_since
+SELECT id, pack FROM callboard_packs WHERE pack > ?
