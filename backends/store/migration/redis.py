@@ -12,7 +12,7 @@ from callboard.backends.store import refusals
 from callboard.backends.store.redis.address import parse_address
 from callboard.backends.store.redis.client import RedisClient
 from callboard.backends.store.redis.options import RedisStoreOptions
-from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY
+from callboard.backends.store.redis.part import NEVER_RELEASED, SCHEMA, UNDER_WAY
 from callboard.core.errors import StoreError
 
 from .ledger import Ledger
@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from .run import Pulse
 
 RELEASED: Final = 1
-_NEVER_RELEASED: Final = (2, 1002)
 
 
 class OldRedis:
@@ -53,8 +52,8 @@ class OldRedis:
             StoreError: Raised when no release wrote it.
         """
         _, schema, ledger, _ = self._keys.marks("look")
-        if schema in _NEVER_RELEASED:
-            raise refusals.never_released(self.name, _NEVER_RELEASED[0])
+        if schema in NEVER_RELEASED:
+            raise refusals.never_released(self.name, min(NEVER_RELEASED))
         if schema == UNDER_WAY:
             return Stage.UNDER_WAY
         if schema > SCHEMA:
