@@ -29,6 +29,7 @@ JOBS = {
     "plain": {},
     "with all its options": {"priority": -7, "has_failed_hook": True, "max_attempts": 3, "timeout_s": 1.5,
                              "backoff": Backoff(1.0, 2.0, 60.0, 0.5), "result_ttl_s": 0.0},
+    "with a body apart": {"body": bytes(2_000)},
     "at most once": {"priority": 100, "at_most_once": True},
 }
 

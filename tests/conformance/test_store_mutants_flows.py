@@ -87,7 +87,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "1: the end of a job is news": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
         "memory": replaced(table, "tells", lambda _id, was, _to, flow: was is None and flow),
         "sqlite": replaced(changes, "MEMBER", "?"),
-        "redis": in_lua("change", "NEWS[#NEWS + 1] = r.news", ""),
+        "redis": in_lua("change", "if of_flow(r.id, r.pack) and", "if false and"),
     }),
     "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
         "memory": any_move,
@@ -107,7 +107,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "4: only the run under way adds steps": (flows.test_a_running_job_adds_steps_that_those_after_it_wait_for, {
         "memory": without(memory_notes, run=None),
         "sqlite": without(sql_notes, run=None),
-        "redis": in_lua("noting", " and r.seq == run[3]", ""),
+        "redis": in_lua("noting", " and has_token(r, run[2])", ""),
     }),
     "5: the leader is told whom to look at": (flows.test_a_look_finds_what_no_news_told, {
         "memory": replaced(composed, "LOOKS_MAX", 0),
@@ -124,7 +124,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         led(gates.test_it_waits_until_it_is_let_in_and_frees_its_key_at_its_end), {
             "memory": replaced(table, "gate_tells", lambda *_: False),
             "sqlite": replaced(changes, "GATED", 1_000),
-            "redis": in_lua("change", "if gated and gate_tells(r, before, to) then", "if false then"),
+            "redis": in_lua("change", "if r.pack[11] and (", "if false and ("),
         }),
     "limits 4: a late copy of a step lets nobody in": (
         gates.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {
@@ -145,8 +145,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         led(gates.test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for), {
             "memory": replaced(table, "tells", telling(table.tells)),
             "sqlite": replaced(changes, "tells", telling(changes.tells)),
-            "redis": in_lua("change", "r.news = {r.id, to, ''}",
-                            "if to == WAITING and member then return end r.news = {r.id, to, ''}"),
+            "redis": in_lua("change", "if of_flow(r.id, r.pack) and", "if to ~= WAITING and of_flow(r.id, r.pack) and"),
         }),
 }
 PAIRS = [(rule, place) for rule, (_, planted) in RULES.items() for place in planted]

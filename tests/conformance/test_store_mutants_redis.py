@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 import test_store_assign as assigning
+import test_store_await as awaiting
 import test_store_bells as bells
 import test_store_changes as changes
 import test_store_finish as finishing
+import test_store_lines as lines
 import test_store_losses as losses
 import test_store_operators as operators
 import test_store_push as pushing
@@ -126,10 +128,12 @@ def race(check: Callable[[Any], None]) -> Check:
 
 MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "match by id only": (
-        in_lua("finish", " or cut(data, 26, 37) ~= TOKENS[i]", ""), finishing.test_a_token_of_an_older_run_is_stale),
+        in_lua("finish", " or not has_token(r, {EPOCHS[i], tonumber(HANDS[i]), 0})", ""),
+        finishing.test_a_token_of_an_older_run_is_stale),
+    "a hand of another epoch": (
+        in_lua("finish", " and hand[1] == EPOCHS[i]", ""), finishing.test_a_token_that_never_was_is_stale),
     "match by token only": (
-        in_lua("finish", "if cut(data, at, at - 1 + #IDS[i]) ~= IDS[i] then return false end", ""),
-        finishing.test_a_token_that_never_was_is_stale),
+        in_lua("finish", " and hand[9] == run", ""), finishing.test_a_token_that_never_was_is_stale),
     "no epoch check": (
         in_lua("base", "tonumber(STORE[3]) == epoch", "true"),
         partial(terms.test_an_epoch_from_the_future_is_refused, acts=["assign"])),
@@ -146,7 +150,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "session looked at before the take": (
         session_looked_at_before_the_take, race(races.test_two_takes_of_one_session)),
     "non-atomic move: still in the queue": (
-        in_lua("assign", "CALL('ZREMRANGEBYRANK'", "CALL('ZCOUNT'"),
+        in_lua("writes", "CALL('ZREMRANGEBYRANK'", "CALL('ZCOUNT'"),
         assigning.test_survey_forgets_a_queue_that_is_empty),
     "non-atomic move: an ended session keeps its rows": (
         in_lua("release", "if r and r.session == session", "if false and r.session == session"),
@@ -155,13 +159,13 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         in_lua("queues", "if STORE[5] ~= '1' then return false end", "if true then return false end"),
         bells.test_a_push_rings_only_after_an_assign_found_nothing),
     "token reused": (
-        in_lua("assign", "SET.seq = string.format('%.0f', SEQ)", ""),
+        in_lua("assign", "SET.hand, SET.waiting = exactly(HAND), '0'", "SET.waiting = '0'"),
         assigning.test_each_token_is_higher_than_any_before),
     "losses not counted": (
         in_lua("change", "r.losses = r.losses + 1", "r.losses = r.losses"),
         losses.test_losses_are_counted_and_bounded),
     "no isolation": (
-        in_lua("change", "return losses >= ISOLATE_AT", "return false"),
+        in_lua("places", "return losses >= ISOLATE_AT", "return false"),
         losses.test_after_two_losses_a_job_is_isolated),
     "capacity ignored": (
         in_lua("assign", "local n = of.capacity", "local n = 1000"), assigning.test_capacity_is_never_exceeded),
@@ -171,38 +175,49 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "no healing": (
         in_lua("take", "if A[3] then", "if false then"), taking.test_a_lost_reply_heals_itself),
     "forgets ids": (
-        in_lua("change", "add(DROP, P .. 'rows', r.ref)", "add(DROP, P .. 'rows', r.ref) add(DROP, P .. 'ids', r.id)"),
-        pushing.test_a_pruned_id_is_remembered),
+        in_lua("prune", " and r.finished < NOW - A[8]", ""), pushing.test_a_pruned_id_is_remembered),
     "holders of keys not looked at": (
         in_lua("keys", "return (not r or keeps_key(r)) and id or nil", "return id"),
         partial(unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop)),
     "purged ids stay": (
-        in_lua("change", "forget(r, NOW + 0.5)", "forget(r, NOW)"),
+        in_lua("change", "forget(r, NOW, true)", "forget(r, NOW)"),
         partial(pushing.check_it_can_be_pushed_again, how=pushing.purge)),
     "an operator's retry not compared": (
-        in_lua("retry", "if A[2] >= 0 and", "if false and"),
+        in_lua("retry", "if A[2] and", "if false and"),
         operators.test_retry_of_a_job_that_ran_again_is_a_conflict),
     "what its node does not know is due at once": (
-        in_lua("change", "due == 3 and delay or ", ""), shelves.check_nobody_else_is_given_it),
+        in_lua("change", "if due == 2 and delay <= 0", "if due >= 2 and delay <= 0"),
+        shelves.check_nobody_else_is_given_it),
     "a shelf is not compared": (
-        in_lua("assign", "local at, from = string.format('%.0f', shelf), 0", "local at, from = '+inf', 0"),
+        in_lua("assign", "local from = 0\n", "local from = 0\n  line = lines_of(LINE_SHELF)[1]\n"),
         shelves.check_a_shelf_is_of_one_queue_and_one_name),
     "what a session holds is not noted": (
-        in_lua("flush", "if STORE[8] then note_holders() end", ""), sees("a job ends")),
-    "another pool is not noted": (in_lua("pools", "note(session)", ""), sees("a beat tells of another pool")),
+        in_lua("writes", "if STORE[8] then note_holders() end", ""), sees("a job ends")),
+    "another pool is not noted": (in_lua("pools", "  note(session)", ""), sees("a beat tells of another pool")),
     "a drain is not noted": (in_lua("drain", "note(session)", ""), sees("the node is drained")),
     "a session opened again is not noted": (
         in_lua("open_session", "note(held)", ""), sees("the session is opened again")),
     "what an order gave is not noted": (
-        in_lua("lone", "if STORE[7] then redis.pcall('ZADD', P .. 'changed', WRITES + 1, cut(to, #P + 3)) end", ""),
+        in_lua("lone", "if STORE[7] then redis.pcall('ZADD', P .. 'changed', WRITES + 1, to.session) end", ""),
         sees("a push carries an order out")),
     "what an order gave to a special job's node is not noted": (
-        in_lua("push", "if STORE[8] then put('ZADD', P .. 'changed', WRITES + 1, cut(to, #P + 3)) end", ""),
+        in_lua("push", "if STORE[8] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end", ""),
         sees("a push of more than the usual carries an order out")),
     "how many live is not told": (
         in_lua("survey", "CALL('HLEN', P .. 'sessions')", "3"), sees("the session ends")),
     "notes from before they began count": (
         in_lua("survey", "and known >= noted", "and known > 0"), changes.test_who_keeps_nothing_reads_all),
+    "a plain finish overlooks a life": (
+        in_lua("finish", " and not lives[i]", ""), awaiting.check_each_end_rings),
+    "the notes of a job stay behind": (
+        in_lua("noting", "change[8] and change[8][3] and", "false and"),
+        partial(lines.test_the_notes_of_a_run_go_with_its_job, how="pruned", said="meanwhile")),
+    "the progress at its end stays behind": (
+        in_lua("finish", "r.flags = with(r.flags, HAS_NOTES)", ""),
+        partial(lines.test_the_notes_of_a_run_go_with_its_job, how="purged", said="at its end")),
+    "a job is looked for in its first line": (
+        in_lua("places", "and {0, 1, r.line}", "and false"),
+        lines.test_shelves_and_those_that_run_alone_have_lines_of_their_own),
     "pause leaves what is assigned": (
         in_lua("set_queue", "if A[2] then", "if false then"),
         operators.test_pausing_withdraws_what_is_assigned_uncharged),

@@ -6,6 +6,7 @@ import random
 from typing import TYPE_CHECKING
 from uuid import uuid4
 
+import msgpack
 import pytest
 import redis
 from servers import shared
@@ -15,6 +16,7 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, QueueError, StoreError
 from callboard.core.records import (
     Assignment,
+    Front,
     Held,
     JobState,
     NewJob,
@@ -26,6 +28,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
+from callboard.core.storing.lines import LATER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -49,17 +52,29 @@ class Scene:
         """A key of the store's."""
         return f"{{{self.name}}}:{name}"
 
-    def everything(self) -> dict[bytes, bytes | None]:
+    def everything(self) -> dict[bytes, object]:
         """All keys and what they hold."""
-        return {key: self.enemy.dump(key) for key in self.enemy.scan_iter(self.key("*"))}
+        enemy = self.enemy  # the dump of a large hash changes as it is read
+        return {key: enemy.hgetall(key) if enemy.type(key) == b"hash" else enemy.dump(key)
+                for key in enemy.scan_iter(self.key("*"))}
 
     def push(self, *ids: str, **options: object) -> None:
         """Push jobs."""
         self.store.push([NewJob(one, "app.work", "q", b"\x81\xa1a\x80", **options) for one in ids])
 
-    def ref(self, job_id: str) -> bytes:
-        """The row's ref."""
-        return self.enemy.hget(self.key("ids"), job_id)
+    def run(self, job_id: str) -> bytes:
+        """The name of the job's run."""
+        return b"%014d00000001%b" % (self.pack(job_id)[0], job_id.encode())
+
+    def pack(self, job_id: str) -> list:
+        """Its pack."""
+        return msgpack.unpackb(self.enemy.hget(self.key("packs"), job_id), raw=True)
+
+    def spoil(self, job_id: str, place: int, value: object) -> None:
+        """Write over one part of its pack."""
+        pack = self.pack(job_id)
+        pack[place] = value
+        self.enemy.hset(self.key("packs"), job_id, msgpack.packb(pack, use_bin_type=False))
 
     def assign(self, *, take: bool = False):
         """Assign what is ready."""
@@ -73,8 +88,8 @@ class Scene:
 
     def failed_kinds(self) -> list[str]:
         """Why jobs are on the failed list."""
-        return [decode_error(self.enemy.hget(self.key("error"), ref)).kind
-                for ref in self.enemy.zrange(self.key("failed"), 0, -1)]
+        return [decode_error(self.enemy.hget(self.key("lives:error"), run[:18])).kind
+                for run in self.enemy.zrange(self.key("over:failed"), 0, -1)]
 
 
 @pytest.fixture(scope="module")
@@ -95,29 +110,47 @@ def scene(url: str) -> Iterator[Scene]:
     made.enemy.close()
 
 
-GARBAGE = [b"", b"\x00", b"\x01", b"\x01\x01" + b"\xff" * 300, b"\x02" * 200, b"x" * 100, b"\x01\x01" + b"\x00" * 98,
-           b"\x01\x09" + b"\x00" * 120, bytes(range(256)) * 4]
+GARBAGE = [b"", b"\x00", b"\x90", b"\x9e" + b"\x01" * 14, b"\xdd\xff\xff\xff\xff", b"\x91" * 50_000, b"x" * 100,
+           b"\xc1\xc1", bytes(range(256)) * 4]
+NAME, DUE, OPTIONS, BODIES = 4, 6, 11, 13
+"""Places in a pack."""
 
 
 @pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
-@pytest.mark.parametrize("take", [False, True])
-def test_a_ready_row_of_garbage_leaves_the_queue_and_the_others_run(scene: Scene, garbage: bytes, take: bool):  # noqa: FBT001 - a parameter
+@pytest.mark.parametrize("when", ["it is assigned", "it is assigned and taken", "it is taken"])
+def test_a_pack_of_garbage_leaves_the_queue_and_the_others_run(scene: Scene, garbage: bytes, when: str):
     scene.push("a", "bad", "c")
-    scene.enemy.hset(scene.key("rows"), scene.ref("bad"), garbage)
-    receipt = scene.assign(take=take)
-    taken = receipt.taken if take else scene.store.take(scene.session, ["q"])
+    if when == "it is taken":
+        scene.assign()
+    scene.enemy.hset(scene.key("packs"), "bad", garbage)
+    taken = scene.assign(take=when.endswith("and taken")).taken or scene.store.take(scene.session, ["q"])
     assert [one.id for one in taken] == ["a", "c"]
     scene.ends(taken)
-    assert scene.failed_kinds() in (["DamagedRow"], []), "on the failed list, unless its bytes say that it is not ready"
+    assert scene.failed_kinds() == ["DamagedRow"]
+    assert scene.store.job("bad").state is JobState.FAILED
+    assert scene.store.counts(["q"])[0][1:7] == (0, 0, 0, 0, 1, 2)
     assert scene.assign().assigned == {}
     assert scene.store.survey(scene.epoch, 10).ready == {}
 
 
-@pytest.mark.parametrize("garbage", [b"", b"\x00", b"\xff\xff", b"\x05\x00\xc1\xc1\xc1\xc1\xc1", b"\x01\x00\x90",
-                                     b"x" * 50])
-def test_a_job_whose_arguments_are_garbage_fails_and_the_others_run(scene: Scene, garbage: bytes):
+@pytest.mark.parametrize("garbage", GARBAGE, ids=range(len(GARBAGE)))
+@pytest.mark.parametrize("take", [False, True])
+def test_a_job_whose_life_is_garbage_does_not_begin_anew(scene: Scene, garbage: bytes, take: bool):  # noqa: FBT001 - a parameter
     scene.push("a", "bad", "c")
-    scene.enemy.hset(scene.key("jobs"), scene.ref("bad"), garbage)
+    scene.enemy.hset(scene.key("lives"), scene.run("bad")[:18], garbage)
+    taken = scene.assign(take=take).taken or scene.store.take(scene.session, ["q"])
+    assert [one.id for one in taken] == ["a", "c"]
+    assert scene.failed_kinds() == ["DamagedRow"]
+    scene.store.retry_failed("bad", None)
+    assert [one.id for one in scene.assign(take=True).taken] == ["bad"]
+
+
+@pytest.mark.parametrize(("place", "value"), [
+    (OPTIONS, b""), (OPTIONS, b"\xc1\xc1"), (OPTIONS, b"\x90"), (OPTIONS, b"x" * 5_000), (NAME, b"\xff"), (BODIES, 700),
+    (DUE, 0.5), (DUE, float("nan"))], ids=range(8))
+def test_a_job_with_a_part_of_garbage_fails_and_the_others_run(scene: Scene, place: int, value: object):
+    scene.push("a", "bad", "c")
+    scene.spoil("bad", place, value)
     scene.assign()
     assert [one.id for one in scene.store.take(scene.session, ["q"])] == ["a", "c"]
     assert scene.failed_kinds() == ["DamagedRow"]
@@ -133,10 +166,10 @@ def test_a_job_whose_arguments_are_garbage_fails_and_the_others_run(scene: Scene
 
 def test_an_id_that_is_not_utf8_fails_alone_and_can_be_named(scene: Scene):
     scene.push("a", "bad", "c")
-    ref = scene.ref("bad")
-    row = scene.enemy.hget(scene.key("rows"), ref).replace(b"\x03\0bad", b"\x03\0b\xffd")
-    scene.enemy.hset(scene.key("rows"), ref, row)
-    scene.enemy.hset(scene.key("ids"), b"b\xffd", ref)
+    run, place = scene.enemy.zrange(scene.key("waits:q"), 1, 1, withscores=True)[0]
+    scene.enemy.zrem(scene.key("waits:q"), run)
+    scene.enemy.zadd(scene.key("waits:q"), {run.replace(b"bad", b"b\xffd"): place})
+    scene.enemy.hset(scene.key("packs"), b"b\xffd", scene.enemy.hget(scene.key("packs"), "bad"))
     scene.enemy.sadd(scene.key("queues"), b"\xff")
     scene.assign()
     assert [one.id for one in scene.store.take(scene.session, ["q"])] == ["a", "c"]
@@ -156,17 +189,19 @@ def test_what_a_failed_job_said_hides_no_other_where_it_is_garbage(scene: Scene)
     taken = scene.store.take(scene.session, ["q"])
     scene.store.finish(scene.session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED,
                                                progress=(0.5, "half")) for one in taken])
-    for key in ("progress", "history", "error"):
-        scene.enemy.hset(scene.key(key), scene.ref("a"), b"\xff\xc1")
-    scene.enemy.hset(scene.key("nodes"), str(scene.session), b"\xff")
+    for key in ("lives:history", "lives:error"):
+        scene.enemy.hset(scene.key(key), scene.run("a")[:18], b"\xff\xc1")
+    scene.enemy.hset(scene.key("notes:progress"), "a", b"\xff\xc1")
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"a", "b"}
     scene.push("c")
-    scene.enemy.hset(scene.key("rows"), scene.ref("a"), b"garbage")
+    scene.enemy.hset(scene.key("packs"), "a", b"garbage")
+    with pytest.raises(StoreError, match=r"the pack of job 'a' .* can't be read"):
+        scene.store.job("a")
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"b"}
 
 
 @pytest.mark.parametrize("number", ["1e308", "-1", "nan", "inf", "99999999999999999999"])
-@pytest.mark.parametrize("field", ["writes", "epoch", "seq"])
+@pytest.mark.parametrize("field", ["writes", "epoch", "hand"])
 def test_an_absurd_number_in_the_stores_own_record_is_a_clear_error(scene: Scene, url: str, field: str, number: str):
     scene.push("a")
     scene.enemy.hset(scene.key("store"), field, number)
@@ -178,31 +213,42 @@ def test_an_absurd_number_in_the_stores_own_record_is_a_clear_error(scene: Scene
             act()
 
 
-def test_a_row_that_is_missing_leaves_its_queue(scene: Scene):
+def test_a_run_whose_pack_is_missing_leaves_its_queue(scene: Scene):
     scene.push("a", "gone")
-    scene.enemy.hdel(scene.key("rows"), scene.ref("gone"))
-    scene.enemy.zadd(scene.key("ready:q"), {b"no ref of ours": 0})
+    scene.enemy.hdel(scene.key("packs"), "gone")
+    scene.enemy.zadd(scene.key("waits:q"), {b"no run of ours": 0})
     scene.assign()
     assert [one.id for one in scene.store.take(scene.session, ["q"])] == ["a"]
-    assert scene.enemy.zcard(scene.key("ready:q")) == 0
+    assert scene.enemy.zcard(scene.key("waits:q")) == 0
     assert scene.store.job("gone") is None
 
 
-def test_a_delayed_row_of_garbage_is_dropped_and_the_others_become_ready(scene: Scene):
-    scene.push("a", "bad", delay_s=0.001)
-    scene.enemy.hset(scene.key("rows"), scene.ref("bad"), b"garbage")
-    scene.enemy.zadd(scene.key("delayed:q"), {scene.ref("a"): 1, scene.ref("bad"): 0})
-    assert scene.store.promote_due(scene.epoch, 10).moved == 1
-    assert scene.enemy.zcard(scene.key("delayed:q")) == 0
+def test_a_delayed_pack_of_garbage_fails_and_the_others_become_ready(scene: Scene):
+    scene.push("a", "bad", "gone", delay_s=900.0)
+    for key in ("waits:/later", "later:q"):
+        scene.enemy.zadd(scene.key(key), {scene.run("a"): 1, scene.run("bad"): 0, scene.run("gone"): 0})
+    scene.enemy.hset(scene.key("packs"), "bad", b"garbage")
+    scene.enemy.hdel(scene.key("packs"), "gone")
+    assert scene.store.promote_due(scene.epoch, 10) == (2, None, 0)
+    assert scene.store.counts(["q"])[0].delayed == 0
+    assert [one.id for one in scene.assign(take=True).taken] == ["a"]
+    assert scene.failed_kinds() == ["DamagedRow"]
 
 
-def test_a_row_that_claims_another_state_or_queue_is_not_assigned(scene: Scene):
+def test_a_pack_of_garbage_hides_none_behind_it_in_a_line(scene: Scene):
+    scene.push("bad", "b", "c", delay_s=900.0)
+    scene.enemy.hset(scene.key("packs"), "bad", b"garbage")
+    assert [one.id for one in scene.store.lines([Front(LATER, 1)]).fronts[0]] == ["b"]
+    assert [one.id for one in scene.store.in_order(JobState.DELAYED, None, 10).jobs] == ["b", "c"]
+
+
+def test_a_run_that_claims_another_state_or_queue_is_not_assigned(scene: Scene):
     scene.push("a")
     scene.store.push([NewJob("other", "app.work", "r", b"\x80")])
-    scene.enemy.zadd(scene.key("ready:q"), {scene.ref("other"): 0})
+    scene.enemy.zadd(scene.key("waits:q"), {scene.run("other"): 0})
     taken = scene.assign(take=True).taken
     assert [one.id for one in taken] == ["a"]
-    scene.enemy.zadd(scene.key("ready:q"), {scene.ref("a"): 0})  # it runs
+    scene.enemy.zadd(scene.key("waits:q"), {scene.run("a"): 0})  # it runs
     assert scene.assign().assigned == {}
     scene.ends(taken)
     assert scene.store.job("a").state is JobState.COMPLETED
@@ -230,10 +276,10 @@ def test_a_session_with_an_absurd_count_of_jobs_gets_nothing_and_hides_no_other(
     assert other in {view.session for view in scene.store.sessions()}
 
 
-KEYS = ["rows", "jobs", "ids", "queues", "q:q", "ready:q", "delayed:q", "alone:q", "expiring", "finished", "failed",
-        "gone", "unique", "sessions", "notes:draining", "notes:desired",
-        "notes:cron", "notes:cron:in:", "notes:guard",
-        "results", "s:*", "s:*:a", "s:*:r", "s:*:q"]
+KEYS = ["packs", "bodies", "moved", "lives", "ends", "queues", "q:q", "waits", "waits:q", "waits:/later", "later:q",
+        "asks:q", "waits:/alone q", "notes:expires:in:", "over:completed", "over:cancelled", "over:failed",
+        "over:forgotten", "keys", "keys:until", "sessions", "notes:draining", "notes:desired", "notes:cron",
+        "notes:cron:in:", "notes:guard", "ends:until", "s:*", "s:*:q", "s:*:stop", "hands:*", "hands:*:new"]
 
 
 @pytest.mark.parametrize("key", KEYS)
@@ -242,7 +288,9 @@ def test_a_key_of_another_type_raises_no_other_error_than_ours(scene: Scene, key
     key = key.replace("*", str(scene.session))
     scene.enemy.delete(scene.key(key))
     scene.enemy.set(scene.key(key), "not of this type")
-    acts = [lambda: scene.push("x"), lambda: scene.store.survey(scene.epoch, 10), lambda: scene.assign(take=True),
+    acts = [lambda: scene.push("x"), lambda: scene.store.push([NewJob("large", "app.work", "q", bytes(2_000))]),
+            lambda: scene.push("y", delay_s=900.0, expires_s=1_000.0, unique="k"), lambda: scene.store.cancel("y"),
+            lambda: scene.store.survey(scene.epoch, 10), lambda: scene.assign(take=True),
             lambda: scene.store.promote_due(scene.epoch, 10), lambda: scene.store.beat(scene.session, POOL),
             lambda: scene.store.prune(scene.epoch, 10), scene.store.counts, lambda: scene.store.cancel("a"),
             lambda: scene.store.jobs(JobState.READY, None, 10), lambda: scene.store.job("a"), scene.store.schedules]
@@ -258,8 +306,9 @@ def test_random_bytes_in_place_of_any_value(scene: Scene):
     chance = random.Random(4711)
     for number in range(60):
         scene.push(f"j{number}")
-        scene.enemy.hset(scene.key(chance.choice(["rows", "jobs"])), scene.ref(f"j{number}"),
-                         chance.randbytes(chance.choice([0, 3, 50, 99, 104, 140, 400])))
+        run = scene.run(f"j{number}")
+        key, field = chance.choice([("packs", run[22:]), ("lives", run[:18]), ("moved", run[:14]), ("ends", run[:18])])
+        scene.enemy.hset(scene.key(key), field, chance.randbytes(chance.choice([0, 3, 50, 99, 104, 140, 400])))
         scene.assign()
         taken = scene.store.take(scene.session, ["q"])
         assert all(isinstance(one.body, bytes) for one in taken)
@@ -284,6 +333,6 @@ def test_and_bytes_that_are_believed_are_caught(scene: Scene, monkeypatch: pytes
     class Nobodys(Exception):
         """Raised by nobody."""
 
-    monkeypatch.setattr(rows, "IndexError", Nobodys, raising=False)
-    with pytest.raises(IndexError):
-        test_a_job_whose_arguments_are_garbage_fails_and_the_others_run(scene, b"")
+    monkeypatch.setattr(rows, "UnicodeDecodeError", Nobodys, raising=False)
+    with pytest.raises(UnicodeDecodeError):
+        test_a_job_with_a_part_of_garbage_fails_and_the_others_run(scene, NAME, b"\xff")

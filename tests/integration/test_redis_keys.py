@@ -1,0 +1,162 @@
+"""What the Redis store keeps under which keys, as docs/internals/decisions/redis.md has it: and that nothing stays."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from dataclasses import replace
+from itertools import takewhile
+from typing import TYPE_CHECKING
+from uuid import uuid4
+
+import pytest
+import redis
+from rediskit import POOL, job
+from servers import shared
+
+from callboard.backends.store.redis import RedisStoreOptions, open_redis
+from callboard.core.errors import StoreError
+from callboard.core.leading.shelves import shelf_line
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.records import (
+    Assignment,
+    Held,
+    JobState,
+    NodeInfo,
+    Outcome,
+    OutcomeKind,
+    Plan,
+    TermClaim,
+    UniqueUntil,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from callboard.core.records import TakenJob
+
+LARGE = bytes(100_000)
+ALWAYS = {"store", "cluster", "queues", "q:q", "sessions", "s:", "s::q"}
+"""Keys of a store without jobs; sessions' numbers are left out."""
+
+
+class Scene:
+    """A store with a leader, a node and a clock of its own, and who reads its keys."""
+
+    def __init__(self, admin: redis.Redis) -> None:
+        name, self.now_ms = f"keys-{uuid4().hex}", 1_800_000_000_000
+        self.admin, self.prefix, self.url = admin, f"{{{name}}}:", f"{shared.url('redis')}?name={name}"
+        self.store = open_redis(self.url, RedisStoreOptions(clock_ms=lambda: self.now_ms))
+        self.epoch = self.store.begin_term(TermClaim("c", "redis", 1, "boot"))
+        self.session = self.store.open_session(NodeInfo("n", "boot"), 5.0, POOL)
+
+    def short(self, key: str) -> str:
+        """Without what differs between tests."""
+        return key.removeprefix(self.prefix).replace(str(self.session), "")
+
+    def keys(self) -> set[str]:
+        """Those that are there for the sake of jobs."""
+        return {self.short(key.decode()) for key in self.admin.scan_iter(self.prefix + "*", 1_000)} - ALWAYS
+
+    def commands(self, act: Callable[[], object]) -> set[tuple[str, str]]:
+        """What its scripts call, and on which keys."""
+        with self.admin.monitor() as monitor:
+            act()
+            self.admin.echo(self.prefix)
+            seen = takewhile(lambda one: one != ["ECHO", self.prefix],
+                             (told["command"].split(" ", 2)[:2] for told in monitor.listen()))
+            return {(one[0], self.short(one[-1])) for one in seen if one[-1].startswith(self.prefix)}
+
+    def run(self, count: int = 1) -> tuple[TakenJob, ...]:
+        """The next jobs, running."""
+        return self.store.assign(self.epoch, Plan((Assignment(self.session, "q", "q", count),)), self.session).taken
+
+    def end(self, taken: TakenJob, kind: OutcomeKind = OutcomeKind.COMPLETED, **more: object) -> None:
+        """Finish one."""
+        assert self.store.finish(self.session, [Outcome(Held(*taken[:3]), kind, **more)]).applied == 1
+
+
+@pytest.fixture
+def scene() -> Iterator[Scene]:
+    """A scene of the test's own."""
+    with redis.Redis.from_url(shared.url("redis"), protocol=2) as admin, closing((made := Scene(admin)).store):
+        yield made
+
+
+def test_a_lone_push_writes_three_keys(scene: Scene):
+    called = scene.commands(lambda: scene.store.push([job("a")]))
+    assert {key for command, key in called if command in {"HSET", "ZADD", "SADD", "HINCRBY"}} == {
+        "packs", "waits:q", "store"}
+
+
+@pytest.mark.parametrize("options", [{}, {"unique": "k"}, {"expires_s": 9.0}], ids=["plain", "unique", "expires"])
+def test_a_job_that_goes_its_usual_way_has_no_life_and_its_pack_stays_as_it_is(scene: Scene, options: dict):
+    scene.store.push([job("a", **options)])
+    pack = scene.admin.hget(scene.prefix + "packs", "a")
+    (taken,) = scene.run()
+    assert scene.keys() - {"keys"} == {"packs", "hands:", "moved"}
+    scene.end(taken)
+    assert scene.keys() == {"packs", "ends", "over:completed"}
+    assert scene.admin.hget(scene.prefix + "packs", "a") == pack
+    assert (scene.store.job("a").attempts, scene.store.job("a").token) == (1, taken.token)
+
+
+def test_a_plain_finish_reads_no_pack(scene: Scene):
+    scene.store.push([job("a")])
+    (taken,) = scene.run()
+    assert "packs" not in {key for _, key in scene.commands(lambda: scene.end(taken, result=b"\x01"))}
+    assert scene.store.job("a").result == b"\x01"
+
+
+def test_large_arguments_are_read_only_for_who_gets_them(scene: Scene):
+    scene.store.push([replace(job("a", delay_s=1.0), body=LARGE)])
+    scene.now_ms += 1_000
+
+    def acts() -> None:
+        scene.store.promote_due(scene.epoch, 10)
+        scene.store.assign(scene.epoch, Plan((Assignment(scene.session, "q", "q", 1),)))
+        assert scene.store.job_states(["a"]) == {"a": JobState.ASSIGNED}
+
+    assert "bodies" not in {key for _, key in scene.commands(acts)}
+    assert scene.admin.hstrlen(scene.prefix + "packs", "a") < 200
+    assert [one.body for one in scene.store.take(scene.session, ["q"])] == [LARGE]
+
+
+@pytest.mark.parametrize("at_once", [True, False], ids=["at once", "its id later"])
+def test_nothing_stays_of_jobs_that_are_gone(scene: Scene, *, at_once: bool):
+    store = scene.store
+    store.push([replace(job("done", unique="p", unique_until=UniqueUntil.PERIOD, unique_period_s=5.0), body=LARGE),
+                job("failed", unique="k"), job("shelved"), job("retried", expires_s=50.0), job("stopped"),
+                job("gated", gate=pack_about(About("q", ("k",), None, 0))), job("later", delay_s=9.0, expires_s=99.0),
+                job("f~a", waits=True)])
+    done, failed, shelved, retried, stopped = scene.run(5)
+    store.remember("done", done.token, b"step")
+    store.await_end("retried")
+    store.cancel("stopped")
+    scene.end(done, result=b"\x01", progress=(1.0, ""))
+    scene.end(failed, OutcomeKind.FAILED, error=b"\x90")
+    scene.end(shelved, OutcomeKind.NOT_KNOWN, shelf=shelf_line("q", "app.work"))
+    scene.end(retried, OutcomeKind.RETRY, delay_s=5.0, error=b"\x90")
+    scene.end(stopped, OutcomeKind.CANCELLED)
+    assert store.purge("q") == 5
+    if not at_once:
+        assert (store.prune_finished(), store.forget_failed(None)) == (2, 1)
+        assert scene.keys() == {"packs", "ends", "over:forgotten", "keys", "keys:until", "told"}
+    scene.now_ms += 400 * 86_400_000
+    store.prune(scene.epoch, 100)
+    assert scene.keys() == {"told"}, "the leader has yet to hear the news"
+
+
+def test_the_end_of_a_purged_pack_leaves_the_new_job_of_its_id_alone(scene: Scene):
+    scene.store.push([job("a")])
+    scene.store.purge("q")
+    assert scene.store.push([job("a")]).new == 1
+    scene.now_ms += 86_400_000
+    assert scene.store.prune(scene.epoch, 100) == 1
+    assert [one.id for one in scene.run()] == ["a"]
+
+
+@pytest.mark.parametrize("schema", [2, 1_002])
+def test_a_layout_that_was_never_released_is_refused_by_name(scene: Scene, schema: int):
+    scene.admin.hset(scene.prefix + "store", "schema", schema)
+    with pytest.raises(StoreError, match=f"schema version {schema}, which was never released"):
+        open_redis(scene.url)
