@@ -1,79 +1,146 @@
-"""How MariaDB carries out the statements: none that acts often reads all jobs, however many there are."""
+"""MariaDB accepts each statement; none that acts often reads all jobs, and none waits for jobs that it does not name."""
 
 from __future__ import annotations
 
 import re
-from contextlib import closing
+from contextlib import closing, contextmanager
 
 import pytest
 from mariadbkit import connect, database
+from pymysql.err import MySQLError
 
+from callboard.backends.store.sql.mariadb import connection as connections
+from callboard.backends.store.sql.mariadb.address import parse_address
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
 from callboard.backends.store.sql.mariadb.literals import Listed, Many, Statement
 
 STATEMENTS = mariadb_dialect().statements
-KINDS = ("SELECT", "UPDATE", "DELETE")
-RARE = {"operator.scan_page", "aging.waiting_after", "aging.last_n", "operator.last_n", "producer.last_n",
-        "producer.inserted_since"}
-"""Walk over all rows, in order, from one place on: operators' statements; or are of others only."""
-LONG = {"operator.assigned_of_queue", "operator.page_held", "operator.page_ready", "operator.page_over",
-        "operator.page_delayed", "operator.purge_assigned",
-        "leader.isolated", "prune.held_drift"}
-"""Read all jobs that are in one state: what is held, isolated or delayed, or what an operator asks for."""
-PLACE = re.compile(r"(?:([\w.]+) (=|IN|<=|>|<) (\()?)?\?(\d*)")
-TEXTS = {"id", "queue", "lane", "node", "live_node", "unique_key", "topic", "name"}
-FEW = 200
+JOBS = 12_000
+FEW = 400
+"""Rows that a statement may read: a line has 1,000 at least, and sessions hold 40 in all."""
+LONG = {"operator.page_waits", "operator.page_ends", "board.lengths", "notes.lengths"}
+"""Read all of the lines, the state or the kind that is asked for."""
+WALKS = {"operator.scan_waits", "operator.scan_ends", "aging.ready_after"}
+"""Walk over jobs in the order of their packs until they have enough: operators' statements."""
+OWN_VALUES = {
+    "bells.ring": [Listed([Many(["leader", 7, "me", 7])])],
+    "bells.wait": [Many(["leader"]), Many([7]), "me", 1, 0, 7, 1],
+    "changes.end": [JOBS + 1, 4, *[0] * 12],
+    "changes.live": [JOBS + 1, *[0] * 16],
+    "changes.wait": ["q1", 7, JOBS + 1],
+    "changes.complete": [7, 7, b"", 0],
+    "changes.complete_all": [7, Many([0, -1])],
+    "damaged.mend": ["mended", "app.work", b"", 0],
+    "news.tell": ["j7", 4, None],
+    "leader.hold": [1, "q1", "pool", 1, 7, None, 0, 2, Listed([Many([1, JOBS + 1, 1]), Many([2, JOBS + 2, 1])])],
+    "producer.insert": [Listed([Many([0, 1, "q1", "app.work", 0, 7, 7, None, None, b"", "new", None, b""])])],
+    "standing.give": [1, "q1", "pool", 1, 7, JOBS + 1, 1],
+}
+"""Of statements whose values can't be told by what stands before them."""
+PLACE = re.compile(r"(?:(LIMIT) |(\w+) (=|IN|<=|>=|>|<|<>) |\((?=\?\d* IS NULL))?\?(\d*)")
+TEXTS = {"id": "j7", "queue": "q1", "line": "q1", "live_node": "n1", "unique_key": "k", "topic": "leader",
+         "kind": "expires", "pool": "pool"}
+FILL = (
+    """INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name, options, bodies)
+    SELECT seq, seq, seq, 0, 1, 0, concat('j', seq), 'q1', 'app.work', x'90', x'81a16180' FROM seq_1_to_{jobs}""",
+    """INSERT INTO callboard_hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, jobs, has, plain, alone,
+        queue, pool)
+    SELECT seq, seq % 2 + 6, 1, seq, 1, IF(seq % 4 < 2, 1, NULL), 0, 1, 1, 1, 0, 'q1', 'pool' FROM seq_1_to_{jobs}
+    WHERE seq % 300 = 1""",
+    """INSERT INTO callboard_waits (line, place, pack, till, first)
+    SELECT elt(seq DIV 2 % 4 + 1, 'q1', '/later', '/wait job step q1', 'q2'), seq, seq, 1, 0 FROM seq_1_to_{jobs}
+    WHERE seq % 2 = 0""",
+    """INSERT INTO callboard_ends (pack, finished_ms, first, jobs, state, results_until_ms, results)
+    SELECT seq, seq, 0, 1, seq DIV 2 % 4 + 4, seq, x'01' FROM seq_1_to_{jobs} WHERE seq % 2 = 1 AND seq % 300 <> 1""",
+    "INSERT INTO callboard_lives (pack, due_ms, place) SELECT seq, seq, 0 FROM seq_1_to_{jobs} WHERE seq % 3 = 0",
+    """INSERT INTO callboard_notes (kind, id, version, line, place, data)
+    SELECT 'expires', pack, 1, '', pack, x'' FROM callboard_waits""",
+    "INSERT INTO callboard_queues (queue) VALUES ('q1'), ('q2')",
+    """INSERT INTO callboard_sessions (session, node, boot_id, host, pid, version, socket, started_ms, counter, ttl_s,
+        opened_ms)
+    SELECT seq, concat('n', seq), '', '', 1, '', '', 1, 1, 1, 1 FROM seq_6_to_7""",
+)
+OF_JOBS = ("packs", "waits", "hands", "ends", "lives")
+
+
+@contextmanager
+def filled(jobs: int):
+    """A database with so many jobs, and a cursor that is set up as the store's own."""
+    with database() as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
+        for text in FILL:
+            cursor.execute(text.format(jobs=jobs))
+        cursor.execute("ANALYZE TABLE " + ", ".join(f"callboard_{table}" for table in (*OF_JOBS, "notes")))
+        yield url, cursor
 
 
 @pytest.fixture(scope="module")
 def cursor():
-    with database() as url, closing(connect(url)) as connection, connection.cursor() as cursor:
-        cursor.execute("""
-            INSERT INTO callboard_jobs (id, queue, state, has_failed_hook, priority, rank, due_ms, pushed_ms,
-                finished_ms, session, name, body, expires_ms, result, result_until_ms)
-            SELECT concat('j', seq), concat('q', seq % 5), elt(seq % 4 + 1, 4, 4, 1, IF(seq % 100 = 3, 3, 0)), 0, 0,
-                seq, seq, seq, IF(seq % 4 < 2, seq, NULL), IF(seq % 100 = 3, seq % 7, NULL), 'app.work', x'81a16180',
-                IF(seq % 50 = 2, seq, NULL), IF(seq % 4 = 0, x'01', NULL), IF(seq % 4 = 0, seq, NULL)
-            FROM seq_1_to_4000""")
-        cursor.execute("ANALYZE TABLE callboard_jobs")
-        yield cursor
+    with filled(JOBS) as (_, found):
+        yield found
 
 
-def explained(name: str) -> list[str]:
-    """The parts of a statement that can be explained, with values of the columns' kinds."""
+def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[str]:
+    """A statement with values of the columns' kinds; limits, sessions and small numbers are always 7."""
     text = STATEMENTS[name]
-    if text.startswith("BEGIN"):
-        return []
-    places = [(int(found[4] or place), found[1] or "", found[2] or "", found[3] or "")
-              for place, found in enumerate(PLACE.finditer(text), 1)]
-    values: list[object] = [7] * max([place for place, *_ in places] or [0])
-    for place, column, how, bracket in places:
-        value = "q1" if column.rpartition(".")[2] in TEXTS else 7
-        if how == "IN":
-            values[place - 1] = Listed([value, value]) if bracket else Many([value, value])
-        elif values[place - 1] == 7:
-            values[place - 1] = value
-    return [part for part in Statement(text).filled(values).split(";") if part.strip().startswith(KINDS)]
+    values: dict[int, object] = {}
+    for place, (limit, column, how, numbered) in enumerate(PLACE.findall(text), 1):
+        value = 7 if limit or column in {"state", "session", "idle", "paused"} else texts.get(column, number)
+        if how == "<" and column == "line":
+            value = "q3"
+        if column or int(numbered or place) not in values:
+            values[int(numbered or place)] = Many([value, value]) if how == "IN" else value
+    whole = Statement(text).filled(
+        OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)])
+    return [whole] if text.startswith("BEGIN") else whole.split(";")
 
 
-def test_no_statement_reads_all_jobs(cursor):
-    parts = [(name, part) for name in STATEMENTS for part in explained(name)]
-    for name, part in parts:
-        cursor.execute("EXPLAIN " + part)
-        for row in cursor.fetchall():
-            table, how, key, rows = row[2], row[3], row[5], row[8]
-            if table not in {"callboard_jobs", "j"} or how is None:
-                continue
-            assert key is not None or name in RARE, f"{part}\n{row}"
-            assert how not in {"ALL", "index"} or name in RARE, f"{part}\n{row}"
-            if name not in RARE | LONG and "LIMIT" not in part and "EXISTS" not in part:  # which stop at the first
-                assert int(rows) <= FEW, f"{part}\n{row}"
+def rows_read(cursor) -> int:
+    """So far, by this connection."""
+    cursor.execute("SHOW SESSION STATUS WHERE variable_name LIKE 'Handler_read%' OR variable_name LIKE '%icp_attempts'")
+    return sum(int(count) for _, count in cursor.fetchall())
 
 
-@pytest.mark.parametrize("name", ["leader.choose", "leader.due", "prune.older", "prune.oldest", "prune.carrying"])
-def test_a_sort_is_the_indexes_order(cursor, name: str):
-    (part,) = explained(name)
-    cursor.execute("EXPLAIN " + part)
-    ((*_, extra),) = cursor.fetchall()
-    assert "filesort" not in extra
-    assert "temporary" not in extra
+def run(cursor, parts: list[str]) -> int:
+    """Run a statement and undo it; how many rows it read."""
+    cursor.execute("START TRANSACTION")
+    try:
+        first, before = rows_read(cursor), rows_read(cursor)  # to ask reads some, too
+        for part in parts:
+            cursor.execute(part)
+        return rows_read(cursor) - before - (before - first)
+    finally:
+        cursor.execute("ROLLBACK")
+
+
+@pytest.mark.parametrize("name", sorted(STATEMENTS))
+def test_the_server_accepts_it_and_reads_few_rows(cursor, name: str):
+    for number in (7, JOBS // 2):  # at the beginning of an order, and deep within it
+        parts = parts_of(name, number)
+        read = run(cursor, parts)
+        assert read <= FEW or name in LONG | WALKS, parts
+
+
+@pytest.mark.parametrize("name", sorted(WALKS))
+def test_a_walk_ends_when_it_has_enough(cursor, name: str):
+    values = {"operator.scan_waits": ["q1", JOBS // 2, 7, "q1", "q1 ", "/alone q1", "/alone q1 "],
+              "operator.scan_ends": ["q1", JOBS // 2, 7, 4],
+              "aging.ready_after": [JOBS // 2, JOBS, "q1", "/alone q1", 7]}[name]
+    assert run(cursor, [Statement(STATEMENTS[name]).filled(values)]) <= FEW
+
+
+@pytest.mark.parametrize("jobs", [4, 40])
+def test_no_statement_waits_for_jobs_that_it_does_not_name(jobs: int):
+    """Small tables are those that a planner likes to read whole."""
+    with filled(jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
+        holder.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        holder.execute("START TRANSACTION")
+        for table in OF_JOBS:
+            holder.execute(f"SELECT * FROM callboard_{table} FOR UPDATE")  # noqa: S608 - ours
+        waiting = []
+        for name in sorted(set(STATEMENTS) - WALKS):
+            parts = [part.replace("session = 7", "session = 8") for part in parts_of(name, 99, TEXTS | {"id": "j99"})]
+            try:
+                run(cursor, parts)
+            except MySQLError as error:
+                waiting.append((name, error))
+        assert waiting == []

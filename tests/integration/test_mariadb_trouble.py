@@ -97,7 +97,7 @@ def test_a_commit_that_never_arrived_leaves_the_outcome_open_too(url: str):
 def test_a_connection_that_is_lost_before_the_commit_leaves_nothing(url: str):
     with line(url) as way, closing(open_mariadb(way.url)) as store:
         store.push([job("z")])
-        way.lose, way.after = b"INSERT IGNORE INTO callboard_jobs", True
+        way.lose, way.after = b"INSERT IGNORE INTO callboard_packs", True
         with pytest.raises(StoreUnavailable) as caught:
             store.push([job("a")])
         assert not isinstance(caught.value, PushOutcomeUnknown)
@@ -170,6 +170,13 @@ def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
     assert store.begin_term(claim()).number == 1
 
 
+def lock(cursor, table: str, record) -> None:
+    """Lock a job where it is, and no gap beside it."""
+    found = cursor.execute(f"SELECT 1 FROM callboard_{table} FORCE INDEX (PRIMARY) "  # noqa: S608 - ours
+                           f"WHERE pack = {record.ref} AND {'till = 1' if table == 'waits' else 'first = 0'} FOR UPDATE")
+    assert found == 1
+
+
 def deadlocks(url: str) -> int:
     """So far, on this server."""
     ((_, count),) = asked(url, "SHOW GLOBAL STATUS LIKE 'Innodb_deadlocks'")
@@ -189,12 +196,12 @@ def test_a_deadlock_is_tried_again(url: str, store):
         cursor.execute("START TRANSACTION")
         for number in range(2_000):  # heavier than the other, so that it is not the one that is undone
             cursor.execute("INSERT INTO callboard_queues (queue) VALUES (%s)", (f"weight-{number}",))
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'b' FOR UPDATE")
+        lock(cursor, "hands", store.job("b"))
         answers: list[object] = []
         thread = threading.Thread(target=lambda: answers.append(finish_all(store, session, taken)))
         thread.start()
         eventually(lambda: waits_for_lock(url), WAIT_S, "the store waits for the row")
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'a' FOR UPDATE")  # which the other has locked
+        lock(cursor, "hands", store.job("a"))  # which the other has locked
         cursor.execute("ROLLBACK")
     thread.join(WAIT_S)
     connection.close()
@@ -212,7 +219,7 @@ def test_takes_of_one_session_do_not_wait_for_rows_of_another(url: str, store):
     connection = connect(url)
     with connection.cursor() as cursor:
         cursor.execute("START TRANSACTION")
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'a' FOR UPDATE")
+        lock(cursor, "hands", store.job("a"))
         (taken,) = store.take(two, ["q"])
         assert taken.id == "b"
         assert finish_all(store, two, [taken]).applied == 1
@@ -227,7 +234,7 @@ def test_an_assign_passes_over_what_another_has_locked(url: str, store):
     connection = connect(url)
     with connection.cursor() as cursor:
         cursor.execute("START TRANSACTION")
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'a' FOR UPDATE")
+        lock(cursor, "waits", store.job("a"))
         assert store.assign(epoch, plan(session, 2)).assigned == {session: 1}
         cursor.execute("ROLLBACK")
     connection.close()

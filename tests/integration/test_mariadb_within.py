@@ -120,7 +120,7 @@ def test_a_refused_push_leaves_the_transaction_as_it_was(url, store):
 def test_ids_and_keys_are_as_in_any_push_also_those_of_after_the_snapshot(url, store):
     caller = ByDriver(url)
     with caller.raw.cursor() as cursor:
-        cursor.execute("SELECT * FROM callboard_jobs")  # its snapshot, at REPEATABLE READ
+        cursor.execute("SELECT * FROM callboard_packs")  # its snapshot, at REPEATABLE READ
     store.push([job("a", unique="k")])
     receipt = store.push([job("a"), job("b", unique="k"), job("c")], connection=caller.given)
     assert (receipt.ids, receipt.new) == (("a", "a", "c"), 1)
@@ -134,7 +134,7 @@ def test_an_id_that_was_purged_and_the_key_of_an_expired_job_are_free(url, store
     expires_ms = store.job("a").expires_ms
     caller = ByDriver(url)
     with caller.raw.cursor() as cursor:
-        cursor.execute("SELECT * FROM callboard_jobs")  # its snapshot, at REPEATABLE READ
+        cursor.execute("SELECT * FROM callboard_packs")  # its snapshot, at REPEATABLE READ
     store.purge("purged")
     eventually(lambda: store.store_now_ms() >= expires_ms, 20.0, "it has expired")
     receipt = store.push([job("c", unique="k"), job("b")], connection=caller.given)

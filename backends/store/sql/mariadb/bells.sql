@@ -13,8 +13,7 @@ UPDATE callboard_bell SET waiting = 0 WHERE one = 1 AND waiting = 1
 
 -- name: missed
 UPDATE callboard_queues q SET idle = 0
-WHERE q.idle = 1 AND q.paused = 0 AND EXISTS (
-    SELECT 1 FROM callboard_jobs j {by callboard_jobs_ready} WHERE j.queue = q.queue AND j.state = 1 AND j.losses < 2)
+WHERE q.idle = 1 AND q.paused = 0 AND {part has_ready}
 
 -- name: ring
 INSERT INTO callboard_bells (topic, rung, sender, rung_s) VALUES ?
@@ -45,7 +44,7 @@ BEGIN NOT ATOMIC
         IF v_callers IS NOT NULL AND v_look % ?7 = 0 THEN
             SET v_callers = (
                 SELECT coalesce(sum(c.ready + c.`delayed`), 0)
-                FROM callboard_queues q STRAIGHT_JOIN callboard_counts c FORCE INDEX (PRIMARY)
+                FROM callboard_queues q STRAIGHT_JOIN callboard_counts c {by PRIMARY}
                     ON c.queue = q.queue AND c.shard < 0);
             IF v_callers <> ?6 THEN LEAVE looks; END IF;
         END IF;

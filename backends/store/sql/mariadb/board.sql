@@ -1,25 +1,26 @@
 -- It finds no place in an index by a comparison of rows.
 -- name: ready_after
-SELECT place, n FROM (
-    SELECT place, n FROM callboard_jobs {by callboard_jobs_ready}
-    WHERE phase = 1 AND lane = ?1 AND (place > ?2 OR place = ?2 AND n > ?3) ORDER BY place, n LIMIT ?4) AS others
+SELECT place, pack FROM (
+    SELECT place, pack FROM callboard_waits {by callboard_waits_line}
+    WHERE line = ?1 AND (place > ?3 OR place = ?3 AND pack > ?4) ORDER BY place, pack LIMIT ?5) AS others
 UNION ALL
-SELECT place, n FROM (
-    SELECT place, n FROM callboard_jobs {by callboard_jobs_isolated}
-    WHERE phase = -1 AND lane = ?1 AND (place > ?2 OR place = ?2 AND n > ?3) ORDER BY place, n LIMIT ?4) AS alone
-ORDER BY place, n LIMIT ?4
+SELECT place, pack FROM (
+    SELECT place, pack FROM callboard_waits {by callboard_waits_line}
+    WHERE line = ?2 AND (place > ?3 OR place = ?3 AND pack > ?4) ORDER BY place, pack LIMIT ?5) AS alone
+ORDER BY place, pack LIMIT ?5
+
+-- name: lines_after
+SELECT w.place, w.pack, w.line, p.queue FROM callboard_waits w {by callboard_waits_line}
+{beside callboard_packs p pack = w.pack}
+WHERE (w.line > ?1 OR w.line = ?1 AND (w.place > ?2 OR w.place = ?2 AND w.pack > ?3)) AND w.line < ?4
+ORDER BY w.line, w.place, w.pack LIMIT ?5
+
+-- name: line_before
+SELECT place, pack FROM callboard_waits {by callboard_waits_line}
+WHERE line = ?1 AND (place < ?2 OR place = ?2 AND pack < ?3) ORDER BY place DESC, pack DESC LIMIT ?4
 
 -- name: over_before
-SELECT finished_ms, n, queue, name FROM callboard_jobs {by callboard_jobs_over}
-WHERE phase = ?1 AND lane = '' AND (place < ?2 OR place = ?2 AND n < ?3) ORDER BY place DESC, n DESC LIMIT ?4
-
--- name: waiting_before
-SELECT due_ms, n, queue, name FROM callboard_jobs {by callboard_jobs_delayed}
-WHERE phase = 0 AND lane = '' AND place >= 100000000000000 AND (place < ?1 OR place = ?1 AND n < ?2)
-ORDER BY place DESC, n DESC LIMIT ?3
-
--- name: waiting
-SELECT queue, count(*) FROM (
-    SELECT queue FROM callboard_jobs {by callboard_jobs_delayed}
-    WHERE phase = 0 AND lane = '' AND place >= ?1 AND place < ?2 LIMIT ?3) AS first
-GROUP BY queue ORDER BY queue
+SELECT e.finished_ms, e.pack, '', p.queue, p.name FROM callboard_ends e {by callboard_ends_over}
+{beside callboard_packs p pack = e.pack}
+WHERE e.state = ?1 AND (e.finished_ms < ?2 OR e.finished_ms = ?2 AND e.pack < ?3)
+ORDER BY e.finished_ms DESC, e.pack DESC LIMIT ?4

@@ -13,18 +13,19 @@ from callboard.core.errors import QueueError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from callboard.backends.store.sql.tx import Call
     from callboard.core.records import SessionId, TakenJob
 
 _LOG: Final = logging.getLogger(__name__)
 
 
 class Given:
-    """Who hears of one pool's jobs. Tokens grow with each commit: what came after the last one seen is new."""
+    """Who hears of one pool's jobs. The numbers of hands grow with each commit: those after the last one seen are new."""
 
     def __init__(
-        self, read: Callable[..., list[list[Any]]], session: SessionId, pool: str, callback: Callable[[TakenJob], None]
+        self, read: Callable[[Call], list[Any]], session: SessionId, pool: str, callback: Callable[[TakenJob], None]
     ) -> None:
-        """Begin with what is given from now on; read: runs statements in one look, and gives their rows."""
+        """Begin with what is given from now on; read: runs a statement, and gives its rows."""
         self._read = read
         self._session = session
         self._pool = pool
@@ -32,27 +33,23 @@ class Given:
         self._lock = threading.Lock()
         self._last: int | None = None
         with suppress(QueueError):  # what is given until the first ring heals then, as after any ring that is lost
-            self._last = self._last_token()
+            self._last = self._last_hand()
 
     def fetch(self) -> None:
         """At a ring, from any of the bells' threads."""
         with self._lock:
             try:
                 if self._last is None:
-                    self._last = self._last_token()
+                    self._last = self._last_hand()
                     return
-                given, pools = self._read(
-                    ("standing.given", self._session, self._last), ("node.pools_of", self._session))
+                given = self._read(("standing.given", self._session, self._pool, self._last))
             except QueueError as error:
                 _LOG.debug("jobs that pushes gave to session %d were not read: %s", self._session, error)
                 return
-            served = {share.queue for pool, queues, *_ in pools if pool == self._pool
-                      for share in unpack_queues(queues)}
             for row in given:
                 self._last = row[-1]
-                if row[3] in served:
-                    self._callback(taken(row))
+                self._callback(taken(row))
 
-    def _last_token(self) -> int:
-        (((last,),),) = self._read(("standing.last_token",))
+    def _last_hand(self) -> int:
+        ((last,),) = self._read(("standing.last_hand",))
         return int(last)

@@ -9,44 +9,51 @@ SELECT queue, sum(held) FROM callboard_held WHERE session = ? GROUP BY queue
 -- By the counters, for rows can't be counted up to a limit for each queue.
 -- name: ready
 SELECT q.queue, least(?1, coalesce((SELECT sum(c.ready) FROM callboard_counts c WHERE c.queue = q.queue), 0) - (
-    SELECT count(*) FROM callboard_jobs j {by callboard_jobs_ready}
-    WHERE j.queue = q.queue AND j.state = 1 AND j.losses >= 2))
+    SELECT count(*) FROM callboard_waits w {by callboard_waits_line} WHERE w.line = concat('/alone ', q.queue)))
 FROM callboard_queues q WHERE q.paused = 0
 
--- Within this transaction nobody else draws: LAST_INSERT_ID is where the tokens stood before. ?9 gives each its place.
--- name: claim
-UPDATE callboard_tokens SET seq = last_insert_id(seq) + ?2 WHERE one = 1;
-UPDATE callboard_jobs FORCE INDEX (PRIMARY)
-SET state = ?3, session = ?4, epoch = ?5, seq = last_insert_id() + ?9, outcome = NULL, node = ?6,
-    assigned_ms = ?7, taken_ms = ?8, started_ms = NULL, progress_fraction = NULL, progress_message = NULL,
-    progress_ms = NULL
-WHERE n IN (?1);
-SELECT last_insert_id()
+-- name: idle_queues
+SELECT q.queue, q.idle, {part has_ready} FROM callboard_queues q WHERE q.paused = 0
 
--- name: claimed
-SELECT n, id, name, queue, body, attempts, losses, step, max_attempts, timeout_s, backoff, error, has_failed_hook,
-    pushed_ms, doubts, once, result_ttl_ms, unique_key, unique_until, due_ms
-FROM callboard_jobs WHERE n IN (?)
-
--- Locked until the commit, which gives them away.
--- name: choose
-SELECT n, CASE WHEN unique_until = 0 THEN unique_key END,
-    CASE WHEN unique_until = 0 AND unique_key IS NOT NULL THEN id END, length(body)
-FROM callboard_jobs {by callboard_jobs_ready}
-WHERE queue = ?1 AND state = 1 AND losses < 2 AND (expires_ms IS NULL OR expires_ms > ?3 OR step = 1)
-ORDER BY rank, n LIMIT ?2 {lock skip}
-
--- name: due_before
-SELECT due_ms, n, queue FROM callboard_jobs {by callboard_jobs_delayed}
-WHERE phase = 0 AND lane = '' AND (place < ?1 OR place = ?1 AND n < ?2) ORDER BY place DESC, n DESC LIMIT ?3
-
--- name: next_expiry
-SELECT min(expiring_ms) FROM callboard_jobs {by callboard_jobs_expires}
-
--- name: draw_tokens
-UPDATE callboard_tokens SET seq = seq + ?1 WHERE one = 1;
-SELECT seq FROM callboard_tokens WHERE one = 1
+-- name: lock_sessions
+SELECT session FROM callboard_sessions {by PRIMARY} WHERE session {ints ?} ORDER BY session FOR UPDATE
 
 -- Not shared: who finds nothing to give notes that in these rows.
 -- name: lock_queues
-SELECT queue FROM callboard_queues FORCE INDEX (PRIMARY) WHERE queue {texts ?} ORDER BY queue FOR UPDATE
+SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY queue FOR UPDATE
+
+-- A lock finds the newest rows, and packs are read as they were at the first look: one that is younger is left out.
+-- name: choose
+SELECT {part chosen}, {part next_hand} FROM (
+    SELECT place, pack FROM callboard_waits w {by callboard_waits_line} WHERE line = ?1 AND {part alive}
+    ORDER BY place, pack LIMIT ?2 {lock skip}) AS w
+STRAIGHT_JOIN callboard_packs p {by PRIMARY} ON p.pack = w.pack
+ORDER BY w.place, w.pack
+
+-- Until the commit nobody else draws numbers: LAST_INSERT_ID is where they stood before. ?8 jobs, each a row of ?9.
+-- name: hold
+UPDATE callboard_tokens SET seq = last_insert_id(seq) + ?8 WHERE one = 1;
+INSERT INTO callboard_hands (session, queue, pool, epoch, assigned_ms, taken_ms, alone, hand, pack, first, jobs, has,
+    plain)
+WITH chosen (turn, pack, plain) AS (VALUES ?9)
+SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, last_insert_id() + chosen.turn, chosen.pack, 0, 1, 1, chosen.plain AND l.pack IS NULL
+FROM chosen {beside callboard_lives l pack = chosen.pack}
+
+-- name: unshelve
+UPDATE callboard_lives {by PRIMARY} SET due_ms = ? WHERE pack {ints ?}
+
+-- name: due
+{part due} FROM (
+    SELECT line, place, pack FROM callboard_waits {by callboard_waits_line} WHERE line = '/later' AND place <= ?
+    ORDER BY place, pack LIMIT ? {lock skip}) AS w
+{part due_joins}
+ORDER BY w.place, w.pack
+
+-- It finds no place in an index by a comparison of rows.
+-- name: due_before
+SELECT w.place, w.pack, p.queue FROM callboard_waits w {by callboard_waits_line} {beside callboard_packs p pack = w.pack}
+WHERE w.line = '/later' AND (w.place < ?1 OR w.place = ?1 AND w.pack < ?2) ORDER BY w.place DESC, w.pack DESC LIMIT ?3
+
+-- name: due_after
+SELECT w.place, w.pack, p.queue FROM callboard_waits w {by callboard_waits_line} {beside callboard_packs p pack = w.pack}
+WHERE w.line = '/later' AND (w.place > ?1 OR w.place = ?1 AND w.pack > ?2) ORDER BY w.place, w.pack LIMIT ?3

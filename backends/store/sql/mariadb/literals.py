@@ -20,10 +20,6 @@ _PLAIN: Final = re.compile(r"[A-Za-z0-9_.:@/+\- ]{0,255}\Z")
 _VALUE: Final = re.compile(r"\?(\d*)")
 _INT_MIN: Final = -(1 << 63)
 _INT_MAX: Final = (1 << 63) - 1
-_BY_N: Final = re.compile(r"\sWHERE n = \?(\d*)\Z")
-_BY_TOKEN: Final = re.compile(
-    r"(.*\bWHERE )n = \? AND id = \? AND epoch = \? AND seq = \? AND session = \?(.*)", re.DOTALL)
-_TOKEN: Final = 5
 _VALUES: Final = re.compile(r"(INSERT .*\bVALUES )(\([^()]*\))(.*)", re.DOTALL)
 
 
@@ -103,7 +99,7 @@ _WRITERS: Final[dict[type, Any]] = {
 class Statement:
     """A statement with the places of its values."""
 
-    __slots__ = ("_by_token", "_numbered", "_order", "_parts", "_rows", "by_n")
+    __slots__ = ("_numbered", "_order", "_parts", "_rows")
 
     def __init__(self, text: str) -> None:
         """Find the places: `?`, or `?1`, `?2` where one is used twice."""
@@ -111,11 +107,7 @@ class Statement:
         numbers = _VALUE.findall(text)
         self._order = tuple(int(number) - 1 if number else place for place, number in enumerate(numbers))
         self._numbered = any(numbers)
-        by_n = _BY_N.search(text)
-        self.by_n = by_n is not None and self._order[-1] == max(self._order) and self._order.count(self._order[-1]) == 1
         found = _VALUES.fullmatch(text)
-        by_token = _BY_TOKEN.fullmatch(text)
-        self._by_token = (Statement(by_token[1]), by_token[2]) if by_token is not None else None
         whole = found is not None and "?" not in found[3]
         self._rows = (found[1], Statement(found[2]), found[3]) if found is not None and whole else None
 
@@ -128,7 +120,7 @@ class Statement:
         return parts[0] + "".join([literals[place] + parts[at] for at, place in enumerate(self._order, 1)])
 
     def for_rows(self, rows: Sequence[tuple[object, ...]], max_chars: int) -> list[str]:
-        """Texts that together do the same as one for each row, in fewer statements where that can be.
+        """Texts that together do the same as one for each row, in fewer statements where the values are a row of VALUES.
 
         Args:
             rows: values of each row.
@@ -137,37 +129,7 @@ class Statement:
         if self._rows is not None:
             head, values, tail = self._rows
             return [head + chunk + tail for chunk in _chunks([values.filled(row) for row in rows], ",", max_chars)]
-        if self.by_n:
-            return self._grouped(rows, max_chars)
-        if self._by_token is not None:
-            return self._of_tokens(*self._by_token, rows)
         return [self.filled(row) for row in rows]
-
-    def _grouped(self, rows: Sequence[tuple[object, ...]], max_chars: int) -> list[str]:
-        """Rows that get the same values, and are known by n: one statement."""
-        groups: dict[tuple[object, ...], list[int]] = {}
-        for row in rows:
-            groups.setdefault(row[:-1], []).append(int(str(row[-1])))
-        texts: list[str] = []
-        for values, found in groups.items():
-            if len(found) == 1:
-                texts.append(self.filled((*values, found[0])))
-                continue
-            filled = self.filled((*values, 0)).removesuffix("n = 0")
-            numbers = [str(n) for n in sorted(found)]
-            texts += [f"{filled}n IN ({chunk})" for chunk in _chunks(numbers, ",", max_chars)]
-        return texts
-
-
-    @staticmethod
-    def _of_tokens(head: Statement, tail: str, rows: Sequence[tuple[object, ...]]) -> list[str]:
-        """Runs that get the same values: found by n, and each compared whole."""
-        groups: dict[tuple[object, ...], list[tuple[object, ...]]] = {}
-        for row in rows:
-            groups.setdefault(row[:-_TOKEN], []).append(row[-_TOKEN:])
-        return [
-            f"{head.filled(values)}n IN {literal(Many(run[0] for run in found))} AND (n, id, epoch, seq, session) IN "
-            f"{literal(Many(Many(run) for run in found))}{tail}" for values, found in groups.items()]
 
 
 def _chunks(texts: Sequence[str], glue: str, max_chars: int) -> list[str]:

@@ -1,9 +1,9 @@
 -- Each names its index: a way through the other one would wait for rows that others have locked.
 -- name: these
-SELECT id, version, line, place, data FROM callboard_notes {scan} WHERE kind = ? AND id {texts ?}
+SELECT id, version, line, place, data FROM callboard_notes {by PRIMARY} WHERE kind = ? AND id {texts ?}
 
 -- name: versions
-SELECT id, version, place FROM callboard_notes {scan} WHERE kind = ? AND id {texts ?} ORDER BY id {lock}
+SELECT id, version, place FROM callboard_notes {by PRIMARY} WHERE kind = ? AND id {texts ?} ORDER BY id {lock}
 
 -- name: put
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
@@ -15,7 +15,7 @@ SELECT ?1, ?2, ?3, ?4, ?5, coalesce(w.data, ?6) FROM callboard_news w WHERE w.n 
 ON DUPLICATE KEY UPDATE version = VALUES(version), line = VALUES(line), place = VALUES(place), data = VALUES(data)
 
 -- name: drop
-DELETE g FROM callboard_notes g {scan} WHERE g.kind = ? AND g.id {texts ?}
+DELETE g FROM callboard_notes g {by PRIMARY} WHERE g.kind = ? AND g.id {texts ?}
 
 -- name: sweep
 DELETE g FROM callboard_notes g {by callboard_notes_line} WHERE g.kind = ? AND g.line = ? AND g.place <= ?
@@ -23,3 +23,6 @@ DELETE g FROM callboard_notes g {by callboard_notes_line} WHERE g.kind = ? AND g
 -- name: sweep_lines
 DELETE g FROM callboard_notes g {by callboard_notes_line}
 WHERE g.kind = ? AND g.line >= ? AND g.line < ? AND g.place <= ?
+
+-- name: sweep_jobs
+DELETE g FROM callboard_notes g {by callboard_notes_line} WHERE g.kind = ? AND g.line {texts ?}

@@ -16,11 +16,11 @@ WHERE q.queue = ? GROUP BY q.queue
 SELECT coalesce(sum(`delayed`), 0), coalesce(sum(ready), 0), coalesce(sum(assigned), 0), coalesce(sum(running), 0),
     coalesce(sum(finished), 0), coalesce(sum(failed), 0) FROM callboard_counts
 
--- It finds no place in an index by a comparison of rows.
--- name: delayed_after
-SELECT due_ms, n, queue FROM callboard_jobs {by callboard_jobs_delayed}
-WHERE phase = 0 AND lane = '' AND (place > ?1 OR place = ?1 AND n > ?2) ORDER BY place, n LIMIT ?3
+-- name: lock_node
+SELECT session FROM callboard_sessions WHERE live_node = ? FOR UPDATE
 
+-- It finds no place in an index by a comparison of rows.
 -- name: failed_after
-SELECT finished_ms, n, queue FROM callboard_jobs {by callboard_jobs_over}
-WHERE phase = 5 AND lane = '' AND (place > ?1 OR place = ?1 AND n > ?2) ORDER BY place, n LIMIT ?3
+SELECT e.finished_ms, e.pack, p.queue FROM callboard_ends e {by callboard_ends_over}
+{beside callboard_packs p pack = e.pack}
+WHERE e.state = 5 AND (e.finished_ms > ?1 OR e.finished_ms = ?1 AND e.pack > ?2) ORDER BY e.finished_ms, e.pack LIMIT ?3

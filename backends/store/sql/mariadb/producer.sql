@@ -8,16 +8,19 @@ SELECT coalesce(sum(`delayed` + ready + assigned + running), 0), coalesce(sum(`d
     (SELECT max_depth FROM callboard_queues WHERE queue = ?1)
 FROM callboard_counts WHERE queue = ?1
 
+-- name: lock_queues
+SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY queue FOR UPDATE
+
 -- What it would ignore besides ids that are taken, the caller has looked at.
 -- name: insert
-INSERT IGNORE INTO callboard_jobs (queue, state, has_failed_hook, priority, rank, due_ms, pushed_ms, name, max_attempts,
-    timeout_s, backoff, unique_until, once, expires_ms, result_ttl_ms, id, unique_key, body)
+INSERT IGNORE INTO callboard_packs (at, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
+    unique_key, bodies)
 VALUES ?
-RETURNING id
+RETURNING id, pack
 
 -- The row is locked first: INSERT IGNORE alone would share that of a key which is taken, and deadlock with who takes it.
 -- name: take_key
-SELECT 1 FROM callboard_keys FORCE INDEX (PRIMARY) WHERE unique_key = ?1 FOR UPDATE;
+SELECT 1 FROM callboard_keys {by PRIMARY} WHERE unique_key = ?1 FOR UPDATE;
 DELETE FROM callboard_keys WHERE unique_key = ?1 AND until_ms <= ?4;
 INSERT IGNORE INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, ?2, ?3) RETURNING 1
 

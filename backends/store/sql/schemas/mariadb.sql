@@ -48,11 +48,11 @@ CREATE TABLE IF NOT EXISTS callboard_packs (
 -- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
 -- says what place means in each. While a run that can expire stands here, its pack has a note of kind 'expires' (id:
 -- the pack's number; line: ''; place: the instant).
--- The index by pack is not UNIQUE, here and in hands: where a run comes back, the check would lock its neighbour.
+-- The primary key begins with the pack, here and in hands: who waits for a job's lock holds none in another index.
 CREATE TABLE IF NOT EXISTS callboard_waits (
     line VARCHAR(320) NOT NULL, place BIGINT NOT NULL, pack BIGINT NOT NULL, till INT NOT NULL, first INT NOT NULL,
-    PRIMARY KEY (line, place, pack, till),
-    INDEX callboard_waits_pack (pack, till)
+    PRIMARY KEY (pack, till),
+    INDEX callboard_waits_line (line, place, pack, till)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
 -- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
@@ -62,15 +62,16 @@ CREATE TABLE IF NOT EXISTS callboard_waits (
 --   alone        1: its job must run alone         parts, over, begun  NULL in a hand of one
 --   given        1: by its push, on a standing order
 CREATE TABLE IF NOT EXISTS callboard_hands (
-    hand BIGINT PRIMARY KEY,
+    hand BIGINT NOT NULL,
     session BIGINT NOT NULL, epoch BIGINT NOT NULL, pack BIGINT NOT NULL,
     assigned_ms BIGINT NOT NULL, taken_ms BIGINT, started_ms BIGINT,
     first INT NOT NULL, jobs INT NOT NULL, has INT NOT NULL,
     plain TINYINT NOT NULL, alone TINYINT NOT NULL, given TINYINT NOT NULL DEFAULT 0,
     queue VARCHAR(255) NOT NULL, pool VARCHAR(255) NOT NULL,
     parts LONGBLOB, `over` LONGBLOB, begun LONGBLOB,
-    INDEX callboard_hands_session (session, alone),
-    INDEX callboard_hands_pack (pack, first)
+    PRIMARY KEY (pack, first),
+    INDEX callboard_hands_hand (hand),
+    INDEX callboard_hands_session (session, alone)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
 -- Runs that ended alike. States: 4 completed, 5 failed, 6 cancelled, 7 forgotten (only the id is known).

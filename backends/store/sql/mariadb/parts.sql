@@ -1,0 +1,18 @@
+-- name: live_again
+ON DUPLICATE KEY UPDATE
+    attempts = VALUES(attempts), losses = VALUES(losses), doubts = VALUES(doubts), step = VALUES(step),
+    flags = VALUES(flags), due_ms = VALUES(due_ms), error = VALUES(error), history = VALUES(history),
+    epoch = VALUES(epoch), hand = VALUES(hand), hand_place = VALUES(hand_place), outcome = VALUES(outcome),
+    node = VALUES(node), assigned_ms = VALUES(assigned_ms), taken_ms = VALUES(taken_ms), started_ms = VALUES(started_ms)
+
+-- Of a queue q. For min() the server would read the whole line, and for EXISTS it may read all lines.
+-- name: has_ready
+(SELECT 1 FROM callboard_waits w {by callboard_waits_line} WHERE w.line = q.queue LIMIT 1) IS NOT NULL
+
+-- The packs p of the ids in ?1. A derived table is not locked with what is joined to it.
+-- name: packs_named
+(SELECT pack FROM callboard_packs {by callboard_packs_id} WHERE id {texts ?1}) AS p
+
+-- Without a limit the order of a derived table counts for nothing.
+-- name: all
+LIMIT 18446744073709551615
