@@ -1,4 +1,4 @@
-"""MariaDB accepts each statement; none that acts often reads all jobs, and none waits for jobs that it does not name."""
+"""MariaDB accepts each statement; none that acts often reads all jobs, none waits for jobs that it does not name."""
 
 from __future__ import annotations
 

@@ -172,9 +172,8 @@ def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
 
 def lock(cursor, table: str, record) -> None:
     """Lock a job where it is, and no gap beside it."""
-    found = cursor.execute(f"SELECT 1 FROM callboard_{table} FORCE INDEX (PRIMARY) "  # noqa: S608 - ours
-                           f"WHERE pack = {record.ref} AND {'till = 1' if table == 'waits' else 'first = 0'} FOR UPDATE")
-    assert found == 1
+    key = f"pack = {record.ref} AND {'till = 1' if table == 'waits' else 'first = 0'}"
+    assert cursor.execute(f"SELECT 1 FROM callboard_{table} WHERE {key} FOR UPDATE") == 1  # noqa: S608 - ours
 
 
 def deadlocks(url: str) -> int:

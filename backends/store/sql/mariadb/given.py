@@ -7,7 +7,7 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.store.sql.columns import taken, unpack_queues
+from callboard.backends.store.sql.columns import taken
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class Given:
-    """Who hears of one pool's jobs. The numbers of hands grow with each commit: those after the last one seen are new."""
+    """Who hears of one pool's jobs. The numbers of hands grow with each commit: what is after the last seen is new."""
 
     def __init__(
         self, read: Callable[[Call], list[Any]], session: SessionId, pool: str, callback: Callable[[TakenJob], None]

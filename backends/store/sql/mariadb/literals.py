@@ -120,7 +120,7 @@ class Statement:
         return parts[0] + "".join([literals[place] + parts[at] for at, place in enumerate(self._order, 1)])
 
     def for_rows(self, rows: Sequence[tuple[object, ...]], max_chars: int) -> list[str]:
-        """Texts that together do the same as one for each row, in fewer statements where the values are a row of VALUES.
+        """Texts that together do the same as one for each row, in fewer statements where it has a row of VALUES.
 
         Args:
             rows: values of each row.

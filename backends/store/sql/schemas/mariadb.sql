@@ -170,7 +170,7 @@ CREATE TABLE IF NOT EXISTS callboard_news (
 -- the index with the kind, so that no planner takes one for the other.
 CREATE TABLE IF NOT EXISTS callboard_notes (
     kind VARCHAR(32) NOT NULL, id VARCHAR(400) NOT NULL, version BIGINT NOT NULL,
-    line VARCHAR(255) NOT NULL, place BIGINT NOT NULL, data LONGBLOB NOT NULL,
+    line VARCHAR(320) NOT NULL, place BIGINT NOT NULL, data LONGBLOB NOT NULL,
     PRIMARY KEY (id, kind),
     INDEX callboard_notes_line (kind, line, place, id)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
