@@ -351,6 +351,7 @@ def test_a_node_that_stands_still_is_shown_as_such_and_holds_up_no_order(place, 
         assert "leads, does not answer" in place.ok("status")
         place.client.pause("emails")
         assert place.client.status().paused == ("emails",)
+        eventually(lambda: place.client.status().health == "warning", 30, "its term has run out, and nobody leads")
     finally:
         node.signal(signal.SIGCONT)
 
