@@ -10,6 +10,7 @@ import pytest
 from storekit import Rig
 
 from callboard.backends.store.sql import SqlStore, node
+from callboard.backends.store.sql.finding import Finding
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import StaleEpoch
 from callboard.core.records import OutcomeKind
@@ -75,6 +76,16 @@ def leader_looks_once(patch: Patch) -> None:
 def the_ended_session_takes(patch: Patch) -> None:
     """A take does not look whether its session lives."""
     patch.setattr(Tx, "live_session", lambda _self, _session: "node")
+
+
+def locked_once(patch: Patch) -> None:
+    """A job that has moved since it was to be locked is changed where it is now, without its lock."""
+    patch.setattr(Finding, "rows", lambda self, tx: self.attempt(tx, set())[0])
+
+
+def read_before_the_lock(patch: Patch) -> None:
+    """A job is read as it was before its lock came free."""
+    patch.setattr(Finding, "calls", property(lambda self: (self.read, *self.locks)))
 
 
 def later_at_once(connection: type, patch: Patch) -> None:

@@ -236,13 +236,13 @@ def sql_unique_not_checked(patch: Patch) -> None:
 
 
 def sql_token_reused(patch: Patch) -> None:
-    """The leader's next assignment starts from an old seq."""
-    patch.setitem(sqlite_dialect().statements, "leader.draw_tokens", "SELECT seq + ? FROM callboard_store")
+    """The leader's next assignment starts from an old number."""
+    patch.setitem(sqlite_dialect().statements, "leader.draw_hands", "SELECT seq + ? FROM callboard_store")
 
 
 def sql_shelf_not_compared(patch: Patch) -> None:
     """Any job that waits for a node that knows it is given."""
-    edit(sqlite_dialect(), "changes.rows_shelved", "due_ms = ?1", "due_ms >= ?1 % 1", patch)
+    edit(sqlite_dialect(), "leader.choose", "line = ?1", "substr(line, 1, 7) = substr(?1, 1, 7)", patch)
 
 
 def sql_holders_not_looked_at(patch: Patch) -> None:
@@ -252,7 +252,7 @@ def sql_holders_not_looked_at(patch: Patch) -> None:
 
 def sql_purged_ids_stay(patch: Patch) -> None:
     """An id that was purged is known like one that was pruned."""
-    edit(sqlite_dialect(), "changes.forget", "cancel = 1", "cancel = 0", patch)
+    edit(sqlite_dialect(), "producer.known_ids", "e.freed", "0", patch)
 
 
 Mutant = Callable[[Patch], None]
@@ -291,7 +291,7 @@ SQLITE: list[tuple[Mutant, Check]] = [
     (sql_unique_not_checked, pushing.test_a_unique_key_is_held_by_one_job),
     (not_known_is_handed_back, shelves.check_nobody_else_is_given_it),
     (sql_shelf_not_compared, shelves.check_a_shelf_is_of_one_queue_and_one_name),
-    (sql_token_reused, assigning.test_each_token_is_higher_than_any_before),
+    (sql_token_reused, finishing.test_a_token_is_dead_after_hand_back),
     (sql_holders_not_looked_at, partial(unique.check_the_next_one_is_a_job, form=unique.DONE, end=unique.expire)),
     (sql_holders_not_looked_at, partial(unique.check_the_next_one_is_a_job, form=unique.DONE, end=unique.ask_to_stop)),
     (sql_purged_ids_stay, partial(pushing.check_it_can_be_pushed_again, how=pushing.purge)),

@@ -78,6 +78,12 @@ def any_move(patch: Patch) -> None:
     patch.setattr(composed, "Heard", lambda _n: b"")
 
 
+def nothing_expected(patch: Patch) -> None:
+    """On SQL a note that must not be there is refused by its key, too."""
+    without(sql_notes, expects=())(patch)
+    patch.setattr(sql_notes, "ABSENT", -1)
+
+
 def telling(found: Any) -> Any:
     """The rule of what is news, without jobs that wait for their keys again."""
     return lambda *job, flow: job[-1] is not JobState.WAITING and found(*job, flow=flow)
@@ -86,7 +92,7 @@ def telling(found: Any) -> Any:
 RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "1: the end of a job is news": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
         "memory": replaced(table, "tells", lambda _id, was, _to, flow: was is None and flow),
-        "sqlite": replaced(changes, "MEMBER", "?"),
+        "sqlite": replaced(changes, "tells", lambda *_, **_more: False),
         "redis": in_lua("change", "if of_flow(r.id, r.pack) and", "if false and"),
     }),
     "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
@@ -123,13 +129,13 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "limits 2: an end is news for who lets in": (
         led(gates.test_it_waits_until_it_is_let_in_and_frees_its_key_at_its_end), {
             "memory": replaced(table, "gate_tells", lambda *_: False),
-            "sqlite": replaced(changes, "GATED", 1_000),
+            "sqlite": replaced(changes, "gate_tells", lambda *_: False),
             "redis": in_lua("change", "if r.pack[11] and (", "if false and ("),
         }),
     "limits 4: a late copy of a step lets nobody in": (
         gates.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {
             "memory": without(memory_notes, expects=()),
-            "sqlite": without(sql_notes, expects=()),
+            "sqlite": nothing_expected,
             "redis": in_lua("noting", "(row and row[1] or 0) ~= one[3]", "false"),
         }),
     "notes: of two who make a note, one is heard": (

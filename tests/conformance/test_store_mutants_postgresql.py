@@ -10,6 +10,7 @@ import pytest
 import test_store_concurrent as concurrent
 import test_store_finish as finishing
 import test_store_races as races
+import test_store_races_moving as moving
 import test_store_shelves as shelves
 import test_store_take as taking
 import test_store_terms as terms
@@ -23,10 +24,12 @@ from sqlmutants import (
     edit,
     later_at_once,
     leader_looks_once,
+    locked_once,
     look_then_act,
     match_by_id_only,
     no_epoch_check,
     not_known_is_handed_back,
+    read_before_the_lock,
     the_ended_session_takes,
 )
 from storeplaces import postgresql_place, rigs
@@ -44,7 +47,7 @@ edited = partial(edit, postgresql_dialect())
 
 def shelf_not_compared(patch: Patch) -> None:
     """Any job that waits for a node that knows it is given."""
-    edited("changes.rows_shelved", "due_ms = $1", "due_ms >= 0 * $1::bigint", patch)
+    edited("leader.choose", "line = $1", "left(line, 7) = left($1::text, 7)", patch)
 
 
 def fence_read_without_a_lock(patch: Patch) -> None:
@@ -87,12 +90,13 @@ def queues_not_locked(patch: Patch) -> None:
 
 def token_reused(patch: Patch) -> None:
     """A job that was handed back gets its old token again."""
-    edited("leader.claim_n", "seq = t.seq", "seq = coalesce(j.seq, t.seq)", patch)
+    edited("leader.hold", "t.hand,", "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), t.hand),",
+           patch)
 
 
 def tokens_not_drawn_in_the_jobs_order(patch: Patch) -> None:
     """Tokens come as the rows come."""
-    edited("leader.choose", "FROM chosen", "FROM (SELECT * FROM chosen ORDER BY n DESC) AS reversed", patch)
+    edited("leader.choose", "ORDER BY w.place, w.pack", "ORDER BY w.pack DESC", patch)
 
 
 def keys_looked_at_before(patch: Patch) -> None:
@@ -108,7 +112,7 @@ def keys_looked_at_before(patch: Patch) -> None:
 
 def finish_without_a_lock(patch: Patch) -> None:
     """Rows are read, and written later."""
-    edited("changes.rows_by_n", "FOR UPDATE", "", patch)
+    edited("finding.lock_hands", "FOR UPDATE", "", patch)
 
 
 def batch_completed_whoever_runs_it(patch: Patch) -> None:
@@ -118,7 +122,22 @@ def batch_completed_whoever_runs_it(patch: Patch) -> None:
 
 def batch_waits_for_the_rest(patch: Patch) -> None:
     """Who has completed some waits for the others."""
-    edited("changes.rows_free", "FOR UPDATE SKIP LOCKED", "FOR UPDATE", patch)
+    edited("finding.try_hands", "FOR UPDATE SKIP LOCKED", "FOR UPDATE", patch)
+
+
+def flagged_hand_stays_plain(patch: Patch) -> None:
+    """A flag is set in `lives` alone."""
+    edited("changes.not_plain", "plain = 0", "plain = 1", patch)
+
+
+def hand_plain_whatever_was_lived(patch: Patch) -> None:
+    """An assign does not look into `lives`."""
+    edited("leader.hold", "ELSE 0", "ELSE t.plain", patch)
+
+
+def rescue_without_a_lock(patch: Patch) -> None:
+    """The hands of a session that ends are read, and released later."""
+    edited("finding.lock_hands_of", "FOR UPDATE", "", patch)
 
 
 def depth_not_serialised(patch: Patch) -> None:
@@ -147,6 +166,13 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (batch_completed_whoever_runs_it,
      finishing.test_a_large_batch_of_a_session_that_is_over_counts_for_who_runs_its_jobs),
     (batch_waits_for_the_rest, concurrent.check_a_large_batch_holds_nothing_while_it_waits_for_a_job),
+    (locked_once, moving.check_who_waited_for_a_job_has_locked_it),
+    (read_before_the_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
+    (finish_without_a_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
+    (rescue_without_a_lock, moving.check_a_rescue_that_waited_sees_the_request_to_stop),
+    (flagged_hand_stays_plain, moving.check_a_finish_that_waited_rings_who_awaits),
+    (flagged_hand_stays_plain, moving.check_a_finish_that_waited_keeps_the_flag_for_notes),
+    (hand_plain_whatever_was_lived, moving.check_a_job_that_was_awaited_in_its_line_rings),
     (keys_looked_at_before, concurrent.check_a_push_waits_for_the_key_that_another_is_taking),
     (keys_looked_at_before, unique.check_it_is_held_for_its_period),
     (rung_before_the_commit, concurrent.check_a_leader_that_begins_to_wait_within_a_push_is_rung),

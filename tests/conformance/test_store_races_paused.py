@@ -93,8 +93,8 @@ def test_a_mark_is_kept_or_refused(rig: Rig, monkeypatch: pytest.MonkeyPatch):
         taker.start()
         taker.join(HELD_S)  # it waits for the row, or it is through
 
-    paused = pause(monkeypatch, "changes.rows_by_n", meanwhile)
+    paused = pause(monkeypatch, "finding.hands", meanwhile)
     refused = rig.store.mark_started(session, [early])
     taker.join(WAIT_S)
-    assert (paused, rig.state("a")) == (["changes.rows_by_n"], JobState.RUNNING)
+    assert (paused, rig.state("a")) == (["finding.hands"], JobState.RUNNING)
     assert (refused == (early,)) == (rig.record("a").started_ms is None)

@@ -47,8 +47,8 @@ def in_sql(name: str, old: str, new: str) -> Callable[[str, Patch], None]:
 
 def ready_jobs_are_passed_by(kind: str, patch: Patch) -> None:
     """No job of the queue is looked for."""
-    old = {"postgresql": "state = 1 AND losses < 2", "mariadb": "j.phase = 1"}[kind]
-    edit(DIALECTS[kind](), "standing.room", old, "1 = 0", patch)
+    line = {"postgresql": "line = $3::text", "mariadb": "line = ?3"}[kind]
+    edit(DIALECTS[kind](), "standing.room", line, f"1 = 0 AND {line}", patch)
 
 
 def never_silent(_kind: str, patch: Patch) -> None:

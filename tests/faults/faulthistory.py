@@ -6,6 +6,8 @@ import sqlite3
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from sqlrows import JOBS
+
 READY, ASSIGNED, RUNNING, COMPLETED, FAILED, CANCELLED = 1, 2, 3, 4, 5, 6
 TERMINAL = (COMPLETED, FAILED, CANCELLED)
 LOSSES_MAX = 3
@@ -87,17 +89,18 @@ class StoreFile:
 
     def rows(self):
         """Every job by its id."""
-        sql = "SELECT id, state, attempts, losses, epoch, seq, error FROM callboard_jobs"
+        sql = f"SELECT id, state, attempts, losses, epoch, seq, error FROM {JOBS}"  # noqa: S608 - ours
         return {row[0]: Row(*row[:4], None if row[4] is None else (row[4], row[5]), row[6] or b"")
                 for row in self._db.execute(sql)}
 
     def unfinished(self):
         """Jobs that have not ended."""
-        return self._db.execute("SELECT count(*) FROM callboard_jobs WHERE state < 4").fetchone()[0]
+        sql = "SELECT (SELECT count(*) FROM callboard_packs) - (SELECT count(*) FROM callboard_ends)"
+        return self._db.execute(sql).fetchone()[0]
 
     def states(self):
         """How many jobs are in each state."""
-        return dict(self._db.execute("SELECT state, count(*) FROM callboard_jobs GROUP BY state"))
+        return dict(self._db.execute(f"SELECT state, count(*) FROM {JOBS} GROUP BY state"))  # noqa: S608 - ours
 
     def counters(self):
         """(completed, failed) as the store counts them, the queues together."""
@@ -129,7 +132,7 @@ class StoreFile:
         """What the open session of a dead or stopped process holds, in one snapshot."""
         self._db.execute("BEGIN")
         session = self.session_of(process.pid)
-        sql = "SELECT state, id, epoch, seq, started_ms FROM callboard_jobs WHERE session = ? AND state IN (2, 3)"
+        sql = f"SELECT state, id, epoch, seq, started_ms FROM {JOBS} WHERE session = ?"  # noqa: S608 - ours
         held = self._db.execute(sql, (session,)).fetchall()
         self._db.execute("COMMIT")
         running, assigned = ({row[1]: row[2:4] for row in held if row[0] == state} for state in (RUNNING, ASSIGNED))

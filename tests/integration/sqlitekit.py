@@ -8,6 +8,8 @@ import sys
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING
 
+from sqlrows import JOBS, MISPLACED
+
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import SqlStoreOptions, open_sqlite
 from callboard.core.records import (
@@ -119,7 +121,8 @@ def check_counters(path: Path | str) -> None:
         rows: dict[tuple[str, int], int] = {
             (queue, state): count
             for queue, state, count in connection.execute(
-                "SELECT queue, state, count(*) FROM callboard_jobs GROUP BY queue, state")}
+                f"SELECT queue, state, count(*) FROM {JOBS} GROUP BY queue, state")}  # noqa: S608 - ours
+        assert connection.execute(MISPLACED).fetchall() == []
         for (queue,) in connection.execute("SELECT queue FROM callboard_queues").fetchall():
             for column, states in STATES.items():
                 (counted,) = connection.execute(
@@ -128,4 +131,4 @@ def check_counters(path: Path | str) -> None:
         held = {(session, queue): count for session, queue, count in connection.execute(
             "SELECT session, queue, held FROM callboard_held WHERE held <> 0")}
         assert held == {(session, queue): count for session, queue, count in connection.execute(
-            "SELECT session, queue, count(*) FROM callboard_jobs WHERE state IN (2, 3) GROUP BY session, queue")}
+            "SELECT session, queue, count(*) FROM callboard_hands GROUP BY session, queue")}

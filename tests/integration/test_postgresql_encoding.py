@@ -48,8 +48,8 @@ def test_a_text_that_is_not_utf8_fails_alone(url):
     with closing(opened(url)) as store:
         store.push([NewJob(name, "app.work", "q", b"\x80") for name in ("a", "b", "c", "d")])
         with psycopg.connect(url, client_encoding="SQL_ASCII", autocommit=True) as connection:
-            connection.execute(r"UPDATE callboard_jobs SET name = E'A\377' WHERE id = 'b'")
-            connection.execute(r"UPDATE callboard_jobs SET id = E'A\377' WHERE id = 'c'")
+            connection.execute(r"UPDATE callboard_packs SET name = E'A\377' WHERE id = 'b'")
+            connection.execute(r"UPDATE callboard_packs SET id = E'A\377' WHERE id = 'c'")
         epoch, session = store.begin_term(claim()), node_of(store)
         assert [one.id for one in store.assign(epoch, plan(session, 2), session).taken] == ["a"]
         store.assign(epoch, plan(session, 2))
@@ -59,7 +59,7 @@ def test_a_text_that_is_not_utf8_fails_alone(url):
         assert store.forget_failed([r"A\xff"]) == 1
 
 
-def test_what_the_database_has_no_character_for_is_refused_or_escaped(url):
+def test_what_the_database_has_no_character_for_is_refused_in_a_key_and_kept_in_progress(url):
     with closing(opened(url)) as store:
         if "latin1" in url:
             with pytest.raises(InvalidArgument, match="no equivalent"):
@@ -69,4 +69,4 @@ def test_what_the_database_has_no_character_for_is_refused_or_escaped(url):
         store.assign(epoch, plan(session, 1))
         (taken,) = store.take(session, ("q",))
         store.report_progress(session, [Progress(Held(taken.ref, taken.id, taken.token), 0.5, "日本")])
-        assert store.job("a").progress.message == (r"\u65e5\u672c" if "latin1" in url else "日本")
+        assert store.job("a").progress.message == "日本"

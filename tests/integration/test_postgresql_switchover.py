@@ -13,7 +13,7 @@ from callboard.backends.store.sql import migrate_tables
 from callboard.core.errors import StoreError
 from callboard.core.records import JobState, NewJob
 
-SEQUENCES = "callboard_jobs_n", "callboard_tokens", "callboard_sessions_session_seq"
+SEQUENCES = "callboard_packs_n", "callboard_hands_n", "callboard_sessions_session_seq"
 
 
 def job(job_id: str, **options: object) -> NewJob:
@@ -108,7 +108,7 @@ def test_with_the_replication_of_the_server_itself():
         store.push([job(f"later-{number}") for number in range(5)])
         copied = "SELECT count(*) FROM pg_subscription_rel WHERE srsubstate <> 'r'"
         eventually(lambda: edit(replica, copied) == [(0,)], WAIT_S, "all tables are there")
-        eventually(lambda: edit(replica, "SELECT count(*) FROM callboard_jobs") == [(10,)], WAIT_S, "all jobs, too")
+        eventually(lambda: edit(replica, "SELECT count(*) FROM callboard_packs") == [(10,)], WAIT_S, "all jobs, too")
         store.close()
         edit(replica, "ALTER SUBSCRIPTION jobs DISABLE", "ALTER SUBSCRIPTION jobs SET (slot_name = NONE)",
              "DROP SUBSCRIPTION jobs")

@@ -83,9 +83,9 @@ def test_an_idle_connection_has_its_time_anew(store):
 def test_a_connection_that_is_cut_in_a_transaction_leaves_nothing(url, store):
     def act():
         with store._act() as tx:
-            tx.run("operator.last_n").fetchone()
+            tx.run("operator.last_pack").fetchone()
             cut(url)
-            tx.run("operator.last_n")
+            tx.run("operator.last_pack")
 
     with pytest.raises(StoreUnavailable, match=r"ended this connection|reached"):
         act()
@@ -335,7 +335,7 @@ def test_a_transaction_that_stays_open_for_long_is_warned_of_once(url, store, mo
     with psycopg.connect(url, application_name="a report") as other:
         pid = other.info.backend_pid
         other.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")
-        other.execute("SELECT count(*) FROM callboard_jobs")
+        other.execute("SELECT count(*) FROM callboard_packs")
         for _ in range(3):
             store.prune(epoch, 10)
     (warning,) = [record.getMessage() for record in caplog.records if "has been open" in record.getMessage()]
@@ -345,9 +345,9 @@ def test_a_transaction_that_stays_open_for_long_is_warned_of_once(url, store, mo
 def test_dead_rows_that_pile_up_are_warned_of(url, store, monkeypatch, caplog):
     monkeypatch.setattr(upkeep, "DEAD_MAX", 10)
     epoch = lead(store)
-    edit(url, "ALTER TABLE callboard_jobs SET (autovacuum_enabled = off)")
+    edit(url, "ALTER TABLE callboard_waits SET (autovacuum_enabled = off)")
     store.push([job(f"a{part}") for part in range(20)])
-    edit(url, *["UPDATE callboard_jobs SET rank = rank + 1"] * 3)
+    edit(url, *["UPDATE callboard_waits SET place = place + 1"] * 3)
 
     def warned():
         monkeypatch.setattr(upkeep, "EVERY_S", 0.0)
@@ -360,7 +360,7 @@ def test_dead_rows_that_pile_up_are_warned_of(url, store, monkeypatch, caplog):
 # What is not as it was ------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("statement", ["DELETE FROM callboard_store", "DROP TABLE callboard_jobs",
+@pytest.mark.parametrize("statement", ["DELETE FROM callboard_store", "DROP TABLE callboard_packs",
                                        "UPDATE callboard_store SET store_id = 'another'"])
 def test_an_emptied_or_other_store_is_noticed(url, store, statement):
     lead(store)

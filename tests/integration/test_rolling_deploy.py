@@ -66,8 +66,8 @@ def say(place, monkeypatch, capsys):
 def migrate_to_a_version_to_come(place: Place) -> None:
     """A newer callboard has added columns: nodes of this one live with that, and start with it."""
     with closing(sqlite3.connect(place.folder / "callboard.db", isolation_level=None, timeout=20.0)) as connection:
-        for table in ("callboard_jobs", "callboard_sessions", "callboard_queues", "callboard_notes"):
-            connection.execute(f"ALTER TABLE {table} ADD COLUMN from_later INTEGER NOT NULL DEFAULT 7")
+        for table in ("packs", "waits", "hands", "ends", "lives", "sessions", "queues", "notes"):
+            connection.execute(f"ALTER TABLE callboard_{table} ADD COLUMN from_later INTEGER NOT NULL DEFAULT 7")
         connection.execute("UPDATE callboard_schema SET version_num = '9999'")
 
 

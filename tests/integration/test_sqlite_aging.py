@@ -58,7 +58,7 @@ def test_a_new_setting_ranks_what_waits_anew(store, clock, monkeypatch):
     store.push([job(f"high-{number}", priority=5) for number in range(4)])
     store.push([job("other", queue="other")])
     store.push([job("delayed", priority=5, delay_s=1)])
-    assert store.set_aging("q", 0) == 6
+    assert store.set_aging("q", 0) == 5, "the delayed one gets its rank when it is due"
     clock.now += 1
     store.promote_due(lead(store), 10)
     assert order(store, 10) == ["first", "high-0", "high-1", "high-2", "high-3", "delayed"]

@@ -12,8 +12,9 @@ from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 
 PACKAGE = files("callboard.backends.store.sql")
 STATEMENTS = sqlite_dialect().statements
-RARE = {"operator.scan_page", "aging.waiting_after", "aging.last_n"}
+RARE = {"operator.scan_ends", "operator.scan_waits", "aging.ready_after"}
 """Walk over all rows, in order, from one place on: operators' statements."""
+LARGE = re.compile(r"callboard_(packs|waits|hands|ends|lives|notes|keys)")
 
 
 @pytest.fixture(scope="module")
@@ -24,13 +25,25 @@ def connection(tmp_path_factory):
         yield connection
 
 
-def test_no_statement_scans_all_jobs(connection):
+def steps(connection, statement: str) -> list[str]:
+    return [row[3] for row in connection.execute(f"EXPLAIN QUERY PLAN {statement}", (1,) * statement_values(statement))]
+
+
+def test_no_statement_reads_a_whole_table(connection):
+    """Each is searched by the first columns of one of its own indexes; a scan is of a list, or of what was selected."""
+    wrong = {}
     for name, text in STATEMENTS.items():
-        plan = [row[3] for row in connection.execute(f"EXPLAIN QUERY PLAN {text}", (1,) * statement_values(text))]
-        scans = [step for step in plan if re.search(r"SCAN (callboard_jobs|j|o)\b(?! USING (COVERING )?INDEX)", step)]
-        assert not scans or name in RARE, (name, plan)
-        long = [step for step in plan if re.search(r"SCAN \w+ USING .*INDEX callboard_jobs_(ready|delayed|over)", step)]
-        assert not long or name.startswith("operator."), (name, plan)
+        plan = steps(connection, text)
+        selected = {step.split()[1] for step in plan if step.startswith(("CO-ROUTINE", "MATERIALIZE"))}
+        large = {*re.findall(rf"{LARGE.pattern} ([a-z])\b", text)}
+        names = {alias for _, alias in large} - selected
+        for step in plan:
+            verb, what, *_ = *step.split(), ""
+            walks = name not in RARE and re.search(r"\((pack|rowid)[<>]", step)
+            if (what in names or LARGE.fullmatch(what)) and (verb == "SCAN" or "AUTOMATIC" in step or walks):
+                wrong[name] = plan
+    # The first walks over what a push has just written, the second is for damaged rows.
+    assert wrong.keys() == {"producer.inserted_since", "damaged.free_keys"}, wrong
 
 
 def statement_values(statement: str) -> int:
@@ -38,7 +51,11 @@ def statement_values(statement: str) -> int:
     return max(numbered) if numbered else statement.count("?")
 
 
-def test_a_sort_of_ready_jobs_is_the_indexes_order(connection):
-    statement = STATEMENTS["leader.next_jobs"]
-    plan = [row[3] for row in connection.execute(f"EXPLAIN QUERY PLAN {statement}", ("q", 10, 0))]
-    assert plan == ["SEARCH callboard_jobs USING INDEX callboard_jobs_ready (queue=?)"]
+@pytest.mark.parametrize("name", ["leader.choose", "leader.due", "board.front", "board.lines_after", "prune.carrying"])
+def test_the_order_of_jobs_is_the_indexes(connection, name):
+    """What is sorted is no more than what was selected up to the limit."""
+    statement = STATEMENTS[name]
+    sorts = [row for row in connection.execute(f"EXPLAIN QUERY PLAN {statement}", (1,) * statement_values(statement))
+             if "TEMP B-TREE" in row[3]]
+    selects_first = steps(connection, statement)[0].startswith(("CO-ROUTINE", "MATERIALIZE"))
+    assert [row for row in sorts if row[1] or not selects_first] == []

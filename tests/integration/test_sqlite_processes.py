@@ -77,7 +77,7 @@ def test_kill_9_of_a_pusher_loses_nothing_acknowledged(path):
         possible |= acknowledged(name, [*numbers, numbers[-1] + 1])
     with closing(sqlite3.connect(path)) as connection:
         assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
-        ids = {job_id for (job_id,) in connection.execute("SELECT id FROM callboard_jobs")}
+        ids = {job_id for (job_id,) in connection.execute("SELECT id FROM callboard_packs")}
     assert sure <= ids, "an acknowledged push is missing"
     assert ids <= possible
     check_counters(path)
@@ -125,7 +125,7 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import open_sqlite
 store = open_sqlite(sys.argv[1], clock=SystemClock())
 with store._database.write() as (connection, row):
-    connection.execute("DELETE FROM callboard_jobs")
+    connection.execute("DELETE FROM callboard_packs")
     print("deleted", flush=True)
     sys.stdin.readline()
 """

@@ -76,7 +76,7 @@ def test_the_variable_names_them(tmp_path, monkeypatch):
     queue = callboard.driver("database")
     assert queue.url == f"sqlite:///{tmp_path}/jobs.db?table=mail"
     assert queue.stats().total_jobs == 0
-    assert "mail_jobs" in names(queue.url)
+    assert "mail_packs" in names(queue.url)
     assert canonical_url(queue.url) == queue.url
 
 
@@ -92,7 +92,7 @@ def test_a_variable_that_is_empty_is_as_one_that_is_not_set(tmp_path, monkeypatc
     monkeypatch.setenv("QUEUE_DATABASE_TABLE", "")
     monkeypatch.setenv("QUEUE_DATABASE_CONNECTION", f"sqlite:///{tmp_path}/jobs.db")
     queue = callboard.driver("database")
-    assert "callboard_jobs" in names(queue.url)
+    assert "callboard_packs" in names(queue.url)
     queue.close()
 
 

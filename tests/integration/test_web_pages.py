@@ -93,7 +93,8 @@ def test_absurd_numbers_in_rows_hide_no_page(tmp_path, number):
     board = Board(f"sqlite:///{tmp_path}/jobs.db")
     queries = fill(board.client.store)
     with closing(sqlite3.connect(tmp_path / "jobs.db")) as db:
-        db.execute("UPDATE callboard_jobs SET pushed_ms = ?1, finished_ms = ?1, expires_ms = ?1", (number,))
+        db.execute("UPDATE callboard_packs SET pushed_ms = ?1, expires_ms = ?1", (number,))
+        db.execute("UPDATE callboard_ends SET finished_ms = ?1", (number,))
         db.execute("UPDATE callboard_queues SET ready = ?1, failed = ?1", (number,))
         db.commit()
     for path in PAGES:

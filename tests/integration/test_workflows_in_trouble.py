@@ -121,7 +121,7 @@ def test_a_job_is_no_larger_for_what_comes_after_it(here, jobs):
         flow = here.queue.push(chain(*[layer] * layers))
         here.queue.result(flow, DEADLINE_S)
         with sqlite3.connect(here.place.folder / "callboard.db") as store:
-            ((size,),) = store.execute("SELECT max(length(body)) FROM callboard_jobs WHERE id LIKE ?", [f"{flow}~%"])
+            ((size,),) = store.execute("SELECT max(length(bodies)) FROM callboard_packs WHERE id LIKE ?", [f"{flow}~%"])
         return size
 
     assert largest(40) == largest(2)

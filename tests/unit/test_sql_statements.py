@@ -13,23 +13,20 @@ from callboard.core.errors import InvalidArgument
 
 PACKAGES = files("callboard.backends.store.sql"), files("callboard.backends.cluster")
 DIALECTS = {"sqlite": sqlite_dialect, "postgresql": postgresql_dialect, "mariadb": mariadb_dialect}
-GIVES = {"leader.claim_jobs", "leader.claim_n", "leader.claim_alone", "leader.claim_numbers"}
-GIVEN = {"leader.claimed"}
-COMPLETED = {"changes.complete_held", "changes.rows_free"}
+COMPLETED = {"changes.complete_held"}
 FOLDED = {"prune.caller_counts", "prune.drop_caller_counts"}
 POLLED = {"bells.rung", "bells.wait", "bells.drop_old", "bells.drop_all", "bells.woken"}
 WATCHED = {"bells.watch"}
-MANY = {"producer.insert_rows"}
+MANY = {"producer.insert_rows", "producer.inserted_since"}
 KEPT_UP = {"prune.fold_counts", "prune.upkeep"}
 ORDERS = {"standing.heard", "standing.clear", "standing.leave", "standing.lock", "standing.room", "standing.give"}
 SAID = {"standing.tell"}
-READ = {"standing.given", "standing.last_token"}
+READ = {"standing.given", "standing.last_hand"}
 LACKS = {
-    "sqlite": {"bells.wake", "bells.missed", "bells.ring", "store.add_caller_counts",
-               "leader.choose", *GIVES, *GIVEN, *POLLED, *WATCHED, *FOLDED, *KEPT_UP,
-               *COMPLETED, *ORDERS, *SAID, *READ},
-    "postgresql": {"store.set_anchor", "store.claim", "leader.claim", *MANY, *GIVEN, *POLLED, *FOLDED, *READ},
-    "mariadb": {"store.set_anchor", "store.claim", *MANY, *WATCHED, *GIVES, *KEPT_UP, *COMPLETED, *SAID},
+    "sqlite": {"bells.wake", "bells.missed", "bells.ring", "store.add_caller_counts", *POLLED, *WATCHED, *FOLDED,
+               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ},
+    "postgresql": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *POLLED, *FOLDED, *READ},
+    "mariadb": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *WATCHED, *KEPT_UP, *COMPLETED, *SAID},
 }
 """Statements that only others need."""
 

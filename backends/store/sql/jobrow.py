@@ -104,13 +104,21 @@ class JobRow(NamedTuple):
         """When it expires if it waits then: its failed() never does."""
         return self.expires_ms if self.step == Step.HANDLE else None
 
+    @property
+    def life(self) -> tuple[object, ...]:
+        """The columns that `lives` keeps."""
+        return self[_LIFE:]
+
+    @property
+    def last_run(self) -> tuple[object, ...]:
+        """Those of them that `ends` keeps, too."""
+        return self[_LAST_RUN:]
+
     def expired(self, now_ms: int) -> bool:
         """Whether it must not be assigned any more."""
         return self.expiring_ms is not None and self.expiring_ms <= now_ms
 
 
 WIDTH: Final = len(JobRow._fields)
-LIFE: Final = slice(JobRow._fields.index("attempts"), None)
-"""Of a row: what `lives` keeps."""
-LAST_RUN: Final = slice(JobRow._fields.index("epoch"), None)
-"""And what `ends` does."""
+_LIFE: Final = JobRow._fields.index("attempts")
+_LAST_RUN: Final = JobRow._fields.index("epoch")

@@ -34,9 +34,10 @@ GROUP BY p.queue
 -- name: flows
 SELECT id FROM callboard_notes {by callboard_notes_line} WHERE kind = 'plan' LIMIT ?
 
+-- `nullif` leads to no index: that of pack is the way.
 -- name: ended_flows
 SELECT finished_ms, pack FROM callboard_ends
-WHERE {part named} AND state + 0 = ?2 ORDER BY finished_ms + 0 DESC, pack DESC
+WHERE {part named} AND nullif(state, 0) = ?2 ORDER BY finished_ms + 0 DESC, pack DESC
 
 -- name: front
 SELECT p.id, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate FROM callboard_waits w

@@ -2,7 +2,7 @@
 -- name: free_keys
 DELETE FROM callboard_keys WHERE id = (SELECT id FROM callboard_packs WHERE pack = ?1)
     OR (unique_key = (SELECT unique_key FROM callboard_packs WHERE pack = ?1)
-        AND NOT EXISTS (SELECT 1 FROM callboard_packs p WHERE p.id = callboard_keys.id))
+        AND (SELECT min(p.at) FROM callboard_packs p WHERE p.id = callboard_keys.id) IS NULL)
 
 -- name: mend
 UPDATE callboard_packs SET id = ?, name = ?, options = ? WHERE pack = ?

@@ -53,10 +53,10 @@ SELECT coalesce(
         WHERE state = 6 ORDER BY finished_ms DESC, pack DESC LIMIT 1),
     0)
 
--- How many of these completed or were cancelled, and what they carry. `state + 0` leads to no other index.
+-- How many of these completed or were cancelled, and what they carry. `nullif` leads to no other index.
 -- name: sample
 SELECT count(*), coalesce(sum(length(p.bodies)), 0) FROM callboard_ends e {beside callboard_packs p pack = e.pack}
-WHERE e.pack {ints ?} AND e.state + 0 IN (4, 6)
+WHERE e.pack {ints ?} AND nullif(e.state, 0) IN (4, 6)
 
 -- Behind a place in their order.
 -- name: carrying

@@ -31,8 +31,8 @@ WHERE p.session = ?1::bigint AND p.pool = ?2::text
     AND NOT EXISTS (SELECT 1 FROM callboard_hands WHERE session = ?1::bigint AND alone = 1)
     AND (SELECT min(place) FROM callboard_waits WHERE line = ?3::text) IS NULL
     AND NOT EXISTS (
-        SELECT 1 FROM callboard_waits w WHERE w.line >= '/alone ' AND w.line < '/alone!'
-            AND (SELECT paused FROM callboard_queues q WHERE q.queue = substr(w.line, length('/alone ') + 1)) = 0)
+        SELECT 1 FROM callboard_waits w {beside callboard_queues q queue = substr(w.line, length('/alone ') + 1)}
+        WHERE w.line >= '/alone ' AND w.line < '/alone!' AND q.paused = 0)
 
 -- name: give
 INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, jobs, has,
