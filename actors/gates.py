@@ -66,7 +66,8 @@ class Gating:
             self._gates = Gates(store.gates(epoch))  # anew also for new numbers of a key
         gates, self._gates = self._gates, None  # should this fail, nobody knows what was done
         rows = self._rows(one.job_id for one in news)
-        waiting = [one for one in news if one.state is JobState.DELAYED]
+        # With what they were told of their keys: that is heard only of those who hold them.
+        waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
         if steps := _heard(gates, rows, waiting, now_ms):  # first by itself: who begins again just now keeps its keys
             return self._carry_out(gates, epoch, waiting, steps, now_ms), True
         steps = _heard(gates, rows, news, now_ms)

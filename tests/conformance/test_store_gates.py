@@ -200,6 +200,18 @@ def test_a_key_waits_as_long_as_it_was_told_also_for_the_next_leader(rig: Rig, l
     assert other.settle() == 1
 
 
+def test_a_key_waits_also_where_the_job_that_was_told_so_gives_it_back(rig: Rig, leader: Leader):
+    rig.store.push(limited("a", "b"))
+    leader.settle()
+    session = rig.node()
+    found = rig.run_one(session)
+    rig.store.throttle("a", 30.0)
+    rig.succeed(session, found, OutcomeKind.SNOOZED, delay_s=30.0)
+    assert leader.settle() == 0
+    rig.clock.advance(31)
+    assert leader.settle() == 1
+
+
 def step_of(rig: Rig, job_id: str, *step) -> GateStep:
     """A step that is decided by where the job is now."""
     found = rig.record(job_id)

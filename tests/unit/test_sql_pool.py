@@ -125,7 +125,7 @@ def test_what_nobody_has_needed_for_a_while_is_closed_but_one(pool, made, monkey
             lent = [pool.borrow()[0] for _ in range(count)]
             for one in reversed(lent):
                 pool.give_back(one, sound=True)
-        now_s[0] += pools.REST_S
+        now_s[0] += pools.REST_S + 0.001  # a sum of floats may fall short
         pool.give_back(pool.borrow()[0], sound=True)
         return [one.open for one in made].count(True)
 

@@ -96,6 +96,8 @@ class Checks:
         queues = {one.queue for one in plan.assignments} | {one.job.queue for one in plan.isolated}
         self.need("a" not in queues or not closes_s + 0.002 < self.world.now < opens_s - 0.002,
                   "{} gives out jobs of a closed queue", node)
+        self.need(self.world.now >= opens_s or all(order.queue != "a" for order in plan.standing),
+                  "{} leaves an order that may outlast its queue's hours", node)
 
     def trusts(self, node: str, term: Term, until_s: float, lease: Lease) -> None:
         """A node will act as leader until then (world's time), whatever it hears or does not hear meanwhile."""
