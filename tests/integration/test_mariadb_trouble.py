@@ -19,7 +19,7 @@ from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb.connection import IDLE_TRANSACTION_S, LOCK_WAIT_S, READ_TIMEOUT_S
 from callboard.core.errors import ClusterUnavailable, PushOutcomeUnknown, StoreUnavailable
-from callboard.core.records import JobState
+from callboard.core.records import Held, JobState, Outcome, OutcomeKind
 
 WAIT_S = 30.0
 
@@ -264,6 +264,17 @@ def test_a_batch_of_many_messages_is_one_push(store):
     taken = store.take(session, ["q"])
     assert [one.id for one in taken] == [one.id for one in jobs]
     assert all(one.body == body for one in taken)
+
+
+def test_results_of_any_length_are_kept_whole_in_one_finish(store):
+    """As rows of a table that VALUES makes, the server would cut those of more than 64 KiB without a word."""
+    results = [b"\x01", b"", b"\xff" * 300, b"\xfe" * 70_000, b"\x00 ", *[b"\xfd" * 700_000] * 3, b"\x02"]
+    epoch, session = store.begin_term(claim()), node_of(store)
+    store.push([job(f"{number}") for number in range(len(results))])
+    store.assign(epoch, plan(session, len(results)))
+    store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED, result=result)
+                           for one, result in zip(store.take(session, ["q"]), results, strict=True)])
+    assert [store.job(f"{number}").result for number in range(len(results))] == results
 
 
 def test_a_batch_of_many_messages_that_is_cut_off_leaves_nothing(url: str):

@@ -11,7 +11,7 @@ from kit import eventually
 from mariadbkit import asked, connect, database, job
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import Session
-from storesteps import claim, node_of, plan
+from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb
 from callboard.core.errors import InvalidArgument, QueueFull
@@ -142,6 +142,22 @@ def test_an_id_that_was_purged_and_the_key_of_an_expired_job_are_free(url, store
     caller.commit()
     caller.close()
     assert store.job("b").state is JobState.READY
+
+
+def test_a_purged_id_that_the_caller_still_sees_keeps_nobody_waiting(url, store):
+    """To delete what its snapshot shows would lock the gaps into which others' jobs end."""
+    epoch, session = store.begin_term(claim()), node_of(store)
+    store.push([job("runs"), job("a", "purged")])
+    store.purge("purged")
+    caller = ByDriver(url)
+    with caller.raw.cursor() as cursor:
+        cursor.execute("SELECT * FROM callboard_packs")  # its snapshot, at REPEATABLE READ
+    with closing(caller):
+        assert store.push([job("a")], connection=caller.given).new == 1
+        store.assign(epoch, plan(session, 1))
+        assert finish_all(store, session, store.take(session, ["q"])).applied == 1
+        caller.commit()
+    assert store.job("a").state is JobState.READY
 
 
 def test_a_key_is_kept_from_others_until_the_end(url, store):

@@ -65,11 +65,6 @@ def test_rows_of_an_insert_are_one_statement():
         "INSERT INTO t (a, b)\nVALUES ('x', 1 < 0),('y', -2 < 0)\nON DUPLICATE KEY UPDATE b = b + VALUES(b)"]
 
 
-def test_so_are_rows_that_an_insert_selects_from():
-    insert = Statement("INSERT INTO t WITH c (a) AS (VALUES (?)) SELECT a FROM c")
-    assert insert.for_rows([(1,), (2,)], 1_000) == ["INSERT INTO t WITH c (a) AS (VALUES (1),(2)) SELECT a FROM c"]
-
-
 def test_other_statements_are_run_for_each_row():
     assert Statement("DELETE FROM t WHERE a = ?").for_rows([(1,), (2,)], 1_000) == [
         "DELETE FROM t WHERE a = 1", "DELETE FROM t WHERE a = 2"]

@@ -24,12 +24,3 @@ UPDATE callboard_packs {by PRIMARY} SET bodies = ? WHERE pack {ints ?}
 -- name: move
 INSERT INTO callboard_waits (line, place, pack, till, first) VALUES (?, ?, ?, 1, 0)
 ON DUPLICATE KEY UPDATE line = VALUES(line), place = VALUES(place)
-
--- One statement for all rows, too.
--- name: complete
-INSERT INTO callboard_ends (pack, first, jobs, state, finished_ms, epoch, hand, hand_place, outcome, node, assigned_ms,
-    taken_ms, started_ms, results_until_ms, results)
-WITH done (finished_ms, until_ms, result, pack) AS (VALUES (?, ?, ?, ?))
-SELECT h.pack, 0, 1, 4, done.finished_ms, h.epoch, h.hand, 0, 0, {part node}, h.assigned_ms, h.taken_ms, h.started_ms,
-    done.until_ms, done.result
-FROM done STRAIGHT_JOIN callboard_hands h {by PRIMARY} ON h.pack = done.pack
