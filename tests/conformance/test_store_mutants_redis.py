@@ -133,7 +133,8 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "a hand of another epoch": (
         in_lua("finish", " and hand[1] == EPOCHS[i]", ""), finishing.test_a_token_that_never_was_is_stale),
     "match by token only": (
-        in_lua("finish", " and hand[9] == run", ""), finishing.test_a_token_that_never_was_is_stale),
+        in_lua("finish", "plain_hand(hands[i], run)", "hands[i] and plain_hand(hands[i], read_hand(hands[i])[9])"),
+        finishing.test_a_token_that_never_was_is_stale),
     "no epoch check": (
         in_lua("base", "tonumber(STORE[3]) == epoch", "true"),
         partial(terms.test_an_epoch_from_the_future_is_refused, acts=["assign"])),
@@ -175,7 +176,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "no healing": (
         in_lua("take", "if A[3] then", "if false then"), taking.test_a_lost_reply_heals_itself),
     "forgets ids": (
-        in_lua("prune", " and r.finished < NOW - A[8]", ""), pushing.test_a_pruned_id_is_remembered),
+        in_lua("prune", " and over[3] < NOW - A[8]", ""), pushing.test_a_pruned_id_is_remembered),
     "holders of keys not looked at": (
         in_lua("keys", "return (not r or keeps_key(r)) and id or nil", "return id"),
         partial(unique.check_the_next_one_is_a_job, form=UniqueUntil.DONE, end=unique.ask_to_stop)),

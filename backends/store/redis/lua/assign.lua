@@ -73,23 +73,27 @@ local function hand_out_all(runs, session, pool, queue)
   local takes = session == TAKE_FOR
   local state, packs, ends, moved, lives = takes and RUNNING or ASSIGNED, read_runs(runs)
   local hands, moves = list_in(PUT, hands_key(session, state)), list_in(PUT, P .. 'moved')
-  local hand, where = {EPOCH, queue, pool, NOW, takes and NOW or 0, 0, 1, 1, '', 0}, {{0, 1, session, 0}}
-  local seen, plain, others = 0, 0, 0
+  local head = '\154' .. cmsgpack.pack(EPOCH, queue, pool, NOW, takes and NOW or 0, 0, 1, 1)  -- a list of 10
+  local where, heads, tails = '\145\148' .. cmsgpack.pack(0, 1, session), {}, {}  -- a list with a list of 4
+  local seen, plain, others, h, m = 0, 0, 0, #hands, #moves
   for i, run in ipairs(runs) do
     if takes and LEFT <= 0 then break end
-    local pack, number = read_pack(packs[i]), cut(run, 1, 14)
+    local pack, number = packs[i] and glance(packs[i]), cut(run, 1, 14)
     seen = i
     if pack and not (ends[i] or moved[i] or lives[i]) and pack[9] == 0 and pack[13] == '' and pack[4] == queue
       and pack[1] == tonumber(number) and cut(run, 15, 22) == WHOLE then
-      HAND, plain = HAND + 1, plain + 1
-      hand[9], hand[10], where[1][4] = run, keep_of(run, pack), HAND
-      local h, m = #hands, #moves
-      hands[h + 1], hands[h + 2], moves[m + 1], moves[m + 2] = exactly(HAND), cmsgpack.pack(hand), number, cmsgpack.pack(where)
+      local size, keep = #run, keep_of(run, pack)
+      heads[size] = heads[size] or head .. cut(cmsgpack.pack(run), 1, -size - 1)
+      tails[keep] = tails[keep] or cmsgpack.pack(keep)
+      HAND, plain, h, m = HAND + 1, plain + 1, h + 2, m + 2
+      hands[h - 1], hands[h] = exactly(HAND), heads[size] .. run .. tails[keep]
+      moves[m - 1], moves[m] = number, where .. packed_number(HAND)
       if takes then
         start(pack)
         LEFT = LEFT - show(run, EPOCH, HAND, packs[i], pack, false)
       end
-    elseif hand_out(job_from(run, packs[i], pack, ends[i], moved[i], lives[i], queue), queue, session, pool) then
+    elseif hand_out(job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue), queue, session,
+      pool) then
       others = others + 1
     end
   end

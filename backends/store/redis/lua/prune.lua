@@ -3,20 +3,43 @@
 --    finished ones stay at least so long, or false: an operator has all removed that finished until then}.
 if not A[10] and not leads(A[1], A[2]) then return stale() end
 local LIMIT, ids = A[3], 0  -- how many ids are known no more
+local PACKS, ENDS = P .. 'packs', P .. 'ends'
+local SETS = {completed = P .. 'over:completed', cancelled = P .. 'over:cancelled', failed = P .. 'over:failed'}
 
 local function older(key, until_ms, limit)
   return CALL('ZRANGEBYSCORE', P .. key, '-inf', '(' .. exactly(until_ms), 'LIMIT', 0, limit)
 end
 
--- Forgets these runs of the sets `over:NAME`. An id that is old enough goes at once.
+-- The usual way of a job without a life: its id is old enough to go with it.
+local function drop_plain(run, pack, over)
+  local key = cut(run, 1, 18)
+  add(DROP, PACKS, cut(run, 23))
+  add(DROP, ENDS, key)
+  if type(pack[14]) == 'number' then add(DROP, P .. 'bodies', cut(run, 1, 14)) end
+  if over[4] > 0 then
+    add(DROP, P .. 'ends:results', key)
+    add(ZDROP, P .. 'ends:until', key)
+  end
+end
+
+-- Forgets these runs, which are the first of the sets `over:NAME`. An id that is old enough goes at once.
 local function drop(runs, names)
-  for i, r in ipairs(jobs_of(runs)) do
-    if r and OVER[r.state] == names[i] then
-      r.outright = not A[10] and ids < LIMIT and r.finished < NOW - A[8]
-      if r.outright then ids = ids + 1 end
-      forget(r, r.finished)
-    else
-      add(ZDROP, P .. 'over:' .. names[i], runs[i])
+  local packs, ends, moved, lives = read_runs(runs)
+  for i, run in ipairs(runs) do
+    local pack, over, key = packs[i] and glance(packs[i]), read_end(ends[i]), SETS[names[i]]
+    POPPED[key] = (POPPED[key] or 0) + 1
+    if pack and over and OVER[over[2]] == names[i] and pack[1] == pack_in(run) then
+      local outright = not A[10] and ids < LIMIT and over[3] < NOW - A[8]
+      if outright then ids = ids + 1 end
+      if outright and not lives[i] and over[2] ~= FAILED then
+        drop_plain(run, pack, over)
+      else
+        local r = job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i])
+        if r then
+          r.outright = outright
+          forget(r, r.finished)
+        end
+      end
     end
   end
   return #runs
@@ -106,6 +129,6 @@ drop_ids()
 drop_periods()
 local went = prune_finished(A[4], A[5], A[9])
 went = went + prune_failed(A[6], A[7], LIMIT - went)
-if next(ZDROP) then flush() end
+if went > 0 or next(ZDROP) then flush() end
 for _, session in ipairs(live_sessions()) do recount(session) end
 return answer(went + ids)

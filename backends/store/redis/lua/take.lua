@@ -9,25 +9,26 @@ for _, one in ipairs(A[3] or {}) do known[one[3] .. ' ' .. one[1]] = one[2] end
 -- Shows the hands of this state that the node asks for and does not have. `take` is called with each, while there is
 -- room for more.
 local function hand_over(state, take)
-  local hands, ids, keys = {}, {}, {}
-  for _, one in ipairs(hands_of(SESSION, state)) do
-    local hand, n = one[1], #hands + 1
-    if wanted[hand[2]] and (take or known[one.field .. ' ' .. hand[9]] ~= hand[1]) then
-      hands[n], ids[n], keys[n] = one, cut(hand[9], 23), cut(hand[9], 1, 18)
+  local all, names = hands_of(SESSION, state)
+  local wants, ids, keys = {}, {}, {}
+  for i, hand in ipairs(all) do
+    if wanted[hand[2]] and (take or known[names[i] .. ' ' .. hand[9]] ~= hand[1]) then
+      local n = #wants + 1
+      wants[n], ids[n], keys[n] = i, cut(hand[9], 23), cut(hand[9], 1, 18)
     end
   end
   local packs, lives = fields(P .. 'packs', ids), fields(P .. 'lives', keys)
-  for i, one in ipairs(hands) do
+  for i, at in ipairs(wants) do
     if LEFT <= 0 then return end
-    local hand, data = one[1], packs[i]
-    local pack = read_pack(data)
+    local hand, data = all[at], packs[i]
+    local pack = data and glance(data)
     if data and not pack then
       pack = stand_in(hand[9], hand[2])
       data = cmsgpack.pack(pack)
     end
     if pack and pack[1] == pack_in(hand[9]) then
-      local size = show(hand[9], hand[1], one.number, data, pack, lives[i])
-      if take then take(one.field, hand, pack, size) end
+      local size = show(hand[9], hand[1], tonumber(names[at]), data, pack, lives[i])
+      if take then take(names[at], hand, pack, size) end
     end
   end
 end

@@ -23,7 +23,12 @@ local function pack_in(run)
   return tonumber(cut(run, 1, 14)) or 0
 end
 
-local read_pack, read_hand, read_end, read_life, read_moved, options_of
+-- A number as msgpack, for lists that are put together of bytes: packing each anew takes three times as long.
+local function packed_number(number)
+  return '\207' .. struct.pack('>I8', number)
+end
+
+local read_pack, glance, read_hand, read_end, read_life, read_moved, options_of
 do
   local type, pcall, unpack_list, LARGE = type, pcall, cmsgpack.unpack, 2 ^ 53
 
@@ -51,6 +56,14 @@ do
     return (bodies == 'string' or bodies == 'number' and pack[14] > 0) and pack or nil
   end
 
+  -- For the hot paths: a pack that has no key and no gate, and of which a script needs no more than its options and the
+  -- size of its bodies. Who gets it looks at the rest.
+  function glance(data)
+    local fine, pack = pcall(unpack_list, data)
+    return fine and type(pack) == 'table' and pack[2] == 0 and pack[3] == 1 and pack[10] == '' and pack[11] == false
+      and type(pack[12]) == 'string' and type(pack[14]) == 'string' and pack or read_pack(data)
+  end
+
   -- {epoch, queue, pool, assigned, taken, started, jobs, has, run, how long results are kept or -1}
   local HAND_NUMBERS, HAND_STRINGS = {1, 4, 5, 6, 8, 10}, {2, 3, 9}
   function read_hand(data)
@@ -59,14 +72,16 @@ do
 
   -- Both end with the last run: epoch, hand, place, done, node, assigned, taken, started.
   -- {jobs, state, finished, flags, results until, …}
+  local END_NUMBERS, END_STRINGS = {2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13}, {10}
   function read_end(data)
-    local over = data and read(data, {2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13}, {10})
+    local over = read(data, END_NUMBERS, END_STRINGS)
     return over and over[2] >= COMPLETED and over[2] <= FORGOTTEN and over[2] % 1 == 0 and over or nil
   end
 
   -- {attempts, losses, doubts, step, flags, due, …}
+  local LIFE_NUMBERS, LIFE_STRINGS = {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14}, {11}
   function read_life(data)
-    local life = data and read(data, {1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12, 13, 14}, {11})
+    local life = read(data, LIFE_NUMBERS, LIFE_STRINGS)
     return life and (life[4] == 0 or life[4] == 1) and life or nil
   end
 
@@ -95,21 +110,23 @@ local function hands_key(session, state)
   return P .. 'hands:' .. session .. (state == ASSIGNED and ':new' or '')
 end
 
--- A session's hands of this state, of one queue or of all, the oldest first; each is {hand, field =, number =}.
+-- A session's hands of this state, of one queue or of all, the oldest first; and their fields.
 local function hands_of(session, state, queue)
-  local hands, all = {}, CALL('HGETALL', hands_key(session, state))
+  local all, numbers, at, hands, names = CALL('HGETALL', hands_key(session, state)), {}, {}, {}, {}
   for i = 1, #all, 2 do
-    local hand, number = read_hand(all[i + 1]), string.match(all[i], '^%d+$')
-    if hand and number and (not queue or hand[2] == queue) then
-      hands[#hands + 1] = {hand, field = number, number = tonumber(number)}
-    end
+    local number = tonumber(all[i])
+    if number and number > 0 then numbers[#numbers + 1], at[number] = number, i end
   end
-  table.sort(hands, function(one, other) return one.number < other.number end)
-  return hands
+  table.sort(numbers)
+  for _, number in ipairs(numbers) do
+    local hand, n = read_hand(all[at[number] + 1]), #hands + 1
+    if hand and (not queue or hand[2] == queue) then hands[n], names[n] = hand, all[at[number]] end
+  end
+  return hands, names
 end
 
 local function runs_in(hands)
   local runs = {}
-  for i, one in ipairs(hands) do runs[i] = one[1][9] end
+  for i, hand in ipairs(hands) do runs[i] = hand[9] end
   return runs
 end
