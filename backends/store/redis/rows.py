@@ -44,7 +44,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any) -> Take
             raise CodecError("its arguments are missing, or cut")
         body = apart
     attempt, losses, doubts, step = 1, 0, 0, Step.HANDLE
-    if life is not False:
+    if isinstance(life, bytes):
         attempt, losses, doubts, step, due_ms = _life(life)
     try:
         job_id, named, queue_name = run[_ID_AT:].decode(), _name(name), _name(queue)
