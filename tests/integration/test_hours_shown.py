@@ -96,7 +96,7 @@ def board(monkeypatch):
         store.push([NewJob(name, "work", "night", body()) for name in "ab"])
         store.begin_term(claim(owner="boot-of-n1"))
         node_of(store, "n1", queue="night")
-        monkeypatch.setattr(callboard.Client, "_without_leader", lambda _self, silent: silent)
+        monkeypatch.setattr(callboard.Client, "_is_leaderless", lambda _self: False)
         yield made
 
 
