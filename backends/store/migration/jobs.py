@@ -47,8 +47,6 @@ WAITS_FROM_MS: Final = 100_000_000_000_000
 LINES_FROM_MS: Final = 150_000_000_000_000
 SHELVES_FROM_MS: Final = 200_000_000_000_000
 """From these instants on a delayed job waited: for other jobs; to be let in; on a shelf."""
-HAND_MAX: Final = 4_096
-"""A token counts so many places for each hand."""
 PROGRESS_MAX: Final = 500
 """Characters of a message of progress."""
 DIGITS_MAX: Final = 16

@@ -10,11 +10,12 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.store.redis.values import HAND_PLACES
 from callboard.core.lifecycle import stops
 from callboard.core.records import JobState
 
 from .entries import FORGOTTEN, JOBS, KEYS, NEWS
-from .jobs import DIGITS_MAX, HAND_MAX, OldJob, Scene, asked_ms, counts_of, stays_news, with_sound_texts
+from .jobs import DIGITS_MAX, OldJob, Scene, asked_ms, counts_of, stays_news, with_sound_texts
 from .ledger import Entry, Page
 from .redis_keys import as_lua, number, of_lua, pairs, raw, text
 from .redis_packs import write_job
@@ -101,7 +102,8 @@ class RedisJobs:
         """Failed jobs are counted anew, and no job is held; tokens go on above the old ones."""
         for queue in self._keys.members("queues"):
             out.add("HDEL", f"q:{queue}", "assigned", "running", "failed", "order")
-        out.add("HSET", "store", "hand", number(self._keys.ask("HGET", "store", "seq")) // HAND_MAX, "waiting", 0)
+        last_token = number(self._keys.ask("HGET", "store", "seq"))
+        out.add("HSET", "store", "hand", last_token // HAND_PLACES, "waiting", 0)
         out.add("HDEL", "store", "seq", "spared")
 
     def _close(self, out: Commands) -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.store.redis.values import HAND_PLACES, INLINE_MAX_BYTES
 from callboard.core.notes.values import Put
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storing.lines import FOR_GATE, LATER
 from callboard.core.storing.options import pack_options
 from callboard.core.storing.placing import Spot
 
-from .jobs import HAND_MAX
 from .redis_keys import as_lua, of_lua
 
 if TYPE_CHECKING:
@@ -27,7 +27,6 @@ NEW_KEYS: Final = (
 )
 NEW_KEYS_OF_A_QUEUE: Final = ("waits:", "later:", "asks:")
 """No release wrote these."""
-_INLINE_MAX_BYTES: Final = 512
 _HAS_RESULTS, _FREE = 1, 2
 _HAS_ERROR, _HAS_HISTORY, _NOTED = 1, 2, 4
 
@@ -38,7 +37,7 @@ def write_job(out: Commands, job: Carried) -> None:
     number = f"{pack.number:014}"
     field, run = f"{number}0000", f"{number}00000001{pack.id}"
     line = where.line if isinstance(where, Spot) and where.line != pack.queue else ""
-    inline = len(pack.body) <= _INLINE_MAX_BYTES
+    inline = len(pack.body) <= INLINE_MAX_BYTES
     out.add("HSET", "packs", pack.id, as_lua(
         pack.number, 0, 1, pack.queue, pack.name, pack.priority, pack.due_ms, pack.pushed_ms, pack.expires_ms or 0,
         pack.unique or "", pack.gate or False, pack_options(pack.options), line,
@@ -93,7 +92,7 @@ def _run(run: LastRun | None) -> tuple[object, ...]:
     """An old token is taken for a hand and a place in it, and so stays what it was."""
     if run is None:
         return 0, 0, 0, 0, "", 0, 0, 0
-    return (run.token.epoch, *divmod(run.token.seq, HAND_MAX), 0, run.node, run.assigned_ms or 0, run.taken_ms or 0,
+    return (run.token.epoch, *divmod(run.token.seq, HAND_PLACES), 0, run.node, run.assigned_ms or 0, run.taken_ms or 0,
             run.started_ms or 0)
 
 

@@ -6,6 +6,9 @@ import struct
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.store.sql.columns import HAND_PLACES
+from callboard.backends.store.sql.expiries import EXPIRES
+from callboard.backends.store.sql.jobrow import NOTED
 from callboard.core.lifecycle import stops
 from callboard.core.notes.values import Put
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
@@ -16,7 +19,6 @@ from callboard.core.storing.placing import Spot
 
 from .entries import JOBS
 from .jobs import (
-    HAND_MAX,
     HOLDERS_NEWS,
     PROGRESS_MAX,
     WHY_ENDED,
@@ -44,8 +46,6 @@ _REMEMBERED_SINCE: Final = 7
 _GATED_SINCE: Final = 9
 _GATED: Final = 4
 """A bit of the old `awaited`."""
-_NOTED: Final = 4
-"""A bit of `lives.flags`."""
 _BACKOFF: Final = struct.Struct("<4d")
 _READ: Final = (
     "id", "state", "queue", "name", "priority", "rank", "due_ms", "pushed_ms", "finished_ms", "expires_ms",
@@ -112,7 +112,7 @@ class SqlJobs:
         self._insert(f"lives (pack, place, attempts, losses, doubts, step, flags, due_ms, error, history, {_RUN})",
                      [*_lives(jobs)])
         self._insert("news (id, state)", [(job.pack.id, int(job.state)) for job in jobs if job.is_news])
-        expiries = [Put("expires", str(job.pack.number), b"", place=job.pack.expires_ms or 0)
+        expiries = [Put(EXPIRES, str(job.pack.number), b"", place=job.pack.expires_ms or 0)
                     for job in jobs if job.expires]
         if notes := [*(put for job in jobs for put in job.notes), *expiries]:
             self._write_notes(notes)
@@ -194,7 +194,7 @@ def _run(run: LastRun | None) -> tuple[object, ...]:
     """The columns of `_RUN`. An old token is taken for a hand and a place in it, and so stays what it was."""
     if run is None:
         return (None,) * 7
-    return (run.token.epoch, *divmod(run.token.seq, HAND_MAX), run.node or None, run.assigned_ms, run.taken_ms,
+    return (run.token.epoch, *divmod(run.token.seq, HAND_PLACES), run.node or None, run.assigned_ms, run.taken_ms,
             run.started_ms)
 
 
@@ -207,7 +207,7 @@ def _end(job: Carried, end: End) -> tuple[object, ...]:
 def _lives(jobs: Sequence[Carried]) -> Iterator[tuple[object, ...]]:
     for job in jobs:
         if job.has_life:
-            life, flags = job.life, _NOTED if job.noted else 0
+            life, flags = job.life, NOTED if job.noted else 0
             history = life.history if job.told is None else add_run(life.history, job.told)
             yield (job.pack.number, 0, life.attempts, life.losses, life.doubts, int(life.step), flags, job.pack.due_ms,
                    life.error, history, *_run(life.run))
