@@ -13,6 +13,7 @@ import test_store_expiry as expiry
 import test_store_finish as finishing
 import test_store_losses as losses
 import test_store_races as races
+import test_store_races_moving as moving
 import test_store_shelves as shelves
 import test_store_take as taking
 import test_store_terms as terms
@@ -27,20 +28,20 @@ from sqlmutants import (
     edit,
     later_at_once,
     leader_looks_once,
+    locked_once,
     look_then_act,
     match_by_id_only,
     no_epoch_check,
     not_known_is_handed_back,
+    read_before_the_lock,
     the_ended_session_takes,
 )
 from storeplaces import mariadb_place, rigs
 
 from callboard.backends.store.sql import producer
-from callboard.backends.store.sql.mariadb import dialect as dialects
 from callboard.backends.store.sql.mariadb.bells import MariadbBells
 from callboard.backends.store.sql.mariadb.connection import MariadbConnection
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
-from callboard.backends.store.sql.mariadb.literals import Listed
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import QueueError
 
@@ -55,7 +56,7 @@ edited = partial(edit, mariadb_dialect())
 
 def shelf_not_compared(patch: Patch) -> None:
     """Any job that waits for a node that knows it is given."""
-    edited("changes.rows_shelved", "place = ?1", "place >= 0 * ?1", patch)
+    edited("leader.choose", "line = ?1", "left(line, 7) = left(?1, 7)", patch)
 
 
 def fence_read_without_a_lock(patch: Patch) -> None:
@@ -101,23 +102,17 @@ def sessions_not_locked(patch: Patch) -> None:
 
 def token_reused(patch: Patch) -> None:
     """A job that was handed back gets its old token again."""
-    edited("leader.claim", "seq = last_insert_id() + ?9", "seq = IF(seq IS NULL, 0, -1) + last_insert_id() + ?9",
-           patch)
+    edited("leader.hold", "last_insert_id() + chosen.turn", "coalesce(l.hand, last_insert_id() + chosen.turn)", patch)
 
 
 def tokens_not_kept(patch: Patch) -> None:
     """Tokens are counted anew in each assign."""
-    edited("leader.claim", "last_insert_id(seq) + ?2", "last_insert_id(seq)", patch)
+    edited("leader.hold", "last_insert_id(seq) + ?8", "last_insert_id(seq)", patch)
 
 
 def tokens_in_the_rows_order(patch: Patch) -> None:
     """Tokens come as the rows lie."""
-    patch.setattr(dialects, "Listed", by_number)
-
-
-def by_number(values: Any) -> Listed:
-    """Numbers sorted; rows as they are."""
-    return Listed(sorted(values) if all(isinstance(value, int) for value in values) else values)
+    edited("leader.choose", "ORDER BY w.place, w.pack", "ORDER BY w.pack", patch)
 
 
 def keys_looked_at_before(patch: Patch) -> None:
@@ -134,7 +129,27 @@ def keys_looked_at_before(patch: Patch) -> None:
 
 def finish_without_a_lock(patch: Patch) -> None:
     """Rows are read, and written later."""
-    edited("changes.rows_by_n", "FOR UPDATE", "", patch)
+    edited("finding.lock_hands", "FOR UPDATE", "", patch)
+
+
+def rescue_without_a_lock(patch: Patch) -> None:
+    """The hands of a session that ends are read, and released later."""
+    edited("finding.lock_hands_of", "FOR UPDATE", "", patch)
+
+
+def cancel_without_a_lock(patch: Patch) -> None:
+    """A job that waits is found by its id, and not kept from an assign."""
+    edited("finding.lock_waits_by_id", "FOR UPDATE", "", patch)
+
+
+def flagged_hand_stays_plain(patch: Patch) -> None:
+    """A flag is set in `lives` alone."""
+    edited("changes.not_plain", "plain = 0", "plain = 1", patch)
+
+
+def hand_plain_whatever_was_lived(patch: Patch) -> None:
+    """An assign does not look into `lives`."""
+    edited("leader.hold", " AND l.pack IS NULL", "", patch)
 
 
 def depth_not_serialised(patch: Patch) -> None:
@@ -156,13 +171,12 @@ def bell_lost(patch: Patch) -> None:
 
 def expired_jobs_given(patch: Patch) -> None:
     """An assign does not look whether a job has expired."""
-    edited("changes.rows_expired", "expiring_ms <= ?", "expiring_ms <= ? AND expiring_ms < 0", patch)
-    edited("leader.choose", "expires_ms > ?3", "expires_ms > ?3 - ?3", patch)
+    edited("leader.next_expiry", "kind = 'expires'", "kind = 'none'", patch)
 
 
 def isolated_jobs_mixed(patch: Patch) -> None:
     """Jobs that must run alone are given like others."""
-    edited("leader.choose", "phase = 1", "phase IN (-1, 1)", patch)
+    edited("leader.choose", "line = ?1", "line IN (?1, concat('/alone ', ?1))", patch)
 
 
 def a_periods_key_kept(patch: Patch) -> None:
@@ -188,6 +202,13 @@ CAUGHT: list[tuple[Mutant, Check]] = [
     (token_reused, finishing.check_a_token_is_dead_after_hand_back),
     (tokens_not_kept, finishing.check_a_token_is_dead_after_hand_back),
     (tokens_in_the_rows_order, check_jobs_are_taken_by_rank),
+    (locked_once, moving.check_who_waited_for_a_job_has_locked_it),
+    (read_before_the_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
+    (finish_without_a_lock, moving.check_a_finish_that_waited_sees_the_request_to_stop),
+    (rescue_without_a_lock, moving.check_a_rescue_that_waited_sees_the_request_to_stop),
+    (cancel_without_a_lock, moving.check_who_waited_for_a_job_has_locked_it),
+    (flagged_hand_stays_plain, moving.check_a_finish_that_waited_rings_who_awaits),
+    (hand_plain_whatever_was_lived, moving.check_a_job_that_was_awaited_in_its_line_rings),
     (keys_looked_at_before, check_a_push_waits_for_a_key),
     (a_periods_key_kept, unique.check_it_is_held_for_its_period),
     (rung_before_the_commit, concurrent.check_a_leader_that_begins_to_wait_within_a_push_is_rung),
