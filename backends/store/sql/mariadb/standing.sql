@@ -29,8 +29,9 @@ WHERE p.session = ?1 AND p.pool = ?2
     AND NOT EXISTS (SELECT 1 FROM callboard_hands {by callboard_hands_alone} WHERE session = ?1 AND alone = 1)
     AND NOT EXISTS (SELECT 1 FROM callboard_waits {by callboard_waits_line} WHERE line = ?3)
     AND NOT EXISTS (
-        SELECT 1 FROM callboard_waits w {by callboard_waits_line} WHERE w.line >= '/alone ' AND w.line < '/alone!'
-            AND (SELECT paused FROM callboard_queues q WHERE q.queue = substr(w.line, length('/alone ') + 1)) = 0)
+        SELECT 1 FROM callboard_waits w {by callboard_waits_line}
+        STRAIGHT_JOIN callboard_queues q ON q.queue = substr(w.line, length('/alone ') + 1)
+        WHERE w.line >= '/alone ' AND w.line < '/alone!' AND q.paused = 0)
 
 -- The numbers of hands are drawn in the order of commits.
 -- name: give
