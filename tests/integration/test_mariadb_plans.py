@@ -128,6 +128,14 @@ def test_a_walk_ends_when_it_has_enough(cursor, name: str):
     assert run(cursor, [Statement(STATEMENTS[name]).filled(values)]) <= FEW
 
 
+@pytest.mark.parametrize("name", [name for name in sorted(STATEMENTS) if name.startswith("finding.lock_")])
+def test_jobs_are_locked_in_the_order_of_their_packs(cursor, name: str):
+    """What is sorted behind a join goes through a temporary table, and was locked as it came."""
+    (part,) = parts_of(name)
+    cursor.execute("EXPLAIN " + part.replace("('j7','j7')", "('j9','j10')"))
+    assert not [row for row in cursor.fetchall() if "temporary" in row[-1]]
+
+
 @pytest.mark.parametrize("jobs", [4, 40])
 def test_no_statement_waits_for_jobs_that_it_does_not_name(jobs: int):
     """Small tables are those that a planner likes to read whole."""
