@@ -285,6 +285,10 @@ def tell(kind, url, job_id, state, data):
                      + (f"x'{data.encode().hex()}')" if kind == "sqlite" else f"'{data}')"))
 
 
+PLACES = {"state": ("B", 1), "epoch": ("<I", 25), "seq": ("<Q", 29), "started_ms": ("<Q", 53), "losses": ("B", 64),
+          "due_ms": ("<Q", 66)}
+
+
 def change(kind, url, job_id, **columns):
     """Of an old job; on Redis at the places of its row."""
     if kind != "redis":
@@ -295,7 +299,7 @@ def change(kind, url, job_id, **columns):
         ref = admin.hget("{callboard}:ids", job_id)
         row = bytearray(admin.hget("{callboard}:rows", ref))
         for name, value in columns.items():
-            form, place = {"state": ("B", 1), "losses": ("B", 64), "due_ms": ("<Q", 66)}[name]
+            form, place = PLACES[name]
             struct.pack_into(form, row, place, value)
         admin.hset("{callboard}:rows", ref, bytes(row))
 
@@ -322,6 +326,17 @@ def test_what_no_leader_had_heard_of_limits_leaves_nobody_stuck_and_no_limit_exc
         assert store.job("chain").state is JobState.FAILED
     assert [sum(one.startswith(key) for one in ready) for key in ("stripe-", "account:1", "unheard~b")] == [2, 2, 1]
     assert "account:1-1" not in ready
+
+
+@pytest.mark.parametrize("kind", STORES)
+def test_a_job_that_fails_with_its_session_frees_its_key_unless_that_is_held_for_a_period(kind, url):
+    for job_id in ("holds-key", "holds-key-for-years"):
+        change(kind, url, job_id, state=3, epoch=1, seq=1, started_ms=1, losses=2)
+    migrate(url)
+    with closing(open_store(url, SystemClock())) as store:
+        pushed = store.push([NewJob(key, "work", "q", b"\x80", unique=key) for key in ("invoice:1", "year", "next")])
+        assert store.job("holds-key").state is JobState.FAILED
+    assert pushed.ids == ("invoice:1", "holds-key-for-years", "holds-key-until-started")
 
 
 @pytest.mark.parametrize("kind", STORES)
