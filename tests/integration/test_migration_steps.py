@@ -340,7 +340,12 @@ def test_a_job_that_fails_with_its_session_frees_its_key_unless_that_is_held_for
 
 
 @pytest.mark.parametrize("kind", STORES)
-def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known(url):
+def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known(kind, url):
+    last = 10**12  # of a job that is gone; those of Redis went on from the time, and are higher still
+    if kind != "redis":
+        counts = {"sqlite": "UPDATE callboard_store SET seq = {}", "mariadb": "UPDATE callboard_tokens SET seq = {}",
+                  "postgresql": "SELECT setval('callboard_tokens', {})"}
+        execute(url, counts[kind].format(last))
     migrate(url)
     with closing(open_store(url, SystemClock())) as store:
         old = jobs_of(store).values()
@@ -352,7 +357,7 @@ def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known
         (taken,) = store.assign(epoch, Plan((Assignment(session, "new", "new", 9),)), session).taken
     assert taken.id == purged
     assert taken.ref > max(job.ref for job in old)
-    assert taken.token.seq > max(job.token.seq for job in old if job.token)
+    assert taken.token.seq > max(last, *(job.token.seq for job in old if job.token))
 
 
 @pytest.mark.parametrize("kind", ["redis"])
