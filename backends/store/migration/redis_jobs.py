@@ -10,9 +10,9 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.store.redis.values import HAND_PLACES
 from callboard.core.lifecycle import stops
 from callboard.core.records import JobState
+from callboard.core.storing.hands import HAND_PLACES
 
 from .entries import FORGOTTEN, JOBS, KEYS, NEWS
 from .jobs import DIGITS_MAX, OldJob, Scene, asked_ms, counts_of, stays_news, with_sound_texts

@@ -5,8 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.store.redis.values import HAND_PLACES, INLINE_MAX_BYTES
+from callboard.backends.store.redis.values import INLINE_MAX_BYTES
 from callboard.core.notes.values import Put
+from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storing.lines import FOR_GATE, LATER
 from callboard.core.storing.options import pack_options

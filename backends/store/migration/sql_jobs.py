@@ -6,12 +6,12 @@ import struct
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.store.sql.columns import HAND_PLACES
 from callboard.backends.store.sql.expiries import EXPIRES
 from callboard.backends.store.sql.jobrow import NOTED
 from callboard.core.lifecycle import stops
 from callboard.core.notes.values import Put
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
+from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.history import add_run
 from callboard.core.storing.news import GATE
 from callboard.core.storing.options import PackOptions, pack_options

@@ -8,10 +8,11 @@ from callboard.backends.store import refusals
 from callboard.core.notes.slots import DRAINING, draining_put
 from callboard.core.notes.values import Change, Drop
 from callboard.core.records import CancelResult, Retried
+from callboard.core.storing.hands import token_of
 
 from .notes import NotePart, pack_change
 from .part import Refusal
-from .values import pack_token, shown_text, stored_id, token_of
+from .values import pack_token, shown_text, stored_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

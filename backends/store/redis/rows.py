@@ -11,10 +11,11 @@ from callboard.core.errors import CodecError, StoreError
 from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.runs import progress_in
 from callboard.core.records import JobRecord, JobState, RunRecord, Step, TakenJob, Token
+from callboard.core.storing.hands import HAND_PLACES, token_of
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storing.options import PackOptions, unpack_options
 
-from .values import HAND_PLACES, shown_text, token_of
+from .values import shown_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -8,6 +8,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.records import Token, UniqueUntil
+from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.ids import MEMBER
 from callboard.core.storing.options import options_of, pack_options
 from callboard.core.storing.placing import pushed_spot
@@ -17,8 +18,6 @@ if TYPE_CHECKING:
 
     from callboard.core.records import Held, NewJob
 
-HAND_PLACES: Final = 4_096
-"""A token's `seq` is its hand times this, and its place. That may be more than Lua counts exactly: it gets both."""
 HANDS_PER_MS: Final = 100
 """A term's hands begin at its time in ms times this, which is more than a server gives."""
 INLINE_MAX_BYTES: Final = 512
@@ -68,11 +67,6 @@ def pack_held(held: Held) -> tuple[str | bytes, int, str]:
 def pack_token(token: Token) -> tuple[int, int, int]:
     """Epoch, hand and place."""
     return token.epoch, *divmod(token.seq, HAND_PLACES)
-
-
-def token_of(epoch: int, hand: int, place: int = 0) -> Token:
-    """The token of these."""
-    return Token(epoch, hand * HAND_PLACES + place)
 
 
 def shown_text(data: bytes) -> str:

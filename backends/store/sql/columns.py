@@ -11,14 +11,13 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.values import NUMBER_MAX
 from callboard.core.records import PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
+from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.options import PackOptions, unpack_options
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
 
-HAND_PLACES: Final = 4_096
-"""Jobs that a hand can have: a token counts on by so many from hand to hand."""
 _STORED_MAX: Final = 1 << 62
 _STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
 _UNREADABLE: Final = PackOptions(at_most_once=True)
@@ -28,11 +27,6 @@ TakenColumns = tuple[int, str, str, str, bytes, bytes, int, str | None, int, int
 hand."""
 OPTIONS: Final = 5
 """Where they are in these."""
-
-
-def token_of(epoch: int, hand: int, place: int = 0) -> Token:
-    """That of a hand's job."""
-    return Token(epoch, hand * HAND_PLACES + place)
 
 
 def options_in(column: bytes) -> PackOptions:

@@ -5,9 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.records import JobState, Step
+from callboard.core.storing.hands import token_of
 from callboard.core.storing.lines import state_in
 
-from .columns import options_in, token_of
+from .columns import options_in
 
 if TYPE_CHECKING:
     from callboard.core.records import Token
