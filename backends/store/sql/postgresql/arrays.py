@@ -13,12 +13,11 @@ from psycopg.pq import Format
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_CAST: Final = re.compile(r"\$(\d+)::(\w+)(?: precision)?\[\]")
+_CAST: Final = re.compile(r"\$(\d+)::(\w+)\[\]")
 _HEADER: Final = struct.Struct(">iiIii")  # dimensions, whether one is null, the values' type, how many, the first index
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)
 _INT: Final = struct.Struct(">iq")
-_FLOAT: Final = struct.Struct(">id")
 
 
 class Array:
@@ -33,12 +32,6 @@ class Array:
 
 class Ints(Array):
     """bigint[]."""
-
-    __slots__ = ()
-
-
-class Floats(Array):
-    """double precision[]."""
 
     __slots__ = ()
 
@@ -94,18 +87,6 @@ class IntsDumper(_ArrayDumper):
         return _INT.pack(8, value)
 
 
-class FloatsDumper(_ArrayDumper):
-    """Of Floats."""
-
-    oid = 1022
-    element = 701
-
-    @staticmethod
-    def pack(value: float) -> bytes:
-        """One value, its length before it."""
-        return _FLOAT.pack(8, value)
-
-
 class TextsDumper(_ArrayDumper):
     """Of Texts."""
 
@@ -131,9 +112,9 @@ class BlobsDumper(_ArrayDumper):
         return _LENGTH.pack(len(value)) + value
 
 
-DUMPERS: Final = ((Ints, IntsDumper), (Floats, FloatsDumper), (Texts, TextsDumper), (Blobs, BlobsDumper))
+DUMPERS: Final = ((Ints, IntsDumper), (Texts, TextsDumper), (Blobs, BlobsDumper))
 KINDS: Final[dict[str, type[Array]]] = {
-    "bigint": Ints, "smallint": Ints, "integer": Ints, "text": Texts, "bytea": Blobs, "double": Floats,
+    "bigint": Ints, "smallint": Ints, "integer": Ints, "text": Texts, "bytea": Blobs,
 }
 """By what a statement casts an array to."""
 
