@@ -131,8 +131,10 @@ def test_each_connection_is_set_up(store):
     with store._database.read() as (connection, _):
         (row,) = connection.run(
             "SELECT @@tx_isolation, @@sql_mode, @@innodb_lock_wait_timeout, @@idle_transaction_timeout, "
-            "@@idle_write_transaction_timeout, @@time_zone, @@character_set_client, @@lock_wait_timeout").fetchall()
-    isolation, mode, lock_s, idle_s, write_s, zone, charset, table_s = row
+            "@@idle_write_transaction_timeout, @@time_zone, @@character_set_client, @@lock_wait_timeout, "
+            "@@optimizer_switch").fetchall()
+    isolation, mode, lock_s, idle_s, write_s, zone, charset, table_s, switches = row
+    assert "derived_merge=off" in switches.split(",")
     assert isolation == "READ-COMMITTED"
     assert {"NO_BACKSLASH_ESCAPES", "ANSI_QUOTES", "STRICT_ALL_TABLES"} <= set(mode.split(","))
     assert (lock_s, idle_s, write_s, table_s) == (LOCK_WAIT_S, IDLE_TRANSACTION_S, IDLE_TRANSACTION_S, LOCK_WAIT_S)
