@@ -10,13 +10,13 @@ from callboard.cli.main import COMMANDS, cli, run
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_the_list_says_what_the_commands_own_help_says(name):
-    command = cli.get_command(click.Context(cli), name)
+    command = cli.get_command(click.Context(cli, **cli.context_settings), name)
     assert (command.help or "").startswith(COMMANDS[name].short_help)
 
 
 def all_commands(group: click.Group, path: tuple[str, ...] = ()):
     """Every command and group, with its path."""
-    ctx = click.Context(group)
+    ctx = click.Context(group, **cli.context_settings)
     for name in group.list_commands(ctx):
         command = group.get_command(ctx, name)
         assert command is not None
