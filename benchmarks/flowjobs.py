@@ -9,7 +9,7 @@ from evidence import mark
 
 import callboard
 
-noop = callboard.job(work.noop)
+noop = callboard.job(name="flow_noop")(work.noop)  # `growth` brings another noop along
 
 
 @callboard.job
