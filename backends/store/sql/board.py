@@ -11,7 +11,7 @@ from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.storing.lines import ALONE, FLOW, FOR_GATE, FOR_JOBS, SPANS, span_of
 
 from .reads import page_of
-from .tx import Part, Tx
+from .tx import Call, Part, Tx
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -63,8 +63,8 @@ class BoardPart(Part):
 
     def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
         """The first jobs of lines, and the lengths of those of a kind."""
-        calls = [("board.front", *front) for front in fronts]
-        lengths = [("board.lengths", *span_of(lengths_of))] if lengths_of else []
+        calls: list[Call] = [("board.front", *front) for front in fronts]
+        lengths: list[Call] = [("board.lengths", *span_of(lengths_of))] if lengths_of else []
         reads = list(dict.fromkeys([*calls, *lengths]))
         with self._look(*reads) as tx:
             rows = {call: tx.run(*call).fetchall() for call in reads}
