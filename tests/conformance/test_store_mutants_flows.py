@@ -78,16 +78,22 @@ def any_move(patch: Patch) -> None:
     patch.setattr(composed, "Heard", lambda _n: b"")
 
 
+def nothing_expected(patch: Patch) -> None:
+    """On SQL a note that must not be there is refused by its key, too."""
+    without(sql_notes, expects=())(patch)
+    patch.setattr(sql_notes, "ABSENT", -1)
+
+
 def telling(found: Any) -> Any:
     """The rule of what is news, without jobs that wait for their keys again."""
-    return lambda *job: job[-1] is not JobState.WAITING and found(*job)
+    return lambda *job, flow: job[-1] is not JobState.WAITING and found(*job, flow=flow)
 
 
 RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "1: the end of a job is news": (flows.test_a_chord_runs_its_callback_once_all_parts_are_done, {
-        "memory": replaced(table, "tells", lambda _id, _due, was, _to: was is None),
-        "sqlite": replaced(changes, "MEMBER", "?"),
-        "redis": in_lua("change", "NEWS[#NEWS + 1] = r.news", ""),
+        "memory": replaced(table, "tells", lambda _id, was, _to, flow: was is None and flow),
+        "sqlite": replaced(changes, "tells", lambda *_, **_more: False),
+        "redis": in_lua("change", "if of_flow(r.id, r.pack) and", "if false and"),
     }),
     "2: a late copy of a move changes nothing": (flows.test_a_late_copy_of_a_move_changes_nothing, {
         "memory": any_move,
@@ -107,7 +113,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "4: only the run under way adds steps": (flows.test_a_running_job_adds_steps_that_those_after_it_wait_for, {
         "memory": without(memory_notes, run=None),
         "sqlite": without(sql_notes, run=None),
-        "redis": in_lua("noting", " and r.seq == run[3]", ""),
+        "redis": in_lua("noting", " and has_token(r, run[2])", ""),
     }),
     "5: the leader is told whom to look at": (flows.test_a_look_finds_what_no_news_told, {
         "memory": replaced(composed, "LOOKS_MAX", 0),
@@ -123,13 +129,13 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     "limits 2: an end is news for who lets in": (
         led(gates.test_it_waits_until_it_is_let_in_and_frees_its_key_at_its_end), {
             "memory": replaced(table, "gate_tells", lambda *_: False),
-            "sqlite": replaced(changes, "GATED", 1_000),
-            "redis": in_lua("change", "if gated and gate_tells(r, before, to) then", "if false then"),
+            "sqlite": replaced(changes, "gate_tells", lambda *_: False),
+            "redis": in_lua("change", "if r.pack[11] and (", "if false and ("),
         }),
     "limits 4: a late copy of a step lets nobody in": (
         gates.test_a_step_is_carried_out_once_and_only_on_what_it_was_decided_by, {
             "memory": without(memory_notes, expects=()),
-            "sqlite": without(sql_notes, expects=()),
+            "sqlite": nothing_expected,
             "redis": in_lua("noting", "(row and row[1] or 0) ~= one[3]", "false"),
         }),
     "notes: of two who make a note, one is heard": (
@@ -145,8 +151,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
         led(gates.test_a_step_that_waits_for_its_key_again_after_a_retry_is_waited_for), {
             "memory": replaced(table, "tells", telling(table.tells)),
             "sqlite": replaced(changes, "tells", telling(changes.tells)),
-            "redis": in_lua("change", "r.news = {r.id, to, ''}",
-                            "if to == WAITING and member then return end r.news = {r.id, to, ''}"),
+            "redis": in_lua("change", "if of_flow(r.id, r.pack) and", "if to ~= WAITING and of_flow(r.id, r.pack) and"),
         }),
 }
 PAIRS = [(rule, place) for rule, (_, planted) in RULES.items() for place in planted]
@@ -168,8 +173,9 @@ def expect_caught(check: Check, place: str, plant: Plant, folder: Path, patch: P
 
 
 def act_forgotten(patch: Patch) -> None:
-    """The next act is decided though the last one got no answer."""
+    """The next act is decided though the last one got no answer, and that one is still heeded."""
     patch.setattr(leading.Gating, "_answered", lambda _self, act: act())
+    without(memory_notes, expects=())(patch)
 
 
 def refusals_not_noticed(patch: Patch) -> None:
@@ -177,7 +183,7 @@ def refusals_not_noticed(patch: Patch) -> None:
     answered = leading.Gating._answered
 
     def mutant(self: Any, act: Any) -> Any:
-        return answered(self, act)._replace(moved=frozenset(step.id for step in act.args[2]))
+        return answered(self, act)._replace(moved=frozenset(step.row.id for step in act.args[3]))
 
     patch.setattr(leading.Gating, "_answered", mutant)
 

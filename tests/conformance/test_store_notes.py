@@ -26,7 +26,6 @@ from callboard.core.notes.values import (
     These,
 )
 from callboard.core.records import JobState, OutcomeKind, Token
-from callboard.core.storing.waits import WAIT_S as FOR_OTHERS_S
 
 S = JobState
 
@@ -184,7 +183,7 @@ def test_moves_follow_the_lifecycle_and_leave_alone_what_runs(rig):
     rig.push("runs", "stops")
     rig.run(session, 2)
     rig.push("ready")
-    rig.push("begins", "later", "fails", delay_s=FOR_OTHERS_S)
+    rig.push("begins", "later", "fails", waits=True)
     noted = rig.store.note([Change(moves=[
         Move("runs", Event.CANCEL), Move("stops", Event.CANCEL, stops=True), Move("ready", Event.BEGIN),
         Move("none", Event.CANCEL), Move("begins", Event.BEGIN), Move("begins", Event.CANCEL),

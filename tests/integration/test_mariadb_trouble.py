@@ -19,7 +19,7 @@ from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb.connection import IDLE_TRANSACTION_S, LOCK_WAIT_S, READ_TIMEOUT_S
 from callboard.core.errors import ClusterUnavailable, PushOutcomeUnknown, StoreUnavailable
-from callboard.core.records import JobState
+from callboard.core.records import Held, JobState, Outcome, OutcomeKind
 
 WAIT_S = 30.0
 
@@ -97,7 +97,7 @@ def test_a_commit_that_never_arrived_leaves_the_outcome_open_too(url: str):
 def test_a_connection_that_is_lost_before_the_commit_leaves_nothing(url: str):
     with line(url) as way, closing(open_mariadb(way.url)) as store:
         store.push([job("z")])
-        way.lose, way.after = b"INSERT IGNORE INTO callboard_jobs", True
+        way.lose, way.after = b"INSERT IGNORE INTO callboard_packs", True
         with pytest.raises(StoreUnavailable) as caught:
             store.push([job("a")])
         assert not isinstance(caught.value, PushOutcomeUnknown)
@@ -131,8 +131,10 @@ def test_each_connection_is_set_up(store):
     with store._database.read() as (connection, _):
         (row,) = connection.run(
             "SELECT @@tx_isolation, @@sql_mode, @@innodb_lock_wait_timeout, @@idle_transaction_timeout, "
-            "@@idle_write_transaction_timeout, @@time_zone, @@character_set_client, @@lock_wait_timeout").fetchall()
-    isolation, mode, lock_s, idle_s, write_s, zone, charset, table_s = row
+            "@@idle_write_transaction_timeout, @@time_zone, @@character_set_client, @@lock_wait_timeout, "
+            "@@optimizer_switch").fetchall()
+    isolation, mode, lock_s, idle_s, write_s, zone, charset, table_s, switches = row
+    assert "derived_merge=off" in switches.split(",")
     assert isolation == "READ-COMMITTED"
     assert {"NO_BACKSLASH_ESCAPES", "ANSI_QUOTES", "STRICT_ALL_TABLES"} <= set(mode.split(","))
     assert (lock_s, idle_s, write_s, table_s) == (LOCK_WAIT_S, IDLE_TRANSACTION_S, IDLE_TRANSACTION_S, LOCK_WAIT_S)
@@ -170,6 +172,12 @@ def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
     assert store.begin_term(claim()).number == 1
 
 
+def lock(cursor, table: str, record) -> None:
+    """Lock a job where it is, and no gap beside it."""
+    key = f"pack = {record.ref} AND {'till = 1' if table == 'waits' else 'first = 0'}"
+    assert cursor.execute(f"SELECT 1 FROM callboard_{table} WHERE {key} FOR UPDATE") == 1  # noqa: S608 - ours
+
+
 def deadlocks(url: str) -> int:
     """So far, on this server."""
     ((_, count),) = asked(url, "SHOW GLOBAL STATUS LIKE 'Innodb_deadlocks'")
@@ -189,12 +197,12 @@ def test_a_deadlock_is_tried_again(url: str, store):
         cursor.execute("START TRANSACTION")
         for number in range(2_000):  # heavier than the other, so that it is not the one that is undone
             cursor.execute("INSERT INTO callboard_queues (queue) VALUES (%s)", (f"weight-{number}",))
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'b' FOR UPDATE")
+        lock(cursor, "hands", store.job("b"))
         answers: list[object] = []
         thread = threading.Thread(target=lambda: answers.append(finish_all(store, session, taken)))
         thread.start()
         eventually(lambda: waits_for_lock(url), WAIT_S, "the store waits for the row")
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'a' FOR UPDATE")  # which the other has locked
+        lock(cursor, "hands", store.job("a"))  # which the other has locked
         cursor.execute("ROLLBACK")
     thread.join(WAIT_S)
     connection.close()
@@ -212,7 +220,7 @@ def test_takes_of_one_session_do_not_wait_for_rows_of_another(url: str, store):
     connection = connect(url)
     with connection.cursor() as cursor:
         cursor.execute("START TRANSACTION")
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'a' FOR UPDATE")
+        lock(cursor, "hands", store.job("a"))
         (taken,) = store.take(two, ["q"])
         assert taken.id == "b"
         assert finish_all(store, two, [taken]).applied == 1
@@ -227,7 +235,7 @@ def test_an_assign_passes_over_what_another_has_locked(url: str, store):
     connection = connect(url)
     with connection.cursor() as cursor:
         cursor.execute("START TRANSACTION")
-        cursor.execute("SELECT 1 FROM callboard_jobs WHERE id = 'a' FOR UPDATE")
+        lock(cursor, "waits", store.job("a"))
         assert store.assign(epoch, plan(session, 2)).assigned == {session: 1}
         cursor.execute("ROLLBACK")
     connection.close()
@@ -258,6 +266,17 @@ def test_a_batch_of_many_messages_is_one_push(store):
     taken = store.take(session, ["q"])
     assert [one.id for one in taken] == [one.id for one in jobs]
     assert all(one.body == body for one in taken)
+
+
+def test_results_of_any_length_are_kept_whole_in_one_finish(store):
+    """As rows of a table that VALUES makes, the server would cut those of more than 64 KiB without a word."""
+    results = [b"\x01", b"", b"\xff" * 300, b"\xfe" * 70_000, b"\x00 ", *[b"\xfd" * 700_000] * 3, b"\x02"]
+    epoch, session = store.begin_term(claim()), node_of(store)
+    store.push([job(f"{number}") for number in range(len(results))])
+    store.assign(epoch, plan(session, len(results)))
+    store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.COMPLETED, result=result)
+                           for one, result in zip(store.take(session, ["q"]), results, strict=True)])
+    assert [store.job(f"{number}").result for number in range(len(results))] == results
 
 
 def test_a_batch_of_many_messages_that_is_cut_off_leaves_nothing(url: str):

@@ -19,7 +19,7 @@ import callboard
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
-from callboard.core.storing.waits import FLOW_NAME, WAIT_S
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.workflows.flowplan import At, StepPlan
 from callboard.core.workflows.flows import pack_body
 from callboard.web.application import FORM_MAX_BYTES, PAGES, Site
@@ -41,7 +41,7 @@ def fill(store):
     store.finish(session, [Outcome(Held(one.ref, one.id, one.token), OutcomeKind.FAILED, error=error) for one in taken])
     tick = NewJob(tick_job_id(EVIL, 0), body=body(), **names)
     step = StepPlan(EVIL, (), always=False, many=False, delay_s=0.0, jobs=bytearray([At.OPEN]))
-    store.push([NewJob("flow", FLOW_NAME, names["queue"], pack_body([step], EVIL), delay_s=WAIT_S)])
+    store.push([NewJob("flow", FLOW_NAME, names["queue"], pack_body([step], EVIL), waits=True)])
     store.put_schedule(ScheduleRow(EVIL, "*/5 * * * *", "UTC", "skip", 60.0, tick, 0))
     return {"queue": {"name": names["queue"]}, "job": {"id": "waits"}, "workflow": {"id": "flow"}}
 
@@ -93,7 +93,8 @@ def test_absurd_numbers_in_rows_hide_no_page(tmp_path, number):
     board = Board(f"sqlite:///{tmp_path}/jobs.db")
     queries = fill(board.client.store)
     with closing(sqlite3.connect(tmp_path / "jobs.db")) as db:
-        db.execute("UPDATE callboard_jobs SET pushed_ms = ?1, finished_ms = ?1, expires_ms = ?1", (number,))
+        db.execute("UPDATE callboard_packs SET pushed_ms = ?1, expires_ms = ?1", (number,))
+        db.execute("UPDATE callboard_ends SET finished_ms = ?1", (number,))
         db.execute("UPDATE callboard_queues SET ready = ?1, failed = ?1", (number,))
         db.commit()
     for path in PAGES:
