@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import math
+from dataclasses import fields
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from operator import attrgetter
+from typing import Any, Final, NamedTuple
 
 import msgpack
 
-from callboard.core.records import RESULT_TTL_S, Backoff, UniqueUntil
-
-if TYPE_CHECKING:
-    from callboard.core.records import NewJob
+from callboard.core.records import RESULT_TTL_S, Backoff, NewJob, UniqueUntil
 
 OPTIONS_MAX_BYTES: Final = 4_096
+SHARED: Final = tuple(field.name for field in fields(NewJob) if field.name not in {"id", "body", "unique"})
+"""The fields that jobs must have in common to be stored alike: all but each one's own."""
+shared_of: Final = attrgetter(*SHARED)
 
 
 class PackOptions(NamedTuple):

@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from callboard.core.leading.standing import BODY_MAX_BYTES
+from callboard.core.records import NewJob
 from callboard.core.storing.ids import MEMBER
-from callboard.core.storing.options import PackOptions, pack_options
+from callboard.core.storing.options import SHARED, options_of, pack_options, shared_of
 from callboard.core.storing.placing import ready_at_once
 
 from .client import pack
 from .part import keys_of, pack_arguments
 
-if TYPE_CHECKING:
-    from callboard.core.records import NewJob
-
-_ALIKE: Final = attrgetter("queue", "priority", "name", "max_attempts", "timeout_s", "backoff", "has_failed_hook",
-                           "at_most_once", "result_ttl_s", "unique_until")
 _MORE: Final = b"", b"", b"", b""
 """Stands for what differs between jobs."""
 _MORE_BYTES: Final = len(b"$0\r\n\r\n") * len(_MORE)
@@ -41,15 +36,15 @@ def pack_lone(sha: str, key: bytes, store: tuple[object, ...], seen: int, now_ms
         now_ms: 0 for the server's clock.
         job: what `is_lone` says yes to.
     """
-    start, job_id, seen_, now = _same(sha, key, store, _ALIKE(job)), job.id.encode(), b"%d" % seen, b"%d" % now_ms
+    start, job_id, seen_, now = _same(sha, key, store, shared_of(job)), job.id.encode(), b"%d" % seen, b"%d" % now_ms
     return b"%b$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (
         start, len(seen_), seen_, len(now), now, len(job_id), job_id, len(job.body), job.body)
 
 
 @lru_cache(maxsize=4096)
-def _same(sha: str, key: bytes, store: tuple[object, ...], alike: tuple[Any, ...]) -> bytes:
+def _same(sha: str, key: bytes, store: tuple[object, ...], shared: tuple[Any, ...]) -> bytes:
     """The command up to what differs between jobs."""
-    queue, priority, name, max_attempts, timeout_s, backoff, hook, once, result_ttl_s, until = alike
-    options = PackOptions(max_attempts, timeout_s, backoff, hook, once, round(result_ttl_s * 1000), until)
-    arguments = pack_arguments(*store, queue, priority, name, pack_options(options), options.result_ttl_ms)
+    job = NewJob(id="", body=b"", **dict(zip(SHARED, shared, strict=True)))
+    options = options_of(job)
+    arguments = pack_arguments(*store, job.queue, job.priority, job.name, pack_options(options), options.result_ttl_ms)
     return pack(b"EVALSHA", sha.encode(), *keys_of(key), arguments, *_MORE)[:-_MORE_BYTES]

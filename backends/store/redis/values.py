@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import re
 from itertools import groupby
-from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.records import Token, UniqueUntil
 from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.ids import MEMBER
-from callboard.core.storing.options import options_of, pack_options
+from callboard.core.storing.options import options_of, pack_options, shared_of
 from callboard.core.storing.placing import pushed_spot
 
 if TYPE_CHECKING:
@@ -23,9 +22,6 @@ HANDS_PER_MS: Final = 100
 INLINE_MAX_BYTES: Final = 512
 """Larger bodies lie apart from their pack, which every act on a job reads."""
 
-_ALIKE: Final = attrgetter(
-    "queue", "priority", "delay_s", "name", "max_attempts", "timeout_s", "backoff", "has_failed_hook", "at_most_once",
-    "expires_s", "unique_until", "unique_period_s", "result_ttl_s", "gate", "waits")
 _ESCAPED: Final = re.compile(rb"\\x([0-9a-f]{2})")
 
 
@@ -35,7 +31,7 @@ def pack_jobs(jobs: Iterable[NewJob]) -> list[list[object]]:
 
 
 def _likeness(job: NewJob) -> tuple[object, ...]:
-    return _ALIKE(job), job.unique is None, MEMBER in job.id
+    return shared_of(job), job.unique is None, MEMBER in job.id
 
 
 def _group(jobs: list[NewJob]) -> list[object]:

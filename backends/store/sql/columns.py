@@ -43,12 +43,11 @@ def taken(row: TakenColumns) -> TakenJob:
     """A job for its node."""
     (pack, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, epoch,
      hand) = row
-    max_attempts, timeout_s, backoff, hook, once, result_ttl_ms, _, sealed_name = options_in(packed)
-    step = _STEPS[step_number]
+    options, step = options_in(packed), _STEPS[step_number]
     return TakenJob(
         pack, job_id, Token(epoch, hand * HAND_PLACES), name, queue, body, attempt_number(attempts, step), losses, step,
-        max_attempts, timeout_s, backoff, error, hook, pushed_ms, doubts, once, result_ttl_ms > 0, due_ms,
-        sealed_name or name,
+        options.max_attempts, options.timeout_s, options.backoff, error, options.has_failed_hook, pushed_ms, doubts,
+        options.at_most_once, options.result_ttl_ms > 0, due_ms, options.sealed_name or name,
     )
 
 

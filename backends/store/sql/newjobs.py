@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from itertools import groupby
-from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.storing.lines import state_in
-from callboard.core.storing.options import options_of, pack_options
+from callboard.core.storing.options import options_of, pack_options, shared_of
 from callboard.core.storing.placing import pushed_due_ms, pushed_spot, waits_for_others
 
 if TYPE_CHECKING:
@@ -18,9 +17,6 @@ if TYPE_CHECKING:
 
 OWN: Final = 3
 """Columns in which the rows of a group differ: the last of `producer.insert`."""
-_OPTIONS: Final = attrgetter(
-    "queue", "delay_s", "priority", "name", "has_failed_hook", "max_attempts", "timeout_s", "backoff", "unique_until",
-    "at_most_once", "expires_s", "result_ttl_s", "gate", "waits")
 
 
 class Common(NamedTuple):
@@ -62,7 +58,7 @@ class Alike(NamedTuple):
 def rows_of(jobs: Sequence[NewJob], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
     """The jobs as rows, in their order; aging_s: by queue."""
     groups: list[Alike] = []
-    for _, alike in groupby(jobs, _OPTIONS):
+    for _, alike in groupby(jobs, shared_of):
         some = list(alike)
         # Where a job with a gate stands depends on its id, too.
         parts = [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
