@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.checks import seconds
+from callboard.core.checks import check_page, seconds
 from callboard.core.errors import (
     Conflict,
     InvalidArgument,
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
     from callboard.core.records import PoolReport, TermClaim, Token
 
-PAGE_MAX: Final = 1_000
-"""Limit of jobs in one page."""
 LOOK_AT: Final = 10_000
 """Rows that one page in order looks at, and how many of them at a time."""
 LOOK_AT_ONCE: Final = 1_000
@@ -87,12 +85,6 @@ def key_held(job_id: str, holder: str, key: str | None) -> Conflict:
 def not_fresh() -> Conflict:
     """Return the error for jobs that were all to be new."""
     return Conflict("one of the jobs is there already, and none was pushed")
-
-
-def check_page(limit: int) -> None:
-    """Raise InvalidArgument unless a page may have so many jobs."""
-    if not 1 <= limit <= PAGE_MAX:
-        raise InvalidArgument(f"limit must be 1 to {PAGE_MAX:,}, not {limit!r}")
 
 
 def check_order(state: JobState, queue: str | None, limit: int) -> None:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.errors import InvalidArgument
+from callboard.core.checks import check_page
 from callboard.core.records import DueTime, Front
 from callboard.core.storing.lines import LATER
 
@@ -13,7 +13,6 @@ if TYPE_CHECKING:
 
     from callboard.core.records import Lines
 
-FRONT_MAX: Final = 1_000
 
 
 class LineStore(Protocol):
@@ -23,7 +22,7 @@ class LineStore(Protocol):
         """Read the first jobs of lines in one round trip; with them how long each line of a kind is.
 
         Args:
-            fronts: each of FRONT_MAX jobs at most.
+            fronts: each of `core.checks.PAGE_MAX` jobs at most.
             lengths_of: the prefix of a kind, which ends with a space. Its jobs are counted, however many they are.
         """
         ...
@@ -34,8 +33,7 @@ class LineReads(LineStore, Protocol):
 
     def due_times(self, limit: int) -> tuple[DueTime, ...]:
         """When the next delayed jobs are due, earliest first, 1,000 at most; without those on shelves."""
-        if not 1 <= limit <= FRONT_MAX:
-            raise InvalidArgument(f"limit must be 1 to {FRONT_MAX:,}, not {limit!r}")
+        check_page(limit)
         (first,) = self.lines([Front(LATER, limit)]).fronts
         return tuple(DueTime(one.queue, one.place) for one in first)
 

@@ -13,3 +13,8 @@ HAND_PLACES: Final = 4_096
 def token_of(epoch: int, hand: int, place: int = 0) -> Token:
     """That of a hand's job."""
     return Token(epoch, hand * HAND_PLACES + place)
+
+
+def parts_of(token: Token) -> tuple[int, int, int]:
+    """Epoch, hand and place."""
+    return token.epoch, *divmod(token.seq, HAND_PLACES)

@@ -10,6 +10,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.store.redis.part import pack_arguments
 from callboard.core.lifecycle import stops
 from callboard.core.records import JobState
 from callboard.core.storing.hands import HAND_PLACES
@@ -17,7 +18,7 @@ from callboard.core.storing.hands import HAND_PLACES
 from .entries import FORGOTTEN, JOBS, KEYS, NEWS
 from .jobs import DIGITS_MAX, OldJob, Scene, asked_ms, counts_of, stays_news, with_sound_texts
 from .ledger import Entry, Page
-from .redis_keys import as_lua, number, of_lua, pairs, raw, text
+from .redis_keys import number, of_lua, pairs, raw, text
 from .redis_packs import write_job
 from .redis_rows import BESIDE, old_job, ref_of, row_of
 
@@ -125,7 +126,7 @@ class RedisJobs:
         if ended := [job for job in jobs if job.is_news]:
             first = number(self._keys.ask("HGET", "store", "news")) + 1
             for n, job in enumerate(ended, first):
-                out.add("ZADD", "told", n, as_lua(n, job.pack.id, int(job.state), b""))
+                out.add("ZADD", "told", n, pack_arguments(n, job.pack.id, int(job.state), b""))
             out.add("HSET", "store", "news", first + len(ended) - 1)
         freed = {(job.pack.unique, job.pack.number) for job in jobs if job.frees_key and job.pack.unique}
         for key, value in self._keys.beside("unique", {key for key, _ in freed}).items():
@@ -156,7 +157,7 @@ class RedisJobs:
         out.add("HDEL", "unique", *found)
         for key, (until_ms, pack, job_id) in holders.items():
             if until_ms or packs[job_id]:
-                out.add("HSET", "keys", key, as_lua(until_ms, pack, raw(job_id)))
+                out.add("HSET", "keys", key, pack_arguments(until_ms, pack, raw(job_id)))
             if until_ms:
                 out.add("ZADD", "keys:until", until_ms, key)
         return ledger.moved(KEYS, cursor, [key for key in found if key not in holders])

@@ -113,7 +113,7 @@ class Commands:
     def put(self, put: Put) -> None:
         """A note that is not there yet, or is the same."""
         key = f"notes:{put.kind}"
-        self.add("HSET", key, put.id, as_lua(self._version, put.line, put.place, put.data))
+        self.add("HSET", key, put.id, pack_arguments(self._version, put.line, put.place, put.data))
         self.add("ZADD", f"{key}:in:{put.line}", put.place, put.id)
         self.add("ZADD", f"{key}:lines", 0, put.line)
 
@@ -127,11 +127,6 @@ class Commands:
 def of_lua(data: bytes) -> Any:
     """What a script has packed: it knows no texts, only bytes."""
     return msgpack.unpackb(data, raw=True)
-
-
-def as_lua(*values: object) -> bytes:
-    """A list as a script packs it."""
-    return pack_arguments(*values)
 
 
 def raw(value: object) -> bytes:

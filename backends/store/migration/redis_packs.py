@@ -5,15 +5,16 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.store.redis.part import pack_arguments
 from callboard.backends.store.redis.values import INLINE_MAX_BYTES
 from callboard.core.notes.values import Put
-from callboard.core.storing.hands import HAND_PLACES
+from callboard.core.storing.hands import parts_of
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storing.lines import FOR_GATE, LATER
 from callboard.core.storing.options import pack_options
 from callboard.core.storing.placing import Spot
 
-from .redis_keys import as_lua, of_lua
+from .redis_keys import of_lua
 
 if TYPE_CHECKING:
     from callboard.core.records import RunRecord
@@ -39,7 +40,7 @@ def write_job(out: Commands, job: Carried) -> None:
     field, run = f"{number}0000", f"{number}00000001{pack.id}"
     line = where.line if isinstance(where, Spot) and where.line != pack.queue else ""
     inline = len(pack.body) <= INLINE_MAX_BYTES
-    out.add("HSET", "packs", pack.id, as_lua(
+    out.add("HSET", "packs", pack.id, pack_arguments(
         pack.number, 0, 1, pack.queue, pack.name, pack.priority, pack.due_ms, pack.pushed_ms, pack.expires_ms or 0,
         pack.unique or "", pack.gate or False, pack_options(pack.options), line,
         pack.body if inline else len(pack.body)))
@@ -74,7 +75,7 @@ def _end(out: Commands, field: str, run: str, end: End, last: LastRun | None) ->
         out.add("HSET", "ends:results", field, end.result)
         out.add("ZADD", "ends:until", end.result_until_ms, field)
     out.add("HSET", "ends", field,
-            as_lua(1, int(end.state), end.finished_ms, flags, end.result_until_ms or 0, *_run(last)))
+            pack_arguments(1, int(end.state), end.finished_ms, flags, end.result_until_ms or 0, *_run(last)))
     out.add("ZADD", f"over:{end.state.name.lower()}", end.finished_ms, run)
 
 
@@ -85,15 +86,16 @@ def _life(out: Commands, field: str, job: Carried) -> None:
         if value:
             flags |= flag
             out.add("HSET", key, field, value)
-    out.add("HSET", "lives", field, as_lua(life.attempts, life.losses, life.doubts, int(life.step), flags,
-                                           job.pack.due_ms, *_run(life.run if isinstance(job.where, Spot) else None)))
+    out.add("HSET", "lives", field, pack_arguments(
+        life.attempts, life.losses, life.doubts, int(life.step), flags, job.pack.due_ms,
+        *_run(life.run if isinstance(job.where, Spot) else None)))
 
 
 def _run(run: LastRun | None) -> tuple[object, ...]:
     """An old token is taken for a hand and a place in it, and so stays what it was."""
     if run is None:
         return 0, 0, 0, 0, "", 0, 0, 0
-    return (run.token.epoch, *divmod(run.token.seq, HAND_PLACES), 0, run.node, run.assigned_ms or 0, run.taken_ms or 0,
+    return (*parts_of(run.token), 0, run.node, run.assigned_ms or 0, run.taken_ms or 0,
             run.started_ms or 0)
 
 
@@ -104,6 +106,6 @@ def _with_run(history: bytes | None, run: RunRecord) -> bytes:
         runs = [*of_lua(history or b"\x90")]
     runs = [*runs, [*run.token, run.node, run.assigned_ms, run.taken_ms, run.started_ms or 0, run.ended_ms, run.end,
                     run.error or b""]][-HISTORY_MAX:]
-    while len(data := as_lua(*runs)) > HISTORY_MAX_BYTES:
+    while len(data := pack_arguments(*runs)) > HISTORY_MAX_BYTES:
         del runs[0]
     return data

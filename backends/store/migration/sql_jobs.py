@@ -11,7 +11,7 @@ from callboard.backends.store.sql.jobrow import NOTED
 from callboard.core.lifecycle import stops
 from callboard.core.notes.values import Put
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storing.hands import HAND_PLACES
+from callboard.core.storing.hands import parts_of
 from callboard.core.storing.history import add_run
 from callboard.core.storing.news import GATE
 from callboard.core.storing.options import PackOptions, pack_options
@@ -194,7 +194,7 @@ def _run(run: LastRun | None) -> tuple[object, ...]:
     """The columns of `_RUN`. An old token is taken for a hand and a place in it, and so stays what it was."""
     if run is None:
         return (None,) * 7
-    return (run.token.epoch, *divmod(run.token.seq, HAND_PLACES), run.node or None, run.assigned_ms, run.taken_ms,
+    return (*parts_of(run.token), run.node or None, run.assigned_ms, run.taken_ms,
             run.started_ms)
 
 

@@ -8,10 +8,11 @@ from callboard.backends.store import refusals
 from callboard.core.notes.rules import check, noted_jobs
 from callboard.core.notes.values import Drop, Found, Heard, Note, Noted, Sweep, These
 from callboard.core.records import JobState, News
+from callboard.core.storing.hands import parts_of
 
 from .part import Part, Refusal
 from .scripts import EVENT_NUMBERS
-from .values import pack_jobs, pack_token, shown_text
+from .values import pack_jobs, shown_text
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -66,7 +67,7 @@ def pack_change(change: Change) -> tuple[object, ...]:
         [_write(one) for one in change.writes], [tuple(one) for one in change.expects], list(change.hears), moves,
         [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
         pack_jobs(change.jobs) if change.jobs else (), change.fresh,
-        change.run is not None and (change.run[0], pack_token(change.run[1]), bool(noted_jobs([change]))),
+        change.run is not None and (change.run[0], parts_of(change.run[1]), bool(noted_jobs([change]))),
         change.unless_news_of, list(change.rings))
 
 

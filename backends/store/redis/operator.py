@@ -8,11 +8,11 @@ from callboard.backends.store import refusals
 from callboard.core.notes.slots import DRAINING, draining_put
 from callboard.core.notes.values import Change, Drop
 from callboard.core.records import CancelResult, Retried
-from callboard.core.storing.hands import token_of
+from callboard.core.storing.hands import parts_of, token_of
 
 from .notes import NotePart, pack_change
 from .part import Refusal
-from .values import pack_token, shown_text, stored_id
+from .values import shown_text, stored_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -29,7 +29,7 @@ class OperatorPart(NotePart):
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
         try:
-            self._call("retry", stored_id(job_id), token is not None and pack_token(token))
+            self._call("retry", stored_id(job_id), token is not None and parts_of(token))
         except Refusal as refusal:
             if refusal.why == "not found":
                 raise refusals.not_failed(job_id) from None
@@ -38,7 +38,7 @@ class OperatorPart(NotePart):
             raise refusals.ran_again(job_id, token_of(*refusal.details) if refusal.details[0] else None) from None
 
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        tokens = [token is not None and pack_token(token) for token in jobs.values()]
+        tokens = [token is not None and parts_of(token) for token in jobs.values()]
         (done,) = self._call("retry_these", list(map(stored_id, jobs)), tokens)
         return Retried(done, len(jobs) - done)
 

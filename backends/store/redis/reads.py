@@ -6,6 +6,7 @@ import logging
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
+from callboard.core.checks import check_page
 from callboard.core.errors import StoreError
 from callboard.core.leading.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
 from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
@@ -65,7 +66,7 @@ class ReadPart(Part):
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:
         """It looks at 10,000 runs at a time: where there are more, some may move meanwhile."""
-        refusals.check_page(limit)
+        check_page(limit)
         newest: list[bytes] = []
         place, more = 0, True
         while more:

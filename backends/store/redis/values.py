@@ -60,11 +60,6 @@ def pack_held(held: Held) -> tuple[str | bytes, int, str]:
     return run_of(held.ref, held.id), held.token.epoch, hand_of(held.token)
 
 
-def pack_token(token: Token) -> tuple[int, int, int]:
-    """Epoch, hand and place."""
-    return token.epoch, *divmod(token.seq, HAND_PLACES)
-
-
 def shown_text(data: bytes) -> str:
     r"""A text, whatever its bytes are: those that are no UTF-8 stand in it as `\xff`."""
     return data.decode("utf-8", "backslashreplace")
