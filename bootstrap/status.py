@@ -211,9 +211,12 @@ class Status:
 def status_of(  # noqa: PLR0913 - one for each read
     store: str, fence: FenceView, sessions: Sequence[SessionView], counts: Sequence[QueueCounts],
     running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: Shelves,
-    waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None,
+    waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None, leaderless: bool = False,
 ) -> Status:
-    """Put together what the store says, and what those nodes told that could be asked (by boot id)."""
+    """Put together what the store says, and what those nodes told that could be asked (by boot id).
+
+    `leaderless`: the cluster backend says that nobody leads, though the store may still name who led last.
+    """
     nodes = tuple(_node(view, fence, told.get(view.info.boot_id))
                   for view in sorted(sessions, key=lambda view: view.info.node))
     stats = stats_of(counts)
@@ -232,7 +235,8 @@ def status_of(  # noqa: PLR0913 - one for each read
         epoch=fence.epoch,
         health=judge(stats, stuck=bool(alone) or any(not row.nodes for row in unknown)
                      or _held_up([one for one in counts if one.queue not in excused], nodes)
-                     or (bool(nodes) and leader is None) or any(one.unreadable for one in hours.values())),
+                     or (bool(nodes) and (leader is None or leaderless))
+                     or any(one.unreadable for one in hours.values())),
         slots=sum(node.slots for node in nodes),
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
         jobs=stats,

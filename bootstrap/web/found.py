@@ -172,7 +172,7 @@ def _newest(store: JobStore, state: JobState, queue: str | None, size: int, befo
 
 
 def mark_text(mark: PageMark) -> str:
-    """For a page's address. The line may have a tenant's name in it, so it is not written out."""
+    """For a page's address. The line is in hex: a key or a tenant may have any separator in it."""
     return f"{mark.place}.{mark.ref}.{mark.line.encode().hex()}".rstrip(".")
 
 

@@ -2,9 +2,8 @@
 
 A job whose name its node's app does not define is handed back, uncharged, and put on the shelf of its queue and name:
 a line of delayed jobs that are due at no time. So counters, cancelling, expiry and purging go on as for each delayed
-job, and what is ready costs no more than before. The leader gives
-them to sessions whose nodes know the name (by its digest, which they registered), and to nobody else: rolling deploys
-burn no attempts, and nothing goes round in circles.
+job, and what is ready costs no more than before. The leader gives them to sessions whose nodes know the name (by its
+digest, which they registered), and to nobody else: rolling deploys burn no attempts, and nothing goes round in circles.
 
 A job that a node can't open for want of its payload key waits in the same way, on a shelf of its queue, its name and
 the key's mark (`core/storing/seals.py`): for a session that knows the name and has registered the mark. So does a job

@@ -115,7 +115,7 @@ def __getattr__(name: str) -> Any:
     """Load the other records when one is first asked for: the processes that run jobs do without."""
     if name.startswith("_") or name in _LATER:  # these as they are imported
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from callboard.core.records import board, flows, gates, lines, nodes, operators, terms  # noqa: PLC0415 - why
+    from callboard.core.records import board, flows, gates, lines, nodes, operators, terms  # noqa: PLC0415 - on demand
 
     for part in (nodes, operators, terms, board, flows, gates, lines):
         if hasattr(part, name):
