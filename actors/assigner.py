@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.leading import pace
 from callboard.core.leading.headstart import ORDERS_MAX
 from callboard.core.running.prefetch import TAKE_MAX_BYTES
+from callboard.core.storing.hands import body_bytes
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts
@@ -40,7 +41,7 @@ class Assigner:
             plan = plan._replace(standing=self.standing)
         try:
             receipt = self._parts.store.assign(epoch, plan, None if started_s < self._heavy_until_s else take_for)
-            if sum(len(job.body) for job in receipt.taken) >= TAKE_MAX_BYTES:
+            if body_bytes(receipt.taken.hands) >= TAKE_MAX_BYTES:
                 self._heavy_until_s = started_s + HEAVY_S
             if not receipt.assigned:
                 self.standing = plan.standing

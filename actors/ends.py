@@ -6,11 +6,12 @@ import threading
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from callboard.core.job import progress_message
+from callboard.core.records import Completed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.records import Outcome, PoolReport, TakenJob, Token
+    from callboard.core.records import Outcome, PoolReport, TakenJob, Token, TokenRun
     from callboard.core.running.runs import ChildNote, RunEnd, RunningJob
 
 
@@ -26,13 +27,13 @@ class EndsBuffer:
         self._wake_progress = wake_progress
         self._note = note
         self._lock = threading.Lock()
-        self._completed: list[Token] = []
+        self._completed: list[TokenRun] = []
         self._others: list[RunEnd] = []
         self._poised: list[Token] = []
         self._progress: dict[Token, tuple[float | None, str]] = {}
         self._telling: dict[Token, tuple[float | None, str]] = {}  # on its way to the store
 
-    def on_ends(self, completed: Sequence[Token], others: Sequence[RunEnd]) -> None:
+    def on_ends(self, completed: Sequence[TokenRun], others: Sequence[RunEnd]) -> None:
         """From the executor's thread."""
         with self._lock:
             first = not (self._completed or self._others or self._poised)
@@ -74,20 +75,27 @@ class EndsBuffer:
         with self._lock:
             self._telling = {}
 
-    def with_progress(self, outcomes: list[Outcome]) -> list[Outcome]:
+    def with_progress(self, outcomes: list[Outcome | Completed]) -> list[Outcome | Completed]:
         """Outcomes, each with what its job said last, unless the store has that: by itself it would come too late."""
         if not (self._progress or self._telling):  # the hot path; what these jobs said was noted before their ends
             return outcomes
         with self._lock:
-            return [outcome._replace(progress=self._progress.pop(outcome.held.token, None)
-                                     or self._telling.get(outcome.held.token)) for outcome in outcomes]
+            return [told for outcome in outcomes for told in self._with_progress(outcome)]
+
+    def _with_progress(self, end: Outcome | Completed) -> list[Outcome | Completed]:
+        if not isinstance(end, Completed):
+            token = end.held.token
+            return [end._replace(progress=self._progress.pop(token, None) or self._telling.get(token))]
+        if end.tokens.among(self._progress) or end.tokens.among(self._telling):
+            return [told for outcome in end.each() for told in self._with_progress(outcome)]
+        return [end]
 
     def say_again(self, said: Mapping[Token, tuple[float | None, str]]) -> None:
         """This could not be told: keep it, but for what was said anew meanwhile."""
         with self._lock:
             self._progress = {**said, **self._progress}
 
-    def drain(self) -> tuple[list[Token], list[RunEnd], list[Token]]:
+    def drain(self) -> tuple[list[TokenRun], list[RunEnd], list[Token]]:
         """What has gathered: completed runs, others that ended, careful jobs that a slot is kept for.
 
         All in one act: what stayed behind would keep the Worker from being woken ever again.

@@ -8,16 +8,17 @@ from typing import TYPE_CHECKING
 from callboard.core.errors import QueueError
 from callboard.core.leading.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
+from callboard.core.records import Completed, jobs_in, outcomes_in
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Sequence
 
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import JobStore
     from callboard.core.records import Outcome, SessionId
 
 BATCH_MAX = 2_000
-"""Outcomes in one call of the store."""
+"""Outcomes in one call of the store; a run that has completed is one."""
 BATCH_MAX_BYTES = 4 << 20
 """Errors and results in one call, in bytes; a single outcome has less."""
 RETRY_S = (0.05, 2.0)
@@ -33,19 +34,21 @@ class Outbox:
         self._draw = draw
         self._store = store
         self._answer = answer
-        self._waiting: list[Outcome] = []
-        self._sending: list[Outcome] = []
+        self._waiting: list[Outcome | Completed] = []
+        self._sending: list[Outcome | Completed] = []
+        self._jobs = 0
         self._under_way = False
         self._over = False
         self.retry_s = 0.0
 
     def __len__(self) -> int:
-        """How many the store has not confirmed."""
-        return len(self._sending) + len(self._waiting)
+        """Of how many jobs the store has not confirmed the ends."""
+        return self._jobs
 
-    def add(self, outcomes: Iterable[Outcome]) -> None:
+    def add(self, outcomes: Sequence[Outcome | Completed]) -> None:
         """Queue outcomes."""
         self._waiting += outcomes
+        self._jobs += jobs_in(outcomes)
 
     def flush(self, session: SessionId | None, io: IoThread | None) -> None:
         """Send the next batch, unless one is on its way."""
@@ -66,7 +69,7 @@ class Outbox:
         def call() -> None:
             try:
                 answer = Finished(self._store.finish(session, batch))
-                if due_soon(outcome.delay_s for outcome in batch):
+                if due_soon(outcome.delay_s for outcome in batch if not isinstance(outcome, Completed)):
                     self._store.ring(DUE_TOPIC)
             except QueueError as error:
                 answer = Finished(None, str(error))
@@ -81,15 +84,19 @@ class Outbox:
         self._under_way = False
         if self._over:
             self._over = False
-            self._sending.clear()
+            self._forget_batch()
             return 0.0
         return self.retry_s
 
-    def settled(self) -> list[Outcome]:
+    def settled(self) -> list[Outcome | Completed]:
         """The store has the batch."""
         self.retry_s = 0.0
         self._under_way = self._over = False
+        return self._forget_batch()
+
+    def _forget_batch(self) -> list[Outcome | Completed]:
         batch, self._sending = self._sending, []
+        self._jobs -= jobs_in(batch)
         return batch
 
     def drop(self) -> None:
@@ -98,20 +105,21 @@ class Outbox:
         One that waits to be sent again would keep the next session's waiting for ever: it may become due between two.
         """
         self._waiting.clear()
+        self._jobs = jobs_in(self._sending)
         self._over = self._under_way
         if not self._under_way:
-            self._sending.clear()
+            self._forget_batch()
 
     def rest(self) -> list[Outcome]:
-        """Everything that the store has not confirmed."""
-        return self._sending + self._waiting
+        """Everything that the store has not confirmed, job by job."""
+        return outcomes_in(self._sending + self._waiting)
 
 
-def batch_size(outcomes: Sequence[Outcome]) -> int:
+def batch_size(outcomes: Sequence[Outcome | Completed]) -> int:
     """How many of the first go in one call."""
     room = BATCH_MAX_BYTES
     for number, outcome in enumerate(outcomes[:BATCH_MAX]):
-        if outcome.error is not None or outcome.result is not None:
+        if not isinstance(outcome, Completed) and (outcome.error is not None or outcome.result is not None):
             room -= len(outcome.error or b"") + len(outcome.result or b"")
             if room < 0:
                 return max(number, 1)

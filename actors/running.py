@@ -10,7 +10,8 @@ from callboard.actors.ends import EndsBuffer
 from callboard.actors.marks import LOOK_S, Marks
 from callboard.core.errors import QueueError
 from callboard.core.messages import CancelJobs, EndsReady, MarkDue, Marked, ProgressDue
-from callboard.core.records import Held, Progress
+from callboard.core.records import Hand, Held, Progress
+from callboard.core.running.holding import Holding
 
 if TYPE_CHECKING:
     from callboard.actors.io_thread import IoThread
@@ -33,7 +34,7 @@ class Running(Actor):
         self._executor = parts.host.executor(pool.name, pool.slots)
         self._ends = EndsBuffer(self.teller(name, EndsReady()), self.teller(name, ProgressDue()), self._note)
         self._session: SessionId | None = None
-        self._held: dict[Token, TakenJob] = {}
+        self._held = Holding()
         self._begun: dict[Token, TakenJob] = {}  # by the bells' thread; this actor moves them into `_held`
         self._life_io: IoThread | None = None
         self._marks = Marks(parts.store, self._executor, self.tell_self, parts.draw)
@@ -47,14 +48,14 @@ class Running(Actor):
     def _start(self, job: TakenJob) -> None:
         """From the bells' thread: the child has it before this actor wakes."""
         self._begun[job.token] = job
-        self._executor.submit((job,))
+        self._executor.submit((Hand.of(job),))
         self.tell_self(EndsReady())
 
     def _meet(self) -> bool:
         """Hold what runs already, before its end is dealt with. Returns True if there was any."""
         begun = list(self._begun)
         for token in begun:
-            self._held[token] = self._begun[token]
+            self._held.add(Hand.of(self._begun[token]))
             del self._begun[token]  # last: `_note` finds it in one of both
         return bool(begun)
 

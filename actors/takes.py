@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from callboard.core.codec import SEALED
 from callboard.core.errors import QueueError
 from callboard.core.messages import TakeAnswered
+from callboard.core.records import Hand
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -52,7 +53,7 @@ class Takes:
                 if session != self._hearing or job.token in self._healed:
                     return
                 if job.body.startswith(SEALED):  # this node can't open it
-                    self._answer(TakeAnswered(session, (job,), healing=False))
+                    self._answer(TakeAnswered(session, (Hand.of(job),), healing=False))
                 else:
                     self._start(job)
 
@@ -89,12 +90,12 @@ class Takes:
     def _call(self, session: SessionId, holding: Sequence[Held] | None) -> None:
         healing = holding is not None
         try:
-            answer = TakeAnswered(session, self._store.take(session, self._queues, holding), healing)
+            answer = TakeAnswered(session, self._store.take(session, self._queues, holding).hands, healing)
         except QueueError as error:
             answer = TakeAnswered(session, (), healing, str(error))
         if healing:
             with self._telling:
-                self._healed.update(job.token for job in answer.jobs)
+                self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)  # as given
                 self._answer(answer)
-        elif answer.jobs or answer.error:
+        elif answer.hands or answer.error:
             self._answer(answer)

@@ -8,6 +8,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.executors.pooljobs import PoolJobs
+from callboard.core.records import TokenRun
 from callboard.core.running.runs import ChildNote
 
 if TYPE_CHECKING:
@@ -208,7 +209,7 @@ class PoolContext:
             if self.events is not None and notes:  # first: what a job said comes before its end
                 self.events.on_notes(notes)
             if self.events is not None and (completed or others):
-                self.events.on_ends(completed, others)
+                self.events.on_ends(list(map(TokenRun, completed)), others)
             if self.events is not None and poised:
                 self.events.on_poised(poised)
         except Exception:  # noqa: BLE001 - the actor may have crashed: that must not end the thread of all pools

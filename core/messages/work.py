@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar
 
 from callboard.core.messages.base import Message, message
-from callboard.core.records import FinishReceipt, SessionId, TakenJob, Token
+from callboard.core.records import FinishReceipt, Hand, SessionId, Token
 
 
 @message(60)
@@ -41,7 +41,7 @@ class Taken(Message, frozen=True):
     """Dispatcher to a Worker: assigned and taken in one call, run these."""
 
     session: SessionId
-    jobs: tuple[TakenJob, ...]
+    hands: tuple[Hand, ...]
 
 
 @message(65)
@@ -75,7 +75,7 @@ class TakeAnswered(Message, frozen=True):
     """Worker's store thread to the Worker: rows that the node may run now."""
 
     session: SessionId
-    jobs: tuple[TakenJob, ...] = ()
+    hands: tuple[Hand, ...] = ()
     healing: bool = False
     error: str = ""
 

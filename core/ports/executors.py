@@ -8,18 +8,18 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.defining.jobspec import JobSpec
-    from callboard.core.records import (
-        TakenJob,
-        Token,
-    )
+    from callboard.core.records import Hand, Token, TokenRun
     from callboard.core.running.runs import ChildNote, RunEnd, RunningJob
 
 
 class ExecutorEvents(Protocol):
     """Who an executor tells what happened. Called from the executor's own thread; must not block."""
 
-    def on_ends(self, completed: Sequence[Token], others: Sequence[RunEnd]) -> None:
-        """Runs ended: those that simply completed (the hot path), and the others with what became of them."""
+    def on_ends(self, completed: Sequence[TokenRun], others: Sequence[RunEnd]) -> None:
+        """Runs ended: those that simply completed (the hot path), and the others with what became of them.
+
+        Each of the former is within one hand that was submitted.
+        """
         ...
 
     def on_poised(self, tokens: Sequence[Token]) -> None:
@@ -42,7 +42,7 @@ class Executor(Protocol):
         """Fork the first children. Returns at once."""
         ...
 
-    def submit(self, jobs: Sequence[TakenJob]) -> None:
+    def submit(self, hands: Sequence[Hand]) -> None:
         """Run these, as slots come free. A job with losses runs with nothing queued behind it. Never blocks.
 
         A careful job gets a free slot with nothing queued behind it, is told of by `on_poised`, and starts only when it

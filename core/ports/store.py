@@ -21,6 +21,7 @@ if TYPE_CHECKING:
         AssignReceipt,
         BeatReply,
         Characteristics,
+        Completed,
         Epoch,
         FinishReceipt,
         Held,
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
         SessionId,
         Survey,
         TakenJob,
+        TakenJobs,
         TermClaim,
     )
 
@@ -46,6 +48,7 @@ class Producer(Protocol):
     def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
         """Write the jobs in one transaction: all or none; durable when this returns.
 
+        The packs of `NewJobs` become one row each; nothing else differs from a push of their single jobs.
         An id that the store knows (also of a finished job) is left as it is; one that was purged or forgotten is free.
         A leader that waits (see `assign`) is rung for a ready job in a queue that it saw empty.
         Or the act carries out the order that this leader left: the job is running at once, and its node hears of it.
@@ -128,7 +131,8 @@ class LeaderStore(Protocol):
     def prune(self, epoch: Epoch, limit: int) -> int:
         """Prune up to `limit` finished rows over the bounds of age and number, and as many ids that are old enough.
 
-        How many rows and ids went, together: if `limit` or more, another call may find more. Ended sessions go, too.
+        Jobs that ended in one run are one row, and their ids go as one. How many jobs and ids went, together: if
+        `limit` or more, another call may find more. Ended sessions go, too.
         Also recounts what sessions hold and follows the wall clock (see `core/storing/storeclock.py`).
         """
         ...
@@ -169,9 +173,7 @@ class NodeStore(Protocol):
         """
         ...
 
-    def take(
-        self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None
-    ) -> tuple[TakenJob, ...]:
+    def take(self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None) -> TakenJobs:
         """Move the session's assigned rows of these queues to running and return them.
 
         With `holding` it also returns the session's running rows of these queues that the list does not name
@@ -190,12 +192,13 @@ class NodeStore(Protocol):
         """
         ...
 
-    def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
+    def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once, all in one transaction; the others are stale.
 
         Needs the state running; a hand-back also assigned. Works after the session has ended, as long as the
         token is still the job's. Frees capacity: a waiting leader is rung when jobs are ready. Where an operator asked
         for the run to be cancelled, a job that would run again is cancelled instead.
+        A run that has completed is the same as the outcomes of its jobs: the receipt counts and names single jobs.
         """
         ...
 

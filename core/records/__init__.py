@@ -31,6 +31,16 @@ from callboard.core.records.jobs import (
     Token,
     UniqueUntil,
 )
+from callboard.core.records.packs import (
+    Completed,
+    Hand,
+    NewJobs,
+    NewPack,
+    TakenJobs,
+    TokenRun,
+    jobs_in,
+    outcomes_in,
+)
 
 if TYPE_CHECKING:
     from callboard.core.records.board import (

@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
-from callboard.core.records.jobs import TakenJob, Token
+from callboard.core.records.jobs import Token
+from callboard.core.records.packs import TakenJobs
 
 SessionId = NewType("SessionId", int)
 """One life of a node, issued by the store; grows, is never used twice."""
@@ -228,7 +229,7 @@ class AssignReceipt(NamedTuple):
     """
 
     assigned: dict[SessionId, int]
-    taken: tuple[TakenJob, ...] = ()
+    taken: TakenJobs = TakenJobs()
     idle: bool = False
 
 

@@ -45,6 +45,11 @@ class Histogram:
             counts[bisect_left(BUCKETS_S, value_s)] += 1
         self.total_s += sum(value_s for value_s in values_s if value_s > 0)
 
+    def add_times(self, value_s: float, times: int) -> None:
+        """One value so often."""
+        self.counts[bisect_left(BUCKETS_S, value_s)] += times
+        self.total_s += max(value_s, 0.0) * times
+
     def join(self, other: Histogram) -> None:
         """All of another one, too."""
         self.counts = [mine + its for mine, its in zip(self.counts, other.counts, strict=True)]
@@ -92,8 +97,13 @@ class Meter:
             alike.append(run)
         self._add(alike)
 
-    def _add(self, runs: Sequence[tuple[TakenJob, Span]], outcome: str = OUTCOMES[OutcomeKind.COMPLETED]) -> None:
-        """Of jobs of one name in one queue."""
+    def add_alike(self, job: TakenJob, seen: Sequence[Span], unseen: int) -> None:
+        """Jobs like this one completed at one instant: one at least with its time, and so many that took none."""
+        self._add([(job, ran) for ran in seen], unseen=unseen)
+
+    def _add(self, runs: Sequence[tuple[TakenJob, Span]], outcome: str = OUTCOMES[OutcomeKind.COMPLETED],
+             unseen: int = 0) -> None:
+        """Of jobs of one name in one queue; `unseen` more are like the first, and began when it ended."""
         if not runs:
             return
         job = runs[0][0]
@@ -104,10 +114,13 @@ class Meter:
             if len(self._rows) < SERIES_MAX:
                 self._rows[key] = row
         series, took, waited = row
-        self.ended[series] = self.ended.get(series, 0) + len(runs)
+        self.ended[series] = self.ended.get(series, 0) + len(runs) + unseen
         ahead_ms = self._ahead_ms[0]
         took.add_all([ended_s - began_s for _, (began_s, ended_s) in runs])
         waited.add_all([began_s + (ahead_ms - job.due_ms) / 1000 for job, (began_s, _) in runs])
+        if unseen:
+            took.add_times(0.0, unseen)
+            waited.add_times(runs[0][1][1] + (ahead_ms - job.due_ms) / 1000, unseen)
 
     def _row(self, queue: str, name: str, outcome: str) -> _Row:
         """Where a run is counted that ended so."""

@@ -7,6 +7,7 @@ from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 
 from callboard.core.defining.jobspec import JobSpec
+from callboard.core.records import TakenJobs, TokenRun
 from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 JOBS_THREAD = "fake-job"
@@ -32,9 +33,9 @@ class FakeExecutor:
     def start(self, events):
         self.events = events
 
-    def submit(self, jobs):
+    def submit(self, hands):
         with self.lock:
-            self.backlog.extend(jobs)
+            self.backlog.extend(TakenJobs(hands))
         self._pump()
 
     def _pump(self):
@@ -77,7 +78,7 @@ class FakeExecutor:
             self.threads.submit(self._run, job, generation)
 
     def _run(self, job, generation):
-        completed, others = (job.token,), ()
+        completed, others = (TokenRun(job.token),), ()
         try:
             if job.name not in self.host.names:
                 raise RuntimeError(RunEnd(job.token, EndKind.UNKNOWN_JOB))  # noqa: TRY301 - as a child would say it

@@ -10,7 +10,7 @@ from callboard.actors.ends import EndsBuffer
 from callboard.actors.takes import Takes
 from callboard.core.codec import SEALED
 from callboard.core.messages import EndsReady, TakeAnswered
-from callboard.core.records import SessionId, Step, TakenJob, Token
+from callboard.core.records import Hand, SessionId, Step, TakenJob, Token
 
 ONE, TWO = SessionId(1), SessionId(2)
 
@@ -78,7 +78,7 @@ def test_a_job_that_comes_with_its_ring_starts_from_the_bells_thread(store, star
 def test_a_job_that_this_node_cannot_open_does_not_start(store, started, answers):
     store.rings[ONE, "q"](taken(1, SEALED))
     assert not started
-    assert answers == [TakeAnswered(ONE, (taken(1, SEALED),), healing=False)]
+    assert answers == [TakeAnswered(ONE, (Hand.of(taken(1, SEALED)),), healing=False)]
 
 
 def test_a_ring_behind_the_healing_brings_nothing_more(store, started, answers, takes):

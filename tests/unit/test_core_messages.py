@@ -24,6 +24,7 @@ from callboard.core.messages import (
 from callboard.core.records import (
     Backoff,
     FinishReceipt,
+    Hand,
     Held,
     NewJob,
     PoolReport,
@@ -39,7 +40,7 @@ JOB = TakenJob(7, "id", Token(1, 2), "name", "queue", b"\x00", 1, 0, Step.HANDLE
                has_failed_hook=True, pushed_ms=5)
 SAMPLES = [
     Begin(restarted=True),
-    Taken(SessionId(3), (JOB,)),
+    Taken(SessionId(3), (Hand.of(JOB),)),
     Finished(FinishReceipt(1, (Held(1, "a", Token(1, 1)),), ("q",))),
     Finished(None, "away"),
     Lead(Term(1, "owner", 5.0, "handle"), 12.5),

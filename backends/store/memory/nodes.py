@@ -20,9 +20,13 @@ from callboard.core.records import (
     OutcomeKind,
     Released,
     SessionId,
+    TakenJobs,
+    jobs_in,
+    outcomes_in,
 )
 from callboard.core.running.prefetch import Handful
 from callboard.core.storing.enderrors import CLOSED, error_at_end
+from callboard.core.storing.hands import hands_of
 from callboard.core.storing.placing import Spot
 
 from .base import MemoryBase
@@ -32,7 +36,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
     from callboard.core.ports import Bell
-    from callboard.core.records import NodeInfo, Outcome, PoolReport, TakenJob
+    from callboard.core.records import Completed, NodeInfo, Outcome, PoolReport, TakenJob
 
     from .rows import JobRow
     from .table import Table
@@ -93,9 +97,7 @@ class NodeActs(MemoryBase):
         with self._lock:
             return self._end(self._open(), session, why)
 
-    def take(
-        self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None
-    ) -> tuple[TakenJob, ...]:
+    def take(self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None) -> TakenJobs:
         """Move the session's assigned rows to running and return them, with running ones that `holding` lacks."""
         with self._lock:
             table = self._open()
@@ -109,7 +111,7 @@ class NodeActs(MemoryBase):
             for job in Handful().first(list(row.rows(JobState.ASSIGNED, wanted)), lambda job: len(job.job.body)):
                 table.take(job, now_ms)
                 found.append(job)
-            return tuple(job.taken(job.token) for job in found if job.token is not None)
+            return TakenJobs(hands_of(job.taken(job.token) for job in found if job.token is not None))
 
     def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
         """Call back with each job that a push gave to this pool."""
@@ -122,7 +124,7 @@ class NodeActs(MemoryBase):
 
         return self._bells.listen(given_topic(session, pool), tell)
 
-    def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
+    def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once; the others are stale."""
         del session  # the token says enough: it was issued to one session
         with self._lock:
@@ -130,7 +132,7 @@ class NodeActs(MemoryBase):
             now_ms = self._now_ms()
             stale: list[Held] = []
             quarantined: list[str] = []
-            for outcome in outcomes:
+            for outcome in outcomes_in(outcomes):
                 row = table.rows.get(outcome.held.ref)
                 if row is not None and _may_end(row, outcome):
                     if _apply(table, row, outcome, now_ms) is Event.QUARANTINE:
@@ -138,7 +140,7 @@ class NodeActs(MemoryBase):
                 elif row is None or not _has_ended(row, outcome):
                     stale.append(outcome.held)
             self._wake_leader(table, room=True)
-            return FinishReceipt(len(outcomes) - len(stale), tuple(stale), tuple(quarantined))
+            return FinishReceipt(jobs_in(outcomes) - len(stale), tuple(stale), tuple(quarantined))
 
     def mark_started(
         self, session: SessionId, jobs: Sequence[Held], meanwhile: Callable[[], None] | None = None

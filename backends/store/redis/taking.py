@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errorrecord import encode_error
 from callboard.core.errors import CodecError
-from callboard.core.records import ErrorRecord, OutcomeKind
+from callboard.core.records import ErrorRecord, Hand, OutcomeKind, TakenJobs
 
 from .part import Part
 from .rows import id_in, taken_job
@@ -23,7 +23,7 @@ _LOG: Final = logging.getLogger(__name__)
 class TakingPart(Part):
     """Reading what `take` and `assign` return."""
 
-    def _read_taken(self, session: SessionId, found: Sequence[Any]) -> tuple[TakenJob, ...]:
+    def _read_taken(self, session: SessionId, found: Sequence[Any]) -> TakenJobs:
         jobs: list[TakenJob] = []
         damaged: list[tuple[bytes, int, int, str]] = []
         parts = iter(found)
@@ -35,7 +35,7 @@ class TakingPart(Part):
         if damaged:
             self._fail(session, damaged)
         jobs.sort(key=_by_token)
-        return tuple(jobs)
+        return TakenJobs(map(Hand.of, jobs))
 
     def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
         """Each is a run, its epoch and hand, and what is wrong with it."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errorrecord import encode_error
-from callboard.core.records import ErrorRecord, Held, Outcome, OutcomeKind
+from callboard.core.records import ErrorRecord, Hand, Held, Outcome, OutcomeKind, TakenJobs
 from callboard.core.storing.options import pack_options, unpack_options
 
 from .columns import OPTIONS, taken
@@ -50,18 +50,18 @@ class DamagedPart(Part):
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
         raise NotImplementedError
 
-    def _sound(self, session: SessionId, rows: Sequence[TakenColumns]) -> tuple[TakenJob, ...]:
+    def _sound(self, session: SessionId, rows: Sequence[TakenColumns]) -> TakenJobs:
         """The jobs without damaged ones, which go to the failed list: there each has an id that can be named."""
         damaged = [(taken(row), row[OPTIONS]) for row in rows if _is_damaged(row)]
         if not damaged:
-            return tuple(map(taken, rows))
+            return TakenJobs(Hand.of(taken(row)) for row in rows)
         with self._act() as tx:
             for job, options in damaged:
                 tx.run("damaged.free_keys", job.ref)
                 tx.run("damaged.mend", str(job.id), str(job.name), _without_hook(options), job.ref)
         self.finish(session, [Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=_error(job))
                               for job, _ in damaged])
-        return tuple(taken(row) for row in rows if not _is_damaged(row))
+        return TakenJobs(Hand.of(taken(row)) for row in rows if not _is_damaged(row))
 
 
 def _without_hook(packed: bytes) -> bytes:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from callboard.core.records import TakenJobs, TokenRun
 from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 from . import jobs as code
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
     from callboard.core.defining.jobspec import JobSpec
     from callboard.core.ports import ExecutorEvents
-    from callboard.core.records import TakenJob, Token
+    from callboard.core.records import Hand, TakenJob, Token
 
     from .home import Home
     from .world import Activity
@@ -61,8 +62,8 @@ class Children:
     def start(self, events: ExecutorEvents) -> None:
         self._events = events
 
-    def submit(self, jobs: Sequence[TakenJob]) -> None:
-        for job in jobs:
+    def submit(self, hands: Sequence[Hand]) -> None:
+        for job in TakenJobs(hands):
             self._node.checks.submitted(self._node.name, job)
             self._backlog[job.token] = job
         if self._holding:
@@ -169,6 +170,6 @@ class Children:
         ends, self._ends, poised, self._poised = self._ends, [], self._poised, []
         if ends:
             plain = [end.token for end in ends if end == RunEnd(end.token, EndKind.COMPLETED)]
-            self._events.on_ends(plain, [end for end in ends if end.token not in plain])
+            self._events.on_ends(list(map(TokenRun, plain)), [end for end in ends if end.token not in plain])
         if poised:
             self._events.on_poised(poised)

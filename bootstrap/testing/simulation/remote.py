@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.records import Characteristics
+from callboard.core.records import Characteristics, outcomes_in
 
 from .checks import FENCED
 from .world import Call
@@ -64,7 +64,7 @@ class RemoteStore:
             return args[0]
         if name == "mark_started":
             return tuple(args[:2])
-        return args[1] if name == "finish" else None
+        return outcomes_in(args[1]) if name == "finish" else None
 
     # Bells: none of these waits for the store
 
