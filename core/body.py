@@ -16,6 +16,7 @@ The rest are options (`core/defining/options.py`).
 from __future__ import annotations
 
 import contextlib
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
@@ -29,7 +30,7 @@ from callboard.core.limits.gatewords import Tenant
 from callboard.core.workflows.inputs import Input, inputs_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from msgpack import Packer
 
@@ -111,6 +112,28 @@ def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
             if len(data) <= FRAME_MAX_BYTES:
                 return data
     return _encode_new(job, arguments, more, annotations, packer)
+
+
+def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: Annotations | None,
+                 packer: Packer) -> list[bytes] | None:
+    """What `encode_body` makes of each one's arguments, without a step of Python's for each.
+
+    That takes equal names and types in all, which it has found right before. None: it has to look at each of them.
+    """
+    names, kinds = list(every[0]), list(map(type, every[0].values()))
+    if annotations is None or (*names, *kinds) not in annotations.alike:
+        return None
+    # No dict has a name twice, so a row of all names that repeats the first one's has each one's whole
+    if (list(chain.from_iterable(every)) != names * len(every)
+            or list(map(type, chain.from_iterable(map(dict[str, Any].values, every)))) != kinds * len(every)):
+        return None
+    try:
+        before: bytes = packer.pack_map_header(1 + len(more)) + packer.pack("a")
+        behind = b"".join(map(packer.pack, chain.from_iterable(more.items())))
+        bodies = [before + packed + behind for packed in map(packer.pack, every)]
+    except _CANT:
+        return None
+    return bodies if max(map(len, bodies)) <= FRAME_MAX_BYTES else None
 
 
 def _encode_new(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None,

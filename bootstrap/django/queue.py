@@ -13,6 +13,7 @@ from asgiref.sync import sync_to_async
 from callboard import testing
 from callboard.connections import connect, node_store
 from callboard.core.defining.hooks import hooks
+from callboard.core.storing.packs import ids_in
 from callboard.django import conf
 from callboard.django.transactions import Transactions, after_commit, any_open
 from callboard.queue import Queue
@@ -64,7 +65,7 @@ class DjangoQueue(Queue):
         if connection is not _AFTER_COMMIT:
             return super()._write(jobs, connection)
         after_commit(lambda: super(DjangoQueue, self)._write(jobs))
-        return tuple(job.id for job in jobs)
+        return tuple(ids_in(jobs))
 
     async def apush(self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Any) -> str:
         """See Queue; in a transaction of this task's, in the thread in which Django's own calls of it run."""

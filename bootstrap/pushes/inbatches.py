@@ -1,4 +1,4 @@
-"""The jobs of a push_many on their way to the store: made, checked, and written in batches.
+"""The jobs of a push_many on their way to the store: made, checked, cut into packs, and written in batches.
 
 Those of a generator are never all in memory: it is read as the store takes them.
 """
@@ -8,23 +8,29 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sized
 from dataclasses import replace
-from itertools import islice
+from itertools import groupby, islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.body import body_packer
+from callboard.core.defining.definition import BoundJob
 from callboard.core.errors import InvalidArgument
-from callboard.pushes.ids import new_job_ids
+from callboard.core.records import NewJobs, NewPack
+from callboard.core.storing.cutting import cut_into_packs
+from callboard.pushes.ids import new_job_ids, new_pack_ids
 from callboard.pushes.pushing import id_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
-    from callboard.core.defining.definition import BoundJob, JobDefinition
+    from callboard.core.defining.definition import JobDefinition
     from callboard.core.records import NewJob
     from callboard.pushes.pushing import JobTemplate
 
 BATCH: Final = 500
-"""Jobs in one transaction of push_many: measured as fast as larger ones, and short for others who write."""
+"""Jobs in one transaction of push_many: measured as fast as larger ones, and short for others who write.
+
+A pack of so many jobs has room for what sealing adds to each (`PIECES_MAX_BYTES`).
+"""
 AHEAD_MAX: Final = 10_000
 """Jobs of a generator that are checked before the first of them is written: a shorter one is written whole or not at
 all if one of its jobs is none."""
@@ -34,17 +40,17 @@ _AHEAD_MIN: Final = 2  # one that is written, and one that the store prepares me
 
 
 class Ids:
-    """An id for each job."""
+    """The ids that a program gives its jobs."""
 
     def __init__(self, given: Iterable[str] | None) -> None:
-        """Given ones; None: new ones."""
+        """None: it gives none."""
         self._given = None if given is None else iter(given)
         self._taken = 0
 
-    def take(self, count: int, *, last: bool) -> list[str]:
+    def take(self, count: int, *, last: bool) -> list[str] | None:
         """Those of the next jobs, checked. Raises InvalidArgument, also when ids are left behind the last."""
         if self._given is None:
-            return new_job_ids(count)
+            return None
         found = [id_of(job_id) for job_id in islice(self._given, count)]
         self._taken += len(found)
         if len(found) < count:
@@ -54,8 +60,8 @@ class Ids:
         return found
 
 
-def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tuple[list[object], list[str]]]:
-    """Jobs and ids of what `around_push` hooks see as one push, as they are told how many jobs it has.
+def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tuple[list[object], list[str] | None]]:
+    """Jobs and given ids of what `around_push` hooks see as one push, as they are told how many jobs it has.
 
     That is everything, but of a generator AHEAD_MAX jobs at a time.
     """
@@ -73,7 +79,7 @@ def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tup
 class _Checked(NamedTuple):
     """A batch, but for the jobs themselves: half a million that wait would be looked through for garbage."""
 
-    ids: list[str]
+    ids: list[str] | None
     templates: list[JobTemplate]
     bodies: list[bytes]
 
@@ -131,33 +137,54 @@ class Batches:
             self._passed_s = (self._now_ms() - self._began_ms) / 1000
 
     def _check(self, jobs: list[object]) -> tuple[list[JobTemplate], list[bytes]]:
-        known, packer = self._templates, self._packer
         templates: list[JobTemplate] = []
         bodies: list[bytes] = []
-        for job in jobs:
-            bound = self._bound(job)
-            definition = bound.definition
-            found = known.get(id(definition))
-            if found is None:
-                found = known[id(definition)] = self._template(definition), definition
-                self.delays_s.add(found[0].delay_s)
-            templates.append(found[0])
-            bodies.append(found[0].body(bound, packer))
+        bound = [job if isinstance(job, BoundJob) else self._bound(job) for job in jobs]
+        for _, group in groupby(bound, lambda job: id(job.definition)):
+            alike = list(group)
+            template = self._template_of(alike[0].definition)
+            templates += [template] * len(alike)
+            bodies += template.bodies(alike, self._packer)
         return templates, bodies
 
-    def __iter__(self) -> Iterator[list[NewJob]]:
+    def _template_of(self, definition: JobDefinition) -> JobTemplate:
+        found = self._templates.get(id(definition))
+        if found is None:
+            found = self._templates[id(definition)] = self._template(definition), definition
+            self.delays_s.add(found[0].delay_s)
+        return found[0]
+
+    def __iter__(self) -> Iterator[Sequence[NewJob]]:
         """Itself."""
         return self
 
-    def __next__(self) -> list[NewJob]:
+    def __next__(self) -> Sequence[NewJob]:
         """The next batch; a store may ask for one while it writes the one before."""
         if not self._ahead:
             self.read_ahead()  # a store took more than one before the last was written
         if not self._ahead:
             raise StopIteration
-        batch = self._ahead.popleft()
-        self._ahead_bytes -= sum(map(len, batch.bodies))
-        jobs = [template.job(job_id, body) for job_id, template, body in zip(*batch, strict=True)]
-        if not self._passed_s:
-            return jobs
-        return [replace(job, delay_s=max(0.0, job.delay_s - self._passed_s)) for job in jobs]
+        ids, templates, bodies = self._ahead.popleft()
+        sizes_bytes = list(map(len, bodies))
+        self._ahead_bytes -= sum(sizes_bytes)
+        if ids is None:
+            packs = cut_into_packs([template if template.packable else None for template in templates], sizes_bytes)
+            if len(packs) < len(bodies):
+                return self._packed(packs, templates, bodies)
+            ids = new_job_ids(len(bodies))
+        return list(map(self._job, templates, ids, bodies))
+
+    def _packed(self, packs: list[int], templates: list[JobTemplate], bodies: list[bytes]) -> NewJobs:
+        alone = packs.count(1)
+        own_ids, pack_ids = iter(new_job_ids(alone)), iter(new_pack_ids(len(packs) - alone))
+        parts: list[NewJob | NewPack] = []
+        start = 0
+        for jobs in packs:
+            first = self._job(templates[start], next(own_ids if jobs == 1 else pack_ids), bodies[start])
+            parts.append(first if jobs == 1 else NewPack(first, bodies[start : start + jobs]))
+            start += jobs
+        return NewJobs(parts)
+
+    def _job(self, template: JobTemplate, job_id: str, body: bytes) -> NewJob:
+        job = template.job(job_id, body)
+        return replace(job, delay_s=max(0.0, job.delay_s - self._passed_s)) if self._passed_s else job

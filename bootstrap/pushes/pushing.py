@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
-from callboard.core.body import carried, encode_body, encode_instance, read_body
+from callboard.core.body import carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
 from callboard.core.defining.namedarguments import named_arguments
 from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
+from callboard.core.storing.packs import packable
 from callboard.pushes.ids import new_job_id
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from msgpack import Packer
 
@@ -101,6 +103,20 @@ class JobTemplate:
     def gated(self) -> bool:
         """Its jobs must be let in."""
         return self._rest[-1] is not None
+
+    @cached_property
+    def packable(self) -> bool:
+        """Its jobs may share a pack."""
+        return packable(self.job("", b""))
+
+    def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
+        """The `body` of each. Raises InvalidArgument."""
+        bodies = [self.body(jobs[0], packer)]  # which shows what arguments of its kind need
+        if len(jobs) == 1:
+            return bodies
+        plain = [job.arguments for job in jobs[1:] if not job.by_place and job.first is None]
+        quickly = encode_alike(plain, self._carried, self._annotations, packer) if len(plain) == len(jobs) - 1 else None
+        return bodies + (quickly or [self.body(job, packer) for job in jobs[1:]])
 
     def body(self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = _NOTHING) -> bytes:
         """The body of one job, and what `also` stands in it; see `encode_body`. Raises InvalidArgument."""

@@ -66,6 +66,12 @@ class JobDefinition(NamedTuple):
         """What it takes."""
         return self.callee.signature
 
+    @property
+    def all_names(self) -> tuple[str, ...] | None:
+        """A call that gives just these by name, in this order, is its own arguments; None: no call is."""
+        callee = self.callee
+        return callee.parameters.names if callee.outer is None and callee.parameters is not None else None
+
     def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> BoundJob:
         """The job with the arguments of a call.
 

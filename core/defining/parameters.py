@@ -27,10 +27,10 @@ class Parameters(NamedTuple):
     def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> dict[str, Any] | None:
         """A call's arguments by name, in order, without defaults; None where they don't fit: `inspect` says why."""
         names = self.names
+        if not kwargs and len(args) == self.positional == len(names):
+            return dict(zip(names, args))  # noqa: B905 - they are equally long, and a keyword doubles the time
         if not args and tuple(kwargs) == names:
             return dict(kwargs)
-        if not kwargs and len(args) == self.positional == len(names):
-            return dict(zip(names, args, strict=True))
         if len(args) > self.positional:
             return None
         found = dict(zip(names, args, strict=False))
