@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from callboard.core.errors import QueueError
 from callboard.core.leading.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
-from callboard.core.records import Completed, jobs_in, outcomes_in
+from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
+from callboard.core.storing.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -21,6 +22,8 @@ BATCH_MAX = 2_000
 """Outcomes in one call of the store; a run that has completed is one."""
 BATCH_MAX_BYTES = 4 << 20
 """Errors and results in one call, in bytes; a single outcome has less."""
+GATHER_S = 0.02
+"""Ends that free nothing wait so long for others at most, while the pool has enough to do."""
 RETRY_S = (0.05, 2.0)
 """First and longest pause before a batch that the store could not take is sent again."""
 
@@ -37,6 +40,7 @@ class Outbox:
         self._waiting: list[Outcome | Completed] = []
         self._sending: list[Outcome | Completed] = []
         self._jobs = 0
+        self._may_wait = True
         self._under_way = False
         self._over = False
         self.retry_s = 0.0
@@ -49,12 +53,19 @@ class Outbox:
         """Queue outcomes."""
         self._waiting += outcomes
         self._jobs += jobs_in(outcomes)
+        self._may_wait = self._may_wait and all(map(frees_nothing, outcomes))
+
+    @property
+    def may_wait(self) -> bool:
+        """Return True if outcomes are to be sent, and none of them is urgent."""
+        return self._may_wait and bool(self._waiting)
 
     def flush(self, session: SessionId | None, io: IoThread | None) -> None:
         """Send the next batch, unless one is on its way."""
         if not self._sending and self._waiting and session is not None and io is not None:
             size = batch_size(self._waiting)
             self._sending, self._waiting = self._waiting[:size], self._waiting[size:]
+            self._may_wait = not self._waiting
             self._send(session, io)
 
     def resend(self, session: SessionId | None, io: IoThread | None) -> None:
@@ -113,6 +124,13 @@ class Outbox:
     def rest(self) -> list[Outcome]:
         """Everything that the store has not confirmed, job by job."""
         return outcomes_in(self._sending + self._waiting)
+
+
+def frees_nothing(end: Outcome | Completed) -> bool:
+    """Whether it is of a pack's job that returned nothing: these have no key, no limit and no workflow."""
+    if isinstance(end, Completed):
+        return True
+    return end.kind is OutcomeKind.COMPLETED and end.result is None and split_id(end.held.id) is not None
 
 
 def batch_size(outcomes: Sequence[Outcome | Completed]) -> int:

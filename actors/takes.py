@@ -95,7 +95,7 @@ class Takes:
             answer = TakeAnswered(session, (), healing, str(error))
         if healing:
             with self._telling:
-                self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)  # as given
+                self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)  # as a ring
                 self._answer(answer)
         elif answer.hands or answer.error:
             self._answer(answer)

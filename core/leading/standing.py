@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.leading.headstart import head_start
 from callboard.core.leading.suspicion import SUSPECT_SHARE
 from callboard.core.records import StandingOrder, UniqueUntil
-from callboard.core.storing.ids import is_member
+from callboard.core.storing.ids import is_member, split_id
 from callboard.core.storing.placing import ready_at_once
 
 if TYPE_CHECKING:
@@ -51,7 +51,8 @@ def may_be_given(jobs: Sequence[NewJob]) -> bool:
         return False
     job = jobs[0]
     frees = job.unique is not None and job.unique_until is UniqueUntil.STARTED
-    return not frees and not is_member(job.id) and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
+    alone = not is_member(job.id) and split_id(job.id) is None  # so it is never in a hand with others
+    return not frees and alone and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
 
 
 def given_topic(session: SessionId, pool: str) -> str:

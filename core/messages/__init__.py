@@ -107,6 +107,7 @@ from callboard.core.messages.work import (
     FlowsDue,
     FlushDue,
     Freed,
+    GatheredDue,
     HealDue,
     HoursDue,
     MarkDue,

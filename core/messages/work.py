@@ -1,4 +1,4 @@
-"""Messages of work: tags 60 to 79."""
+"""Messages of work: tags 60 to 79, and some later ones."""
 
 from __future__ import annotations
 
@@ -90,6 +90,13 @@ class HealDue(Message, frozen=True):
 @message(70)
 class FlushDue(Message, frozen=True):
     """Timer to Worker: send outcomes again that the store could not take."""
+
+    coalesced: ClassVar[bool] = True
+
+
+@message(106)
+class GatheredDue(Message, frozen=True):
+    """Timer to Worker: ends have waited long enough for others."""
 
     coalesced: ClassVar[bool] = True
 

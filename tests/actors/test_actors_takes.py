@@ -2,6 +2,7 @@
 
 from callboard.actors.takes import Takes
 from callboard.core.errors import StoreUnavailable
+from callboard.core.records import TakenJobs
 
 
 class Calls(list):
@@ -25,7 +26,7 @@ class Store:
         assert queues == ("q",)
         self.asked.append((session, holding))
         self.within()
-        return ()
+        return TakenJobs()
 
 
 def made():

@@ -10,7 +10,7 @@ from callboard.actors.ends import EndsBuffer
 from callboard.actors.takes import Takes
 from callboard.core.codec import SEALED
 from callboard.core.messages import EndsReady, TakeAnswered
-from callboard.core.records import Hand, SessionId, Step, TakenJob, Token
+from callboard.core.records import Hand, SessionId, Step, TakenJob, TakenJobs, Token
 
 ONE, TWO = SessionId(1), SessionId(2)
 
@@ -32,7 +32,7 @@ class Store:
         return self
 
     def take(self, _session, _queues, holding=None):
-        return () if holding is None else self.running
+        return TakenJobs(map(Hand.of, () if holding is None else self.running))
 
     def close(self):
         self.rings.clear()

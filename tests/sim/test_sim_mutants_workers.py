@@ -11,7 +11,7 @@ from callboard.backends.store.memory import table
 
 
 def the_leaders_late_word_starts_a_healed_job_again(patch):
-    patch(Worker, "taken", lambda self, message: self._run_jobs(message.session, message.jobs))
+    patch(Worker, "taken", lambda self, message: self._run_jobs(message.session, message.hands))
 
 
 def what_the_store_did_not_take_is_not_sent_again(patch):

@@ -313,7 +313,7 @@ class Checks:
                 self.need(seen.attempts + lost >= 1, "{} failed without attempt or losses", job.id)
             if job.name == "poison":
                 self.need(seen.state is not S.COMPLETED, "{} can't complete", job.id)
-            if job.name in {"ok", "long"} and seen.state is S.FAILED:
+            if job.name in {"ok", "quick", "long"} and seen.state is S.FAILED:
                 self.need(seen.losses >= 3, "{} failed, but was never lost three times", job.id)
 
 

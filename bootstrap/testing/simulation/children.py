@@ -54,6 +54,7 @@ class Children:
         self._kept: dict[Token, TakenJob] = {}  # careful ones that have a slot
         self._admitted: set[Token] = set()
         self._running: dict[Token, RunningJob] = {}
+        self._following: set[Token] = set()  # those that came in a hand, behind its first
         self._ends: list[RunEnd] = []
         self._poised: list[Token] = []
 
@@ -63,6 +64,8 @@ class Children:
         self._events = events
 
     def submit(self, hands: Sequence[Hand]) -> None:
+        for hand in hands:
+            self._following.update(hand.tokens.each()[1:])
         for job in TakenJobs(hands):
             self._node.checks.submitted(self._node.name, job)
             self._backlog[job.token] = job
@@ -170,6 +173,17 @@ class Children:
         ends, self._ends, poised, self._poised = self._ends, [], self._poised, []
         if ends:
             plain = [end.token for end in ends if end == RunEnd(end.token, EndKind.COMPLETED)]
-            self._events.on_ends(list(map(TokenRun, plain)), [end for end in ends if end.token not in plain])
+            self._events.on_ends(self._runs(plain), [end for end in ends if end.token not in plain])
         if poised:
             self._events.on_poised(poised)
+
+    def _runs(self, tokens: Iterable[Token]) -> list[TokenRun]:
+        """Those together that follow each other in a hand."""
+        runs: list[TokenRun] = []
+        for token in tokens:
+            if runs and token in self._following and token.seq == runs[-1].token.seq + runs[-1].jobs:
+                runs[-1] = TokenRun(runs[-1].token, runs[-1].jobs + 1)
+                self._world.tell(self._node.name, "ends a run", runs[-1].jobs)
+            else:
+                runs.append(TokenRun(token))
+        return runs

@@ -26,12 +26,14 @@ if TYPE_CHECKING:
 
 POISON = "poison"
 """The name of jobs that kill their node."""
+QUICK = "quick"
+"""That of jobs which take no time, so that those of a hand end together."""
 
 
 def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
     """The job's own code; `alive` says whether its child still is. Returns its end, unless it was killed."""
     rng = node.world.random
-    short = (0.0, 0.0, 0.3) if job.name == POISON else (0.002, 0.05, 0.3, 1.0)
+    short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,)}.get(job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
     while job.name == gated.SIEGE and not job.losses and not node.checks.gates.relieved and alive():
         yield Sleep(1.0)

@@ -319,7 +319,7 @@ def readable(world: World, about: str = "", last: int = 120) -> str:
     """The story's end, a line an event; before it all that is said of the jobs that `about` names."""
     lines = [f"{at:9.3f}  {who:<6} {what} {detail}".rstrip() for at, who, what, detail in world.story]
     parts = [f"seed {world.seed}, {world.steps} steps, {world.now:.1f} s: {about}"]
-    for job_id in dict.fromkeys(re.findall(r"\b(?:j|w|k|siege|big|small)\d+|cron:\S+Z", about)):
+    for job_id in dict.fromkeys(re.findall(r"\b(?:j|w|k|siege|big|small)\d+|cron:\S+Z|\b0{12}f\w{19}", about)):
         history = [_only(line, job_id) for line in lines if re.search(rf"{re.escape(job_id)}\b", line)]
         parts += [f"the story of {job_id}:", *history[-40:]]
     return "\n".join([*parts, f"the last of {len(lines)} events:", *(line[:240] for line in lines[-last:])])

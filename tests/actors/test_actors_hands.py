@@ -1,0 +1,150 @@
+"""A node hands on the hands that it gets, and tells their ends as runs; each job is seen as if it had come alone."""
+
+from __future__ import annotations
+
+import threading
+from types import SimpleNamespace
+
+import pytest
+from fake_host import FakeExecutor
+from kit import eventually
+
+from callboard.actors import worker
+from callboard.actors.endevents import EndEvents
+from callboard.actors.ends import EndsBuffer
+from callboard.actors.outbox import frees_nothing
+from callboard.core.messages import Taken
+from callboard.core.records import (
+    Completed,
+    ErrorRecord,
+    FinishReceipt,
+    Hand,
+    Held,
+    JobState,
+    Outcome,
+    OutcomeKind,
+    Step,
+    TakenJob,
+    Token,
+)
+from callboard.core.running.holding import Holding
+from callboard.core.running.meter import Meter
+from callboard.core.running.runs import ChildNote, EndKind, RunEnd
+
+HAND = Hand(TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE, None, None,
+                     None, None, has_failed_hook=False, pushed_ms=0, due_ms=99_000), (b"",) * 5)
+RUN = Completed(HAND.held(0), 5)
+SLOW_BEATS = {"lease_ttl_s": 30.0, "session_ttl_s": 30.0}
+
+
+@pytest.fixture
+def submitted(monkeypatch):
+    hands, submit = [], FakeExecutor.submit
+    monkeypatch.setattr(FakeExecutor, "submit", lambda self, some: (hands.extend(some), submit(self, some)))
+    return hands
+
+
+@pytest.mark.parametrize("leads", [True, False], ids=["the leader's own node", "another one"])
+def test_a_pack_reaches_the_executor_as_one_hand(bench, submitted, leads):
+    if not leads:
+        bench.node("leader", queue="other", **SLOW_BEATS).events.wait("dispatcher.term_begun")
+    ids = bench.push_pack(40)
+    bench.node(per_slot=10, **SLOW_BEATS)
+    bench.wait_completed(40)
+    assert [len(hand.bodies) for hand in submitted] == [40]
+    assert sorted(job.id for job in bench.runs) == list(ids)
+    assert [bench.store.job(job.id).token for job in bench.runs] == [job.token for job in bench.runs]
+
+
+def test_one_job_of_a_hand_fails_and_one_returns_something(bench):
+    ids = bench.push_pack(8)
+
+    def handle(job):
+        if job.id == ids[3]:
+            raise RuntimeError(RunEnd(job.token, EndKind.RAISED, ErrorRecord("ValueError", "no"), permanent=True))
+        return b"\x92\x00\x05" if job.id == ids[5] else None
+
+    bench.handler = handle
+    node = bench.node()
+    assert [line["job"] for line in node.events.wait("job.failed")] == [ids[3]]
+    assert sorted(line["job"] for line in node.events.wait("job.completed", 7)) == [*ids[:3], *ids[4:]]
+    assert [bench.store.job(one).result is not None for one in ids] == [place == 5 for place in range(8)]
+
+
+def test_the_leaders_late_word_starts_no_job_of_a_healed_hand_again(bench, submitted):
+    node = bench.node(**SLOW_BEATS)
+    node.events.wait("dispatcher.term_begun")
+    directory, late = node.parts.directory, []
+    tell = directory.tell
+    directory.tell = lambda name, message: late.append(message) or True if type(message) is Taken else tell(
+        name, message)
+    bench.push_pack(6)
+    bench.wait_completed(6)  # the Worker has found them by itself
+    directory.tell = tell
+    for message in late:
+        tell("worker:default", message)
+    bench.push(1)
+    bench.wait_ran("j0")
+    assert late
+    assert sum(len(hand.bodies) for hand in submitted) == 7
+
+
+@pytest.mark.parametrize(("gather_s", "pushed", "told"), [(3_600.0, "pack", 0), (0.02, "pack", 2), (3_600.0, "one", 2)])
+def test_in_a_backlog_the_ends_of_packs_wait_for_each_other_a_moment(bench, monkeypatch, gather_s, pushed, told):
+    monkeypatch.setattr(worker, "GATHER_S", gather_s)
+    turns, go = threading.Semaphore(2), threading.Event()
+    bench.handler = lambda _job: turns.acquire(blocking=False) or go.wait(30)
+    bench.push_pack(20) if pushed == "pack" else bench.push(20)
+    bench.node(slots=1, per_slot=20, **SLOW_BEATS)
+    eventually(lambda: any(job.started_ms for job in bench.store.jobs(JobState.RUNNING, None, 20)), 10, "a third runs")
+    bench.wait_completed(told)
+    assert bench.store.counts()[0].completed == told
+    go.set()
+    bench.wait_completed(20)
+
+
+def test_only_what_frees_nothing_may_wait():
+    plain = RUN.each()[0]
+    urgent = [plain._replace(result=b"x"), plain._replace(kind=OutcomeKind.RETRY),
+              plain._replace(held=Held(1, "flow~step", Token(1, 1)))]
+    assert [frees_nothing(end) for end in (RUN, plain, *urgent)] == [True, True, False, False, False]
+
+
+def settle(*, detail, stale=()):
+    """A run of five has ended at 100 s, of which the third was seen running; the store answers."""
+    events, minutes, meter, held = [], [], Meter([0.0]), Holding()
+    told = EndEvents(lambda event, **fields: events.append((event, fields)), lambda: detail,
+                     SimpleNamespace(add=lambda _queue, _kind, jobs=1: minutes.append(jobs)), meter)
+    held.add(HAND)
+    told.ended([RUN], [], {HAND.at(2).token: 99.5}, 100.0)
+    told.settled([RUN], held, FinishReceipt(5 - len(stale), stale))
+    assert not held
+    assert not told._ran_s
+    assert sum(minutes) == told.tally.take()["completed"] == meter.ended["q", "work", "completed"] == 5 - len(stale)
+    assert (sum(meter.took["q", "work"].counts), meter.took["q", "work"].total_s) == (5 - len(stale), 0.5)
+    assert (sum(meter.waited["q"].counts), meter.waited["q"].total_s) == (5 - len(stale), 4.5 - len(stale))
+    return events
+
+
+def test_a_run_is_counted_as_its_jobs():
+    assert settle(detail=False) == [("worker.completed", {"jobs": 5})]
+
+
+def test_who_follows_single_jobs_hears_of_each_job_of_a_run():
+    told = [(fields["job"], fields["duration_s"]) for _, fields in settle(detail=True)]
+    assert told == [(job.id, 0.5 if place == 2 else 0.0) for place, job in enumerate(HAND.each())]
+
+
+def test_a_stale_job_of_a_run_is_told_of_and_not_counted():
+    stale = HAND.held(4)
+    assert settle(detail=False, stale=(stale,)) == [
+        ("job.stale_token", {"job": stale.id, "token": list(stale.token)}), ("worker.completed", {"jobs": 4})]
+
+
+def test_what_a_job_of_a_run_said_last_goes_with_its_end():
+    ends = EndsBuffer(lambda: None, lambda: None, lambda *_: None)
+    ends.on_notes([ChildNote("job.progress", 1, HAND.at(1).token, {"fraction": 0.5, "message": "half"})])
+    other = Completed(HAND.held(2), 3)
+    assert ends.with_progress([Completed(HAND.held(0), 2), other]) == [
+        Outcome(HAND.held(0), OutcomeKind.COMPLETED),
+        Outcome(HAND.held(1), OutcomeKind.COMPLETED, progress=(0.5, "half")), other]

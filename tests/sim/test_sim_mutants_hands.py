@@ -1,0 +1,61 @@
+"""The simulator notices when a node mistakes one job of a hand for another."""
+
+from __future__ import annotations
+
+from simmutants import each, expect_caught
+
+from callboard.actors.outbox import Outbox
+from callboard.core.records import Completed, Hand, Held, TokenRun
+from callboard.core.running import holding
+from callboard.core.running.holding import Holding
+
+
+def a_run_names_one_job_more(patch):
+    completed = Holding.completed
+    patch(Holding, "completed", lambda self, run: completed(self, run._replace(jobs=run.jobs + (run.jobs > 1))))
+
+
+def a_run_names_its_first_job_only(patch):
+    completed = Holding.completed
+    patch(Holding, "completed", lambda self, run: completed(self, TokenRun(run.token)))
+
+
+def all_jobs_of_a_hand_have_one_id(patch):
+    held = Hand.held
+    patch(Hand, "held", lambda self, offset: Held(self.job.ref + offset, self.job.id, held(self, offset).token))
+
+
+def a_run_begins_at_its_hands_first_job(patch):
+    def completed(self, run):
+        hands = self._many.get(holding._key(run.token), ())
+        return [Completed(one.hand.held(0), run.jobs) for one in hands if one.among(run)] or real(self, run)
+
+    real = Holding.completed
+    patch(Holding, "completed", completed)
+
+
+def what_is_left_of_a_hand_goes_with_its_first_end(patch):
+    release = Holding.release
+    patch(Holding, "release", lambda self, run: release(self, run._replace(jobs=8)))
+
+
+def a_hand_that_is_held_is_started_again(patch):
+    lacks = Holding.lacks
+    patch(Holding, "lacks", lambda self, hand: [hand] if len(hand.bodies) > 1 else lacks(self, hand))
+
+
+def runs_are_not_sent(patch):
+    add = Outbox.add
+    patch(Outbox, "add", lambda self, ends: add(self, [end for end in ends if not isinstance(end, Completed)]))
+
+
+MUTANTS = (
+    a_run_names_one_job_more, a_run_names_its_first_job_only, all_jobs_of_a_hand_have_one_id,
+    a_run_begins_at_its_hands_first_job, what_is_left_of_a_hand_goes_with_its_first_end,
+    a_hand_that_is_held_is_started_again, runs_are_not_sent,
+)
+
+
+@each(MUTANTS)
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch)
