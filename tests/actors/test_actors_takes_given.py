@@ -86,7 +86,7 @@ def test_a_ring_behind_the_healing_brings_nothing_more(store, started, answers, 
     takes.heal(ONE, Now(), ())
     store.rings[ONE, "q"](taken(1))
     store.rings[ONE, "q"](taken(2))
-    assert [[job.id for job in answer.jobs] for answer in answers] == [["j1"]]
+    assert [[job.id for job in TakenJobs(answer.hands)] for answer in answers] == [["j1"]]
     assert started == [taken(2)]
 
 
