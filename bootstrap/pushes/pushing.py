@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
                 texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None) -> NewJob:
-    """A checked job for the store, by what a node tells of it; as `queue.new_job` does by a definition.
+    """A checked job for the store, by what a node tells of it; as `Queue.prepare` does by a definition.
 
     Args:
         spec: what the node tells.

@@ -19,7 +19,6 @@ from callboard.core.records import Backoff, Token, UniqueUntil
 from callboard.core.registry import Registry, registry
 from callboard.jobs import job
 from callboard.pushes.pushing import job_of_spec
-from callboard.queue import new_job
 from callboard.testing import as_default, drain, memory_queue
 
 
@@ -284,12 +283,12 @@ def test_what_a_push_writes_has_every_option_of_push_and_class():
         """Nothing."""
 
     spec = every.definition.spec()
-    for new in (new_job(every.bind(), {}, "default"), job_of_spec(spec, {}, {})):
+    for new in (memory_queue().prepare(every.bind(), {}), job_of_spec(spec, {}, {})):
         assert (new.at_most_once, new.max_attempts, new.expires_s, new.result_ttl_s) == (True, 1, 60.0, 0.0)
         assert (new.unique, new.unique_until, new.unique_period_s) == ("u", UniqueUntil.PERIOD, 5.0)
         assert read_body(new.body).options["tags"] == ("t",)
     given = {"at_most_once": False, "result_ttl": 5, "tags": ["mine"], "unique": Unique("v", until="started")}
-    new = new_job(every.bind(), given, "default")
+    new = memory_queue().prepare(every.bind(), given)
     assert (new.at_most_once, new.max_attempts, new.result_ttl_s) == (False, None, 5.0)
     assert (new.unique, new.unique_until, new.unique_period_s) == ("v", UniqueUntil.STARTED, None)
     assert read_body(new.body).options["tags"] == ("mine",)
