@@ -16,7 +16,7 @@ from callboard.stores import kind_and_place, migrate_store, migration_sql, table
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.backends.store.migration.run import OldStore, Report
+    from callboard.backends.store.migration.run import Bar, OldStore, Report
 
 
 class Migrated(NamedTuple):
@@ -35,13 +35,14 @@ class Migrated(NamedTuple):
     report: Report | None
 
 
-def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None]) -> list[Migrated]:
+def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None], bar: Bar | None = None) -> list[Migrated]:
     """Carry the store over, and its cluster's database if that is another one; or make their tables.
 
     Args:
         store: its address.
         cluster: its address. etcd, Consul and ZooKeeper have nothing to carry over.
         tell: gets lines that say how far it is.
+        bar: shows that instead, while jobs are copied.
 
     Raises:
         Conflict: Raised when a node is at work; nothing was changed.
@@ -53,7 +54,7 @@ def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None]) ->
     with ExitStack() as stack:
         opened = {url: stack.enter_context(closing(old)) for url in urls if (old := _open(url)) is not None}
         stages = {url: old.stage() for url, old in opened.items()}
-        reports = dict(zip(opened, carry_over(list(opened.values()), tell), strict=True))
+        reports = dict(zip(opened, carry_over(list(opened.values()), tell, bar), strict=True))
     done: list[Migrated] = []
     for url in urls:
         on_sql, stage = service_of(url, "store") != "redis", stages.get(url)

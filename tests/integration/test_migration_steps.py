@@ -36,6 +36,7 @@ from callboard.backends.store.migration.redis import OldRedis
 from callboard.backends.store.migration.redis_keys import Keys
 from callboard.backends.store.migration.sql import OldSql
 from callboard.config.addresses import with_table
+from callboard.control import migration
 from callboard.control.migration import administrators_sql, migrate_all
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
@@ -143,6 +144,20 @@ def tables(kind, url):
 
 def server(url):
     return redis.Redis.from_url(url)
+
+
+@pytest.mark.parametrize("kind", STORES)
+@pytest.mark.parametrize("batches_before", [0, 2])
+@pytest.mark.usefixtures("small_batches")
+def test_a_bar_follows_the_jobs_also_where_a_migration_goes_on(url, batches_before):
+    totals, steps = [], []
+    with closing(migration._open(url)) as old:
+        old.begin()
+        for _ in range(batches_before):
+            old.copy_batch()
+    done = migrate_all(url, None, print, lambda _label, jobs: nullcontext(totals.append(jobs) or steps.append))[0]
+    assert totals == [sum(steps)] == [done.report.ledger.carried["jobs"]]
+    assert 0 <= min(steps) <= max(steps) < totals[0] / 2
 
 
 @pytest.mark.parametrize("kind", SQL)

@@ -15,6 +15,7 @@ from callboard.backends.store.redis.options import RedisStoreOptions
 from callboard.backends.store.redis.part import NEVER_RELEASED, SCHEMA, UNDER_WAY
 from callboard.core.errors import StoreError
 
+from .entries import JOBS
 from .ledger import Ledger
 from .links import WAIT_S
 from .redis_jobs import RedisJobs
@@ -80,6 +81,13 @@ class OldRedis:
             raise StoreError(f"job store {self.name}: it needs a key {keys.whole_name(taken)!a}, and another "
                              "application has one of that name; rename that one. Nothing was changed")
         keys.marks("begin", secrets.token_hex(16), Ledger(RELEASED, not_carried(keys)).packed())
+
+    def jobs_in_all(self) -> int:
+        """Those that are moved already, and the others."""
+        _, schema, ledger, _ = self._keys.marks("look")
+        if schema != UNDER_WAY:
+            return 0
+        return Ledger.read(self.name, ledger or b"").carried.get(JOBS, 0) + int(self._keys.ask("HLEN", "rows"))
 
     def copy_batch(self) -> Ledger | None:
         """Copy the next entries; None when all are copied."""

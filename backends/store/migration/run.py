@@ -8,10 +8,16 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from callboard.core.errors import Conflict
 
+from .entries import JOBS
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
+    from contextlib import AbstractContextManager
 
     from .ledger import Ledger
+
+    Bar = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
+    """Of a label and a number of jobs: a progress bar, which is told how many more are done."""
 
 WATCH_MIN_S: Final = 5.0
 WATCH_MAX_S: Final = 120.0
@@ -69,6 +75,10 @@ class OldStore(Protocol):
         """Shut all versions out, and wait for what they have under way."""
         ...
 
+    def jobs_in_all(self) -> int:
+        """How many the ledger is to count, while it is UNDER_WAY; else 0."""
+        ...
+
     def copy_batch(self) -> Ledger | None:
         """Copy the next entries; None when all are copied."""
         ...
@@ -86,12 +96,13 @@ class OldStore(Protocol):
         ...
 
 
-def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None]) -> list[Report | None]:
+def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None], bar: Bar | None = None) -> list[Report | None]:
     """Bring stores that one installation uses into today's format.
 
     Args:
         stores: none of them is changed while somebody works on any.
         tell: gets lines that say how far it is.
+        bar: shows that instead, while jobs are copied.
 
     Returns:
         For each what was done; None where there was nothing to do.
@@ -100,7 +111,7 @@ def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None]) -> list[
         Conflict: Raised when a node is at work.
     """
     refuse_the_living([store for store in stores if store.stage() is Stage.OLD], tell)
-    return [_carry(store, tell) for store in stores]
+    return [_carry(store, tell, bar) for store in stores]
 
 
 def refuse_the_living(stores: Sequence[OldStore], tell: Callable[[str], None]) -> None:
@@ -126,13 +137,15 @@ def refuse_the_living(stores: Sequence[OldStore], tell: Callable[[str], None]) -
                                "nodes, then run `callboard migrate` again. Nothing was changed")
 
 
-def _carry(store: OldStore, tell: Callable[[str], None]) -> Report | None:
+def _carry(store: OldStore, tell: Callable[[str], None], bar: Bar | None) -> Report | None:
     stage = store.stage()
     if stage in {Stage.EMPTY, Stage.CURRENT}:
         return None
     if stage is not Stage.CARRIED:
         tell(f"{store.name}: {'carrying it over' if stage is Stage.OLD else 'going on where a migration has stopped'}")
         store.begin()
+        if bar is not None and (jobs := store.jobs_in_all()):
+            _copy_jobs(store, jobs, bar)
         told_s = time.monotonic()
         while (ledger := store.copy_batch()) is not None:
             if time.monotonic() - told_s >= _TELL_S:
@@ -140,6 +153,16 @@ def _carry(store: OldStore, tell: Callable[[str], None]) -> Report | None:
                 tell(f"{store.name}: so far {counted(ledger.carried)}")
         store.finish()
     return store.remove_old()
+
+
+def _copy_jobs(store: OldStore, jobs: int, bar: Bar) -> None:
+    with bar(f"{jobs:,} jobs", jobs) as done:
+        shown = 0
+        while (ledger := store.copy_batch()) is not None and JOBS not in ledger.done:
+            copied = ledger.carried.get(JOBS, 0)
+            done(copied - shown)
+            shown = copied
+        done(jobs - shown)  # with those that can't be read
 
 
 def counted(numbers: Mapping[str, int]) -> str:

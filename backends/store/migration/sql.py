@@ -11,6 +11,7 @@ from callboard.backends.store.sql.statements import PREFIX
 from callboard.backends.store.sql.versions import NEEDS_VERSION, SCHEMA_VERSION, UNDER_WAY
 from callboard.core.errors import StoreError
 from callboard.core.notes.values import Put
+from callboard.core.records import JobState
 
 from .additions import additions, old_tables, refuse_strangers, removals
 from .entries import JOBS
@@ -75,6 +76,14 @@ class OldSql:
         with link.turn():
             if self._stage() is Stage.UNDER_WAY:
                 link.outwait()
+
+    def jobs_in_all(self) -> int:
+        """Without those of which only the id is left."""
+        with self._link.turn(writes=False):
+            if self._stage() is not Stage.UNDER_WAY:
+                return 0
+            found = self._link.ask("SELECT count(*) FROM callboard_jobs WHERE state <> ?", int(JobState.FORGOTTEN))
+        return int(found[0][0])
 
     def copy_batch(self) -> Ledger | None:
         """Copy the next entries; None when all are copied."""
