@@ -11,9 +11,10 @@ from works import HTTP, WORKS
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-ALL = frozenset({"push", "noop", "idle", "later", *(work.name for work in WORKS)})
-"""Measures: push single and bulk, drain of no-op jobs, idle latency and memory, jobs due later, all other work."""
-ONCE = ALL - {"push", "noop", "idle", "sleep 10 ms"}
+ALL = frozenset({"push", "noop", "idle", "later", "bytes", *(work.name for work in WORKS)})
+"""Measures: push single and bulk, drain of no-op jobs, idle latency and memory, jobs due later, the bytes of a
+waiting job, all other work."""
+ONCE = ALL - {"push", "noop", "idle", "bytes", "sleep 10 ms"}
 """What no goal speaks of: only the first repetition measures it, as each needs workers of its own."""
 NODE, RUBY = "node", "ruby"
 """The environments of those that are written for Node.js (nodejs.py) and Ruby (ruby.py)."""
@@ -48,6 +49,11 @@ class Contender:
     measures: frozenset[str] = ALL
     nodes: int = 1
     leader_apart: bool = False
+
+    @property
+    def repeated(self) -> frozenset[str]:
+        """What is measured after the first repetition, too."""
+        return self.measures - ONCE - (set() if self.environment == "callboard" else {"bytes"})
 
 
 def _peer(name: str, title: str, package: str, place: str, pool: str = "", kind: str = "") -> Contender:
@@ -112,16 +118,23 @@ _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED,
               *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
+SCRIPTS = ("growth", "leader", "startup")
+"""What else a run has, of callboard alone."""
 
 
-def chosen(only: str) -> list[Contender]:
-    """Those that `--only` names, by a part of their names; all when it is empty.
+def chosen(only: str) -> list[str]:
+    """The contenders and scripts that `--only` names; all when it is empty.
+
+    A whole name, `@PLACE` for all contenders on that, or else a part of contenders' names.
 
     Raises:
         SystemExit: Raised when a part fits nobody.
     """
-    parts = [part.strip() for part in only.split(",") if part.strip()]
-    for part in parts:
-        if not any(part in one.name for one in CONTENDERS):
-            raise SystemExit(f"--only {part}: no such contender; there are {', '.join(BY_NAME)}")
-    return [one for one in CONTENDERS if not parts or any(part in one.name for part in parts)]
+    every, found = [*SCRIPTS, *BY_NAME], set[str]()
+    for part in filter(None, map(str.strip, only.split(","))):
+        named = [part] if part in every else [one.name for one in CONTENDERS
+                                              if part in one.name or part == f"@{one.place}"]
+        if not named:
+            raise SystemExit(f"--only {part}: no such contender; there are {', '.join(every)}")
+        found.update(named)
+    return [name for name in every if not found or name in found]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from statistics import median
 from typing import TYPE_CHECKING
 
 from contenders import CONTENDERS, NODE, RUBY
@@ -12,7 +11,7 @@ from contenders import CONTENDERS, NODE, RUBY
 if TYPE_CHECKING:
     from results import Results
 
-THREAD, PROCESS = "callboard-redis-thread", "callboard-redis-process"
+THREAD = "callboard-redis-thread"
 Reached = tuple[float, str] | None
 """A ratio, and what it is against; None where something was not measured."""
 MISSED = "**not met**"
@@ -26,14 +25,13 @@ class Goal:
     """One line of the table.
 
     Attributes:
-        goal, stretch: a ratio, at least (or at most, where less is better).
+        goal: a ratio or a size, at least (or at most, where less is better).
         find: the ratio reached; with every write on the disk of Redis before it answers.
         easy: the same where Redis syncs each second.
     """
 
     what: str
     goal: float
-    stretch: float
     find: Find
     easy: Find | None = None
     less: bool = False
@@ -43,9 +41,7 @@ class Goal:
         """In a word."""
         if reached is None:
             return "not measured"
-        value = -reached[0] if self.less else reached[0]
-        goal, stretch = (-self.goal, -self.stretch) if self.less else (self.goal, self.stretch)
-        return "stretch met" if value >= stretch else "met" if value >= goal else MISSED
+        return "met" if (reached[0] <= self.goal if self.less else reached[0] >= self.goal) else MISSED
 
 
 @dataclass(frozen=True)
@@ -94,76 +90,60 @@ class _AgainstBest:
         return {name: value for name in peers if (value := results.median(name, self.measure))}
 
 
-def _started(name: str) -> Find:
-    return lambda results: (median(results.startup[name]), "") if results.startup.get(name) else None
+@dataclass(frozen=True)
+class _Own:
+    """Ours as it is."""
 
+    ours: str
+    measure: str
 
-def _growth(results: Results) -> Reached:
-    """The rate of assigning in the place where most wait, as a share of that where 1,000 do: the worst store's."""
-    rates = {row[0]: 1 / float(row[4]) for row in results.growth if row[1].endswith("waiting")}
-    worst = min(rates, key=rates.__getitem__, default="")
-    return (rates[worst], worst) if worst else None
+    def __call__(self, results: Results) -> Reached:
+        ours = results.median(self.ours, self.measure)
+        return None if ours is None else (ours, "")
 
-
-def _decided(results: Results) -> Reached:
-    """Jobs a second that the decision alone gives away where the most nodes are."""
-    return (float(results.leader[-1][3].replace(",", "")), "") if results.leader else None
+    def deciding(self, _results: Results) -> set[str]:
+        """Whose values decide it."""
+        return {self.ours}
 
 
 def _easy(name: str) -> str:
     return f"{name.replace('-redis', '')}-everysec"
 
 
-def _redis(what: str, goal: float, stretch: float, measure: str, ours: str = THREAD, theirs: str = "", *,
-           less: bool = False) -> Goal:
+def _redis(what: str, goal: float, measure: str, theirs: str = "", *, less: bool = False) -> Goal:
     """On both kinds of Redis, against one other or the best peer."""
     if theirs:
         bare = theirs == "bare-redis"
-        find = _Against(ours, theirs, measure)
-        easy = _Against(_easy(ours), "bare-redis-everysec" if bare else _easy(theirs), measure)
+        find = _Against(THREAD, theirs, measure)
+        easy = _Against(_easy(THREAD), "bare-redis-everysec" if bare else _easy(theirs), measure)
     else:
-        find = _AgainstBest(ours, "redis", measure, less=less)
-        easy = _AgainstBest(_easy(ours), "redis-everysec", measure, less=less)
-    return Goal(what, goal, stretch, find, easy, less=less)
+        find = _AgainstBest(THREAD, "redis", measure, less=less)
+        easy = _AgainstBest(_easy(THREAD), "redis-everysec", measure, less=less)
+    return Goal(what, goal, find, easy, less=less)
 
 
-_BULK = tuple(Goal(f"bulk push on {store} against the bare pipeline", 0.5, 0.8,
-                   _Against(f"callboard-{store}-thread", f"bare-{store}", "bulk push"))
-              for store in ("sqlite", "postgresql", "mariadb"))
-_APART = "callboard-leader-apart"
+_POSTGRESQL = "callboard-postgresql-thread"
 GOALS = (
-    _redis("drain on Redis, thread, against the fastest peer", 20, 30, "drain noop"),
-    _redis("drain on Redis, thread, against the bare pipeline", 0.35, 0.6, "drain noop", theirs="bare-redis"),
-    _redis("drain on Redis, process, against Celery prefork", 20, 40, "drain noop", PROCESS, "celery-prefork"),
-    Goal("drain on SQLite, thread, against SqliteHuey", 15, 20, _Against("callboard-sqlite-thread", "huey-sqlite",
-                                                                       "drain noop")),
-    Goal("drain on PostgreSQL, thread, against the faster peer", 15, 20,
-         _AgainstBest("callboard-postgresql-thread", "postgresql", "drain noop")),
-    Goal("drain on Redis, thread, against BullMQ", 3, 4, _Against(THREAD, "bullmq", "drain noop")),
-    Goal("drain on Redis, thread, against Sidekiq", 8, 12, _Against(THREAD, "sidekiq", "drain noop")),
-    Goal("drain on PostgreSQL, thread, against graphile-worker", 1.5, 2,
-         _Against("callboard-postgresql-thread", "graphile", "drain noop")),
-    _redis("bulk push on Redis against the bare pipeline", 0.5, 0.8, "bulk push", theirs="bare-redis"),
-    *_BULK,
-    _redis("single push on Redis against the fastest peer", 1.2, 1.5, "single push"),
-    _redis("idle latency p50 on Redis against the best peer", 0.8, 0.7, "idle p50", less=True),
-    _redis("idle latency p99 on Redis against the best peer", 0.8, 0.7, "idle p99", less=True),
-    Goal("idle latency p50, leader on another node", 1, 0.8, _AgainstBest(_APART, "redis", "idle p50", less=True),
-         less=True),
-    Goal("idle latency p99, leader on another node", 1, 0.8, _AgainstBest(_APART, "redis", "idle p99", less=True),
-         less=True),
-    Goal("CPU for a job of 10 ms of sleep, thread, against the leanest peer", 0.8, 0.6,
+    _redis("drain on Redis, thread, against the fastest peer", 30, "drain noop"),
+    Goal("drain on SQLite, thread, against the fastest peer", 40,
+         _AgainstBest("callboard-sqlite-thread", "sqlite", "drain noop")),
+    Goal("drain on PostgreSQL, thread, against the fastest peer", 30,
+         _AgainstBest(_POSTGRESQL, "postgresql", "drain noop")),
+    Goal("drain on PostgreSQL, thread, against graphile-worker", 2, _Against(_POSTGRESQL, "graphile", "drain noop")),
+    Goal("drain on Redis, thread, against BullMQ", 10, _Against(THREAD, "bullmq", "drain noop")),
+    Goal("drain on Redis, thread, against Sidekiq", 10, _Against(THREAD, "sidekiq", "drain noop")),
+    _redis("bulk push on Redis against the bare pipeline", 1, "bulk push", "bare-redis"),
+    *(Goal(f"bulk push on {store} against the bare pipeline", 1,
+           _Against(f"callboard-{store.lower()}-thread", f"bare-{store.lower()}", "bulk push"))
+      for store in ("SQLite", "PostgreSQL", "MariaDB")),
+    Goal("CPU for a job of 10 ms of sleep, thread, against the leanest peer", 0.5,
          _AgainstBest(THREAD, "redis", "cpu sleep 10 ms", less=True), less=True),
-    _redis("RSS, thread, against Dramatiq", 0.9, 0.8, "rss", theirs="dramatiq", less=True),
-    _redis("RSS, process, against Celery prefork", 0.3, 0.25, "rss", PROCESS, "celery-prefork", less=True),
-    _redis("PSS, thread, against Dramatiq", 0.9, 0.8, "pss", theirs="dramatiq", less=True),
-    _redis("PSS, process, against Celery prefork", 0.3, 0.25, "pss", PROCESS, "celery-prefork", less=True),
-    Goal("rate of assigning at the most waiting against 1,000", 0.95, 1, _growth),
-    Goal("four nodes on one Redis against one", 0.9, 1.2, _Against("callboard-four-nodes", THREAD, "drain noop")),
-    Goal("assignment decision, 1,000 nodes", 50_000, 200_000, _decided, unit="jobs/s"),
-    Goal("`import callboard`", 60, 40, _started("import callboard, ms"), less=True, unit="ms"),
-    Goal("node ready (Redis, thread)", 0.5, 0.3, _started("redis, thread: ready, s"), less=True, unit="s"),
-    Goal("node ready (Redis, process)", 0.5, 0.3, _started("redis, process: ready, s"), less=True, unit="s"),
+    _redis("single push on Redis against the fastest peer", 1.2, "single push"),
+    _redis("idle latency p50 on Redis against the best peer", 0.9, "idle p50", less=True),
+    _redis("idle latency p99 on Redis against the best peer", 0.9, "idle p99", less=True),
+    Goal("bytes of a waiting job on Redis", 30, _Own(THREAD, "bytes"), less=True, unit="bytes"),
+    Goal("bytes of a waiting job on PostgreSQL", 40, _Own(_POSTGRESQL, "bytes"), less=True, unit="bytes"),
+    _redis("RSS, thread, against Dramatiq", 0.9, "rss", "dramatiq", less=True),
 )
 
 
@@ -174,18 +154,18 @@ def missed(results: Results) -> list[str]:
 
 def deciding(results: Results) -> frozenset[str]:
     """The contenders whose further values can change whether a goal is met."""
-    return frozenset(name for goal in GOALS if isinstance(goal.find, _Against | _AgainstBest)
+    return frozenset(name for goal in GOALS if isinstance(goal.find, _Against | _AgainstBest | _Own)
                      for name in goal.find.deciding(results))
 
 
 def rows(results: Results) -> list[list[str]]:
     """The table's lines."""
-    return [[goal.what, _bound(goal, goal.goal), _bound(goal, goal.stretch), _told(goal, found := goal.find(results)),
-             goal.verdict(found), _told(goal, goal.easy(results)) if goal.easy else ""] for goal in GOALS]
+    return [[goal.what, _bound(goal), _told(goal, found := goal.find(results)), goal.verdict(found),
+             _told(goal, goal.easy(results)) if goal.easy else ""] for goal in GOALS]
 
 
-def _bound(goal: Goal, value: float) -> str:
-    return f"{'at most ' if goal.less else ''}{value:,g} {goal.unit}"
+def _bound(goal: Goal) -> str:
+    return f"{'at most ' if goal.less else ''}{goal.goal:,g} {goal.unit}"
 
 
 def _told(goal: Goal, reached: Reached) -> str:

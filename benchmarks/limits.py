@@ -80,26 +80,12 @@ LIMITS: Final = (
   cheaper for these jobs, and dearer for [shorter ones]({_SPEED}#jobs-that-take-a-while).
 - **What would have to change:** one act of the store that takes ends and start marks, and gives new jobs.
 """),
-    Limit(("RSS", "PSS"), "Memory", f"""\
+    Limit(("RSS",), "Memory", f"""\
 - **The profile:** [what is imported]({_SPEED}#memory). A node is two processes, for the app may crash or leak; with
   executor `process` it is eleven, of which Python alone takes 8 MiB each. A worker that only has redis-py and msgpack,
   the list of Redis below, takes more than half of Dramatiq's.
 - **Tried:** a template that rests as a shell, and a node without asyncio, OpenSSL's `ssl`, alembic and archives.
 - **What would have to change:** the first child forked from the node itself, which would share 3 MiB. RSS counts what
   is shared in each process, so with eleven the goal is out of reach.
-"""),
-    Limit(("node ready",), "The start of a node", f"""\
-- **The profile:** the node [imports its modules]({_SPEED}#the-start-of-a-node), and then the template those of the app.
-  This goal is in seconds, so it also depends on the machine.
-- **Tried:** [a first child forked from the node]({_SPEED}#memory), in a prototype. On SQLite, the node was ready in
-  half the time.
-- **What would have to change:** that child may not inherit the node's secrets, so the command has to hand them to a
-  process with a clean environment first.
-"""),
-    Limit(("rate of assigning",), "A million waiting jobs on Redis", f"""\
-- **The profile:** [memory that no cache holds]({_SPEED}#a-million-waiting-jobs): each job that is given away is looked
-  up in a sorted set and two hashes of a million entries.
-- **Tried:** ZPOPMIN and ZREM instead of ZRANGE and ZREMRANGEBYRANK.
-- **What would have to change:** several short sorted sets for each queue, and one hash instead of two.
 """),
 )

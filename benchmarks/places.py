@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
+import sqlite3
 import sys
 import tempfile
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
@@ -60,6 +61,12 @@ class Places:
         {"postgresql": _fresh_postgresql, "mariadb": _fresh_mariadb}.get(kind, _fresh_redis)(server)
         return str(server.url if kind.startswith("redis") else server.url_of(DATABASE))
 
+    def used_bytes(self, kind: str, url: str) -> int:
+        """The room that the place at this address takes, with indexes: Redis's memory, the others' pages."""
+        if kind == "sqlite":
+            return _bytes_sqlite(url.removeprefix("sqlite:///"))
+        return {"postgresql": _bytes_postgresql, "mariadb": _bytes_mariadb}.get(kind, _bytes_redis)(self._server(kind))
+
     def _server(self, kind: str) -> Any:
         if kind not in self._servers:
             name, _, easy = kind.partition("-")
@@ -74,8 +81,39 @@ class Places:
         return {kind: ask.get(kind, _version_redis)(server) for kind, server in self._servers.items()}
 
 
-def _fresh_redis(server: Any) -> None:
+def _bytes_sqlite(path: str) -> int:
+    with closing(sqlite3.connect(path)) as database:
+        return int(database.execute("SELECT (page_count - freelist_count) * page_size "
+                                    "FROM pragma_page_count, pragma_freelist_count, pragma_page_size").fetchone()[0])
+
+
+def _bytes_redis(server: Any) -> int:
     import redis  # noqa: PLC0415 - only who uses this server needs its driver
+
+    with redis.Redis.from_url(server.url) as client:
+        told = client.info("memory")
+    return int(told["used_memory"] - told["mem_clients_normal"] - told["mem_aof_buffer"])  # buffers are no jobs
+
+
+def _bytes_postgresql(server: Any) -> int:
+    import psycopg  # noqa: PLC0415 - as above
+
+    with psycopg.connect(server.url_of(DATABASE)) as connection:
+        found = connection.execute("SELECT sum(pg_total_relation_size(relid)) FROM pg_stat_user_tables")
+        return int(found.fetchone()[0])
+
+
+def _bytes_mariadb(server: Any) -> int:
+    ours = f"FROM information_schema.tables WHERE table_schema = '{DATABASE}'"
+    with _mariadb(server) as connection, connection.cursor() as cursor:
+        cursor.execute(f"SELECT table_name {ours}")
+        cursor.execute(f"ANALYZE TABLE {', '.join(f'{DATABASE}.{name}' for name, in cursor.fetchall())}")
+        cursor.execute(f"SELECT sum(data_length + index_length) {ours}")
+        return int(cursor.fetchone()[0])
+
+
+def _fresh_redis(server: Any) -> None:
+    import redis  # noqa: PLC0415 - as above
 
     with redis.Redis.from_url(server.url, socket_timeout=60.0) as client:
         client.flushall()

@@ -39,10 +39,18 @@ Ten jobs at a time. On two cores, at most 2,000 jobs/s of 1 ms of computing are 
 jobs 10,000, 1,000 and 100."""
 _CPU_NOTE = """\
 What the workers, with all their processes, use of the CPU for one job, the job's own work included."""
+_BYTES_HEAD = ["", "bytes of a waiting job"]
+_BYTES_NOTE = """\
+By how much an empty store grows for each no-op job of a bulk push, once it has grown by 4 MiB: on Redis the memory
+without buffers, elsewhere the pages of all tables and indexes. A job that callboard is given alone takes more."""
+_PARTS_HEAD = ["begun, UTC", "commit", "seed", "load", "command"]
+_PARTS_NOTE = """\
+These results were measured in parts, one after the other on this machine. Where a later part measured somebody again,
+only that one counts."""
 _HTTP_NOTE = """\
 Each job calls a server of this machine, which answers after 100 ms. A hundred run at a time, so at most 1,000 jobs/s
 are possible."""
-_GOALS_HEAD = ["what", "goal", "stretch", "reached", "", "with fsync each second"]
+_GOALS_HEAD = ["what", "goal", "reached", "", "with fsync each second"]
 _GROWTH_HEAD = ["store", "the big place holds", "small, ms", "big, ms", "big / small", "the same at p95"]
 TENFOLD_HEAD = ["store", "what there is more of", "what is measured", "1 x", "10 x", "100 x", "last / first"]
 """Rows of growth.py, too; they have a column more."""
@@ -56,7 +64,7 @@ _ABOUT = """\
 | machine | {machine} |
 | measured | {started} to {ended} UTC, commit {commit}, seed {seed} |
 | load of the machine | {load:.1f} at the start, {load_end:.1f} at the end; about 2 is this run's own |
-| command | `{command}` |
+| command | {command} |
 | servers | {all_servers} |
 | other queues | {all_versions} |
 
@@ -115,7 +123,8 @@ def page(results: Results) -> str:
               "### CPU for each job", "", *_CPU_NOTE.splitlines(), "", f"![{PLOTS[4][2]}](plots/cpu.svg)", "",
               _table(results, "", _CPU_HEAD, _CPU), "",
               "### HTTP calls", "", *_HTTP_NOTE.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
-              *_own(results), *_missing(results), *_commands(results)]
+              "## Bytes", "", *_BYTES_NOTE.splitlines(), "", _table(results, "", _BYTES_HEAD, (("bytes", 0),)), "",
+              *_own(results), *_missing(results), *_commands(results), *_parts(results)]
     return "\n".join(parts)
 
 
@@ -123,8 +132,12 @@ def _about(results: Results) -> list[str]:
     about = results.about
     versions = ", ".join(f"{name} {version}" for name, version in sorted(about.get("versions", {}).items()))
     servers = ", ".join(f"{name} {version}" for name, version in about.get("servers", {}).items())
+    told = {"ended": "(not ended)", "load_end": 0.0, **about, "command": f"`{about['command']}`"}
+    if len(results.parts) > 1:
+        told |= {key: ", ".join(dict.fromkeys(str(part[key]) for part in results.parts)) for key in ("commit", "seed")}
+        told["command"] = f"[{len(results.parts)} parts](#the-parts-of-this-run)"
     text = _ABOUT.format(
-        **{"ended": "(not ended)", "load_end": 0.0, **about}, drain_s=about["size"]["drain_s"],
+        **told, drain_s=about["size"]["drain_s"],
         pings=about["size"]["pings"], all_versions=versions, all_servers=servers,
         tables="Everything was measured once." if about["repetitions"] == 1 else
         f"Tables show the median of {about['repetitions']} repetitions and, in brackets, their range. What has no "
@@ -151,7 +164,7 @@ def _table(results: Results, place: str, head: list[str], columns: tuple[tuple[s
         if (not place or one.place == place) and any(results.of(one.name, name) for name, _ in columns):
             title = f"**{one.title}**" if one.module.startswith("callboard") else one.title
             rows.append([title, *(measure.spread(results.of(one.name, name), digits) for name, digits in columns)])
-    return measure.table(head, rows) if rows else "Nothing was measured."
+    return measure.table(head, rows) if rows else "This was not measured."
 
 
 def _plot_rows(results: Results, name: str) -> list[plot.Row]:
@@ -189,6 +202,13 @@ def _missing(results: Results) -> list[str]:
         return []
     rows = [[BY_NAME[name].title if name in BY_NAME else name, why] for name, why in results.failures.items()]
     return ["## What did not run", "", measure.table(["", "why"], rows), ""]
+
+
+def _parts(results: Results) -> list[str]:
+    rows = [[part["started"], part["commit"], str(part["seed"]), f"{part['load']:.1f}", f"`{part['command']}`"]
+            for part in results.parts]
+    lines = ["## The parts of this run", "", *_PARTS_NOTE.splitlines(), "", measure.table(_PARTS_HEAD, rows), ""]
+    return lines if len(rows) > 1 else []
 
 
 def _commands(results: Results) -> list[str]:

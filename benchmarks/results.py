@@ -11,6 +11,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 Values = dict[str, list[float]]
+_ALIKE = ("machine", "size", "repetitions")
+_OF_A_PART = ("command", "started", "commit", "seed", "load")
 
 
 @dataclass
@@ -25,6 +27,7 @@ class Results:
         startup: of callboard's own start and size.
         growth: the rows of growth.py.
         leader: the rows of leader.py.
+        parts: the commands that these come from: when, at which commit, and whom each has measured.
     """
 
     about: dict[str, Any] = field(default_factory=dict)
@@ -34,6 +37,30 @@ class Results:
     startup: Values = field(default_factory=dict)
     growth: list[list[str]] = field(default_factory=list)
     leader: list[list[str]] = field(default_factory=list)
+    parts: list[dict[str, Any]] = field(default_factory=list)
+
+    def begin(self, about: dict[str, Any], names: list[str]) -> None:
+        """Begin a part. What earlier parts found of these contenders and scripts is dropped.
+
+        Raises:
+            SystemExit: Raised when its figures could not be compared with those that are here.
+        """
+        if self.about and not self.parts:
+            raise SystemExit("--add: these results don't say which parts they have; choose an empty --output")
+        for key in _ALIKE if self.about else ():
+            if about[key] != self.about[key]:
+                raise SystemExit(f"--add: the results there have {key} {self.about[key]}, this run has {about[key]}")
+        for name in names:
+            for kept in (self.values, self.commands, self.failures):
+                kept.pop(name, None)
+            self.failures.pop(f"{name}.py", None)
+        for name in {"startup", "growth", "leader"}.intersection(names):
+            getattr(self, name).clear()
+        left = [{**part, "names": [name for name in part["names"] if name not in names]} for part in self.parts]
+        self.parts = [*(part for part in left if part["names"]),
+                      {**{key: about[key] for key in _OF_A_PART}, "names": names}]
+        self.about = {**about, "versions": self.about.get("versions", {}), "servers": self.about.get("servers", {}),
+                      "started": self.parts[0]["started"], "load": self.parts[0]["load"]}
 
     def add(self, name: str, values: dict[str, float]) -> None:
         """One trial's."""

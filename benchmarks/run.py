@@ -2,6 +2,7 @@
 
 Starts its servers itself, installs the peers at first use; writes RESULTS.md, plots/ and results.json into --output.
 The whole takes about 45 minutes on two cores; --quick a few, with less trustworthy figures.
+With --only and --add, it is measured in parts.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from places import Places
 from processes import Failed, version_of
 from results import Results, load
 from trial import Size, Trial
+from works import HTTP
 
 from callboard.core.errors import QueueError
 
@@ -38,6 +40,7 @@ FULL = Size(drain_s=1.0, single=1_000, pings=100, later=100_000, limit_s=2.0)
 QUICK = Size(drain_s=0.7, single=100, pings=40, later=3_000, limit_s=1.0, end_s=60.0)
 GROWTH = ("--finished", "200000", "--through", "100000")
 QUICK_GROWTH = ("--finished", "5000", "--waiting", "50000", "--through", "2000", "--rounds", "40")
+_MEASURES = contenders.ALL | {HTTP.name}
 
 
 def main() -> None:
@@ -47,16 +50,19 @@ def main() -> None:
     path = options.output / "results.json"
     if not options.report:
         options.output.mkdir(parents=True, exist_ok=True)
-        results = Results(about=_about(options))
-        if not options.only and not options.no_growth:
+        names = [name for name in contenders.chosen(options.only) if not (name == "growth" and options.no_growth)]
+        results = load(path) if options.add and path.exists() else Results()
+        results.begin(_about(options), names)
+        if "growth" in names:
             results.growth = _rows(results, "growth", *(QUICK_GROWTH if options.quick else GROWTH))
-        if not options.only:
+        if "leader" in names:
             results.leader = _rows(results, "leader")
         with Places() as places:
-            if not options.only:
+            if "startup" in names:
                 _start(options, places, results)
-            _trials(options, places, results, path)
-            results.about["servers"] = places.versions()
+            _trials(options, [contenders.BY_NAME[name] for name in names if name not in contenders.SCRIPTS], places,
+                    results)
+            results.about["servers"] |= places.versions()
         results.about.update(ended=_now(), load_end=os.getloadavg()[0])
         results.save(path)
     report.write(load(path), options.output)
@@ -68,7 +74,10 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--quick", action="store_true", help="a few minutes")
     parser.add_argument("--repetitions", type=int, help="3, or 1 if quick")
     parser.add_argument("--drain-s", type=float, help="about how long each drain takes")
-    parser.add_argument("--only", default="", help="contenders, by parts of their names: redis-thread,dramatiq,bare")
+    parser.add_argument("--only", default="", help="contenders, by their names, parts of them or places, and scripts: "
+                                                   "redis-thread,dramatiq,@sqlite,growth,leader,startup")
+    parser.add_argument("--add", action="store_true", help="keep what --output has of all others")
+    parser.add_argument("--measures", default=",".join(sorted(_MEASURES)), help="only these of: %(default)s")
     parser.add_argument("--no-growth", action="store_true", help="leave out growth.py")
     parser.add_argument("--seed", type=int, default=int(time.time()), help="of the contenders' order")
     parser.add_argument("--output", type=Path, default=HERE)
@@ -77,21 +86,24 @@ def _options() -> argparse.Namespace:
     size = QUICK if options.quick else FULL
     options.size = Size(**{**asdict(size), "drain_s": options.drain_s or size.drain_s})
     options.repetitions = options.repetitions or (1 if options.quick else 3)
+    options.measures = frozenset(map(str.strip, options.measures.split(",")))
+    if unknown := options.measures - _MEASURES:
+        parser.error(f"--measures has no {', '.join(sorted(unknown))}")
     return options
 
 
-def _trials(options: argparse.Namespace, places: Places, results: Results, path: Path) -> None:
+def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], places: Places, results: Results) -> None:
     """All repetitions of all contenders."""
     order = random.Random(options.seed)  # noqa: S311 - the order of a benchmark is no secret
-    chosen, rates, decisive = contenders.chosen(options.only), {}, frozenset[str]()
+    rates, decisive = {}, frozenset[str]()
     gone: set[str] = set()
     for repetition in range(1, options.repetitions + 1):
-        if repetition > 1 and not options.only:
+        if repetition > 1 and (options.add or not options.only):
             chosen = [one for one in chosen if one.name in decisive]
         for one in order.sample(chosen, len(chosen)):
-            if one.name in gone:
+            measures = (one.measures if repetition == 1 else one.repeated) & options.measures
+            if one.name in gone or not measures:
                 continue
-            measures = one.measures if repetition == 1 else one.measures - contenders.ONCE
             trial = Trial(replace(one, measures=measures), places, options.size, rates.get(one.name, 0.0))
             started_s = time.monotonic()
             try:
@@ -105,7 +117,7 @@ def _trials(options: argparse.Namespace, places: Places, results: Results, path:
             results.add(one.name, trial.values)
             results.commands[one.name] = trial.commands or results.commands.get(one.name, [])
             _version(one, results)
-            results.save(path)
+            results.save(options.output / "results.json")
             took_s = time.monotonic() - started_s
             print(f"{repetition}: {one.title}: {_told(one, trial, results)} ({took_s:.0f} s)", flush=True)
         if repetition == 1:
@@ -116,7 +128,10 @@ def _told(one: contenders.Contender, trial: Trial, results: Results) -> str:
     values = trial.values
     told = [f"{name} {values[name]:,.0f}/s" for name in ("drain noop", "bulk push", "drain http") if name in values]
     told += [f"idle p50 {values['idle p50']:.2f} ms"] if "idle p50" in values else []
-    return ", ".join(told) or results.failures.get(one.name, "nothing")
+    told += [f"{name} {values[name]:.3f} ms" for name in ("cpu sleep 10 ms",) if name in values]
+    told += [f"{values['bytes']:,.1f} bytes"] if "bytes" in values else []
+    failure = results.failures.get(one.name)
+    return ", ".join([*told, failure] if failure else told) or "nothing"
 
 
 def _version(one: contenders.Contender, results: Results) -> None:
@@ -150,7 +165,7 @@ def _about(options: argparse.Namespace) -> dict[str, object]:
     return {
         "started": _now(), "command": shlex.join(["python", "benchmarks/run.py", *sys.argv[1:]]), "seed": options.seed,
         "commit": commit.stdout.strip() or "unknown", "load": os.getloadavg()[0], "repetitions": options.repetitions,
-        "size": asdict(options.size), "versions": {}, "machine": _machine(),
+        "size": asdict(options.size), "machine": _machine(),
     }
 
 

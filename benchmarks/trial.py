@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import statistics
 import time
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from threading import Event
 from typing import TYPE_CHECKING
@@ -15,14 +16,19 @@ from processes import PEERS, Agent, Failed, Workers, environment, program_of
 from works import HTTP, NOOP, WORKS, Work
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
+
     from contenders import Contender
     from places import Places
 
-NUMBERS = 2_000_000
+NUMBERS = 4_000_000
 """Jobs of a trial, at most."""
-PROBE, PROBE_MAX, PROBE_S = 200, 20_000, 0.25
+PROBE, PROBE_MAX, PROBE_S = 200, 200_000, 0.25
 """Jobs of the drains that tell how many the others take, until one is long enough; their rates are not reported."""
-JOBS_MIN, JOBS_MAX = 100, 300_000
+BARE_PROBE = 20_000
+JOBS_MIN, JOBS_MAX = 100, 1_000_000
+ROOM_BYTES, ROOM_JOBS = 4 << 20, 500
+"""Jobs are weighed when they have taken so much room, for stores grow in steps; so many are pushed at first."""
 WARM_SHARE = 0.1
 """Of the jobs: CPU is counted after them, when workers have started whole."""
 LATER_S = 3_600.0
@@ -74,17 +80,30 @@ class Trial:
             Failed: Raised when it does not do its work.
             Unavailable: Raised when it can't be installed.
         """
-        program = program_of(self._contender)
-        url, self._folder = self._places.fresh(self._contender.place), self._places.folder()
-        path = self._folder / "evidence"
-        evidence.create(path, NUMBERS)
-        self._marks = evidence.marks_of(path)
+        wanted = self._contender.measures
         if not self._contender.module:
-            self._bare(url)
+            self._bare(self._empty_place())
             return
-        self._variables = environment(self._contender, url, path)
+        if wanted - {"bytes"}:
+            with self._with_agent():
+                self._measure()
+        if "bytes" in wanted:
+            with self._with_agent() as url:  # another place: where jobs have ended, new ones take their room
+                self._weigh(url)
+
+    def _empty_place(self) -> str:
+        url, self._folder = self._places.fresh(self._contender.place), self._places.folder()
+        evidence.create(self._folder / "evidence", NUMBERS)
+        self._marks, self._next = evidence.marks_of(self._folder / "evidence"), 0
+        return url
+
+    @contextmanager
+    def _with_agent(self) -> Generator[str]:
+        """An empty place that its agent has set up; the address."""
+        program, url = program_of(self._contender), self._empty_place()
+        self._variables = environment(self._contender, url, self._folder / "evidence")
         self._agent = Agent(program, self._contender.module, self._variables, self._folder)
-        try:
+        with closing(self._agent):
             self._order("setup")
             told = self._order("commands")
             apart, nodes = self._contender.leader_apart, self._contender.nodes
@@ -93,9 +112,7 @@ class Trial:
                      for part in parts]
             self.commands = list(dict.fromkeys(lines))
             self._commands = [[str(program), *part] for part in parts]
-            self._measure()
-        finally:
-            self._agent.close()
+            yield url
 
     def _measure(self) -> None:
         wanted, size = self._contender.measures, self._size
@@ -119,6 +136,18 @@ class Trial:
         self.values[f"drain {work.name}"], used = self._drained(work, first, count)
         self.values.update({f"cpu {work.name}": value for name, value in used.items() if name == "worker cpu"})
 
+    def _weigh(self, url: str) -> None:
+        """The room that no-op jobs take while they wait, beyond that of the first ones: they make tables and keys."""
+        self._bulk(NOOP, ROOM_JOBS)
+        before_bytes = self._places.used_bytes(self._contender.place, url)
+        jobs = grown_bytes = 0
+        while grown_bytes < ROOM_BYTES and jobs < JOBS_MAX:
+            more = max(ROOM_JOBS, jobs)
+            self._bulk(NOOP, more)
+            jobs += more
+            grown_bytes = self._places.used_bytes(self._contender.place, url) - before_bytes
+        self.values["bytes"] = grown_bytes / jobs
+
     def _probe(self) -> None:
         """Find out its rate, if no earlier trial did."""
         count = PROBE
@@ -139,7 +168,7 @@ class Trial:
         first = before - int(self.values.get("single", 0))
         workers = Workers(self._commands, self._variables, self._folder)
         try:
-            rate, used = self._drain(workers, first, self._next - first)
+            rate, used = self._drain(workers, before, count, before - first)
             if drain:
                 self.values["drain noop"] = self.rate = rate
                 self.values.update(used)
@@ -190,17 +219,22 @@ class Trial:
         finally:
             workers.stop()
 
-    def _drain(self, workers: Workers, first: int, count: int) -> tuple[float, Values]:
-        """Jobs per second from the first completion to the last, and the CPU seconds that 1,000 of them took."""
+    def _drain(self, workers: Workers, first: int, count: int, earlier: int = 0) -> tuple[float, Values]:
+        """Jobs per second from the first completion to the last, and the CPU seconds that 1,000 of them took.
+
+        So many `earlier` jobs, pushed one by one, wait before them. They count only if they run among these.
+        """
         end_s = time.monotonic() + self._size.end_s
         self._await(workers, end_s, Watch(self._marks, first, int(count * WARM_SHARE)).over, "the first have not run")
-        seen_ns, before = time.monotonic_ns(), (workers.cpu_s(), measure.cpu_s(self._server))
-        self._await(workers, end_s, Watch(self._marks, first, count).over, "not all have run")
-        after = (workers.cpu_s(), measure.cpu_s(self._server))
-        times = self._marks[first : first + count].tolist()
-        since = sum(1 for at in times if at > seen_ns)
-        spent = zip(("worker cpu", "server cpu"), before, after, strict=True)
-        used = {name: (late - early) * 1_000 / since for name, early, late in spent if since}
+        clocks = {"worker cpu": workers.cpu_s, "server cpu": lambda: measure.cpu_s(self._server)}
+        # The time after each: to find the processes takes as long as a thousand jobs can
+        before = {name: (cpu_s(), time.monotonic_ns()) for name, cpu_s in clocks.items()}
+        self._await(workers, end_s, Watch(self._marks, first - earlier, earlier + count).over, "not all have run")
+        after = {name: cpu_s() for name, cpu_s in clocks.items()}
+        begun_ns = min(self._marks[first : first + count])
+        times = [at for at in self._marks[first - earlier : first + count] if at >= begun_ns]
+        used = {name: (after[name] - early_s) * 1_000 / since for name, (early_s, seen_ns) in before.items()
+                if (since := sum(at > seen_ns for at in times))}
         return measure.rate(times), used
 
     @property
@@ -218,9 +252,9 @@ class Trial:
         pipeline = bare.open_bare(url)
         try:
             if not self.rate:
-                pipeline.push(range(PROBE_MAX))
-                self.rate = bare.drain(pipeline, self._marks, 0, PROBE_MAX)
-                self._next = PROBE_MAX
+                pipeline.push(range(BARE_PROBE))
+                self.rate = bare.drain(pipeline, self._marks, 0, BARE_PROBE)
+                self._next = BARE_PROBE
             count = self._jobs(self.rate)
             started_s = time.perf_counter()
             pipeline.push(range(self._next, self._next + count))
@@ -231,7 +265,7 @@ class Trial:
 
 
 class Watch:
-    """Whether all of a range have run: it looks at each once."""
+    """Whether all of a range have run: it looks at each once, and takes no CPU from a drain before the last has."""
 
     def __init__(self, marks: memoryview, first: int, count: int) -> None:
         self._marks = marks
@@ -240,6 +274,8 @@ class Watch:
 
     def over(self) -> bool:
         """Look on from the first that had not run."""
+        if self._at < self._end and not self._marks[self._end - 1]:
+            return False
         while self._at < self._end and self._marks[self._at]:
             self._at += 1
         return self._at == self._end

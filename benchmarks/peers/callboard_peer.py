@@ -6,7 +6,6 @@ With BENCH_TRACEPARENT, pushes carry a trace's header, as by callboard.tracing.
 from __future__ import annotations
 
 import os
-from itertools import islice
 from typing import TYPE_CHECKING
 
 import work
@@ -18,8 +17,6 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 URL = os.environ["BENCH_URL"]
-AT_ONCE = 50_000
-"""Jobs in one push_many; it writes 500 at a time."""
 JOBS = {name: callboard.job(body) for name, body in {**work.PLAIN, "http": work.http}.items()}
 NODE = ["-m", "callboard", "node", "--app", "callboard_peer", "--executor", os.environ.get("BENCH_POOL", "process")]
 WORKER = [*NODE, "--queue", f"default:{work.SLOTS}"]
@@ -60,9 +57,8 @@ def push(name: str, arguments: work.Arguments) -> None:
 
 def push_many(name: str, every: Iterable[work.Arguments]) -> None:
     """In its form for many."""
-    waiting = iter(every)
-    while part := list(islice(waiting, AT_ONCE)):
-        _open[0].push_many([JOBS[name].bind(**arguments) for arguments in part])
+    bind = JOBS[name].bind
+    _open[0].push_many(bind(**arguments) for arguments in every)
 
 
 def later(numbers: Iterable[int], delay_s: float) -> None:

@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -17,9 +18,11 @@ import contenders
 import goals
 import limits
 import measure
+import places
 import plot
 import processes
 import report
+import trial
 import venvs
 from peers import evidence
 from results import Results, load
@@ -58,16 +61,18 @@ def test_cpu_and_memory_of_a_tree_with_its_ended_children():
 
 def test_a_goal_is_reached_against_the_best_peer():
     results = Results()
-    results.add("callboard-redis-thread", {"drain noop": 50_000.0, "idle p50": 2.0})
+    results.add("callboard-redis-thread", {"drain noop": 70_000.0, "idle p50": 2.0, "bytes": 31.0})
     results.add("dramatiq", {"drain noop": 1_000.0, "idle p50": 4.0})
     results.add("saq", {"drain noop": 2_000.0, "idle p50": 1.0})
     results.add("huey-sqlite", {"drain noop": 9_000.0})  # on another place: no rival
     results.add("sidekiq", {"drain noop": 9_000.0})  # in another language: it has a goal of its own
     rows = {row[0]: row[1:] for row in goals.rows(results)}
-    assert rows["drain on Redis, thread, against the fastest peer"] == ["20 x", "30 x", "25.0 x (saq)", "met", "-"]
+    assert rows["drain on Redis, thread, against the fastest peer"] == ["30 x", "35.0 x (saq)", "met", "-"]
     latency = rows["idle latency p50 on Redis against the best peer"]
-    assert latency == ["at most 0.8 x", "at most 0.7 x", "2.00 x (saq)", "**not met**", "-"]
-    assert rows["drain on SQLite, thread, against SqliteHuey"][2:4] == ["-", "not measured"]
+    assert latency == ["at most 0.9 x", "2.00 x (saq)", "**not met**", "-"]
+    assert rows["drain on SQLite, thread, against the fastest peer"][1:3] == ["-", "not measured"]
+    assert rows["bytes of a waiting job on Redis"][:3] == ["at most 30 bytes", "31.0 bytes", "**not met**"]
+    assert rows["bytes of a waiting job on PostgreSQL"][1:3] == ["-", "not measured"]
 
 
 def test_who_is_far_behind_the_best_decides_no_goal():
@@ -92,26 +97,78 @@ def test_the_results_say_why_goals_are_not_met():
         assert [f"### {limit.title}\n\n{limit.text}" in page for limit in told] == [True], goal
 
 
-@pytest.mark.parametrize(("reached", "word"), [(9.9, "**not met**"), (10.0, "met"), (20.0, "stretch met")])
+@pytest.mark.parametrize(("reached", "word"), [(9.9, "**not met**"), (10.0, "met"), (20.0, "met")])
 def test_more_is_better_unless_a_goal_says_less(reached, word):
-    more = goals.Goal("", 10, 20, lambda _: None)
+    more = goals.Goal("", 10, lambda _: None)
     assert more.verdict((reached, "")) == word
-    less = goals.Goal("", 1, 0.5, lambda _: None, less=True)
-    assert [less.verdict((value, "")) for value in (1.1, 1.0, 0.5)] == ["**not met**", "met", "stretch met"]
+    less = goals.Goal("", 1, lambda _: None, less=True)
+    assert [less.verdict((value, "")) for value in (1.1, 1.0, 0.5)] == ["**not met**", "met", "met"]
 
 
 def test_each_goal_speaks_of_contenders_that_exist():
     every = {"drain noop": 1.0, "bulk push": 1.0, "single push": 1.0, "idle p50": 1.0, "idle p99": 1.0, "rss": 1.0,
-             "pss": 1.0, "cpu sleep 10 ms": 1.0}
-    results = Results(growth=[["sqlite", "and 5 waiting", "1.00", "1.00", "1.00", "1.00"]],
-                      leader=[["1,000", "1", "1.00", "1", "1.00", "1.00", "1", "1.0", "1", "1.0"]])
+             "bytes": 1.0, "cpu sleep 10 ms": 1.0}
+    results = Results()
     for one in contenders.CONTENDERS:
         results.add(one.name, every)
-    nodes = {f"redis, {executor}: ready, s": [1.0] for executor in ("thread", "process")}
-    results.startup = {"import callboard, ms": [1.0], **nodes}
     for row in goals.rows(results):
-        assert row[3].startswith("1.00 "), row
-        assert row[5] != "-", row
+        assert row[2].startswith("1.00 "), row
+        assert row[4] != "-", row
+
+
+def about(command, **other):
+    return {"started": "2026-01-01 00:00", "machine": "m", "load": 0.1, "command": command, "commit": f"at-{command}",
+            "seed": 1, "repetitions": 2, "size": {"drain_s": 1.0, "pings": 3}, **other}
+
+
+def test_parts_add_up_to_one_page_and_a_later_one_replaces_an_earlier_one():
+    results = Results()
+    for command, rates in (("one", {"rq": 100.0, goals.THREAD: 1.0}), ("two", {"arq": 1.0}), ("three", {"arq": 50.0}),
+                           ("four", {goals.THREAD: 4_000.0})):
+        results.begin(about(command), list(rates))
+        for name, rate in rates.items():
+            results.add(name, {"drain noop": rate})
+        if command == "two":
+            results.failures["arq"] = "it ended"
+    page = report.page(results)
+    assert "| 30 x | 40.0 x (rq) | met |" in page
+    assert "| arq | 50 |" in page
+    assert "commit at-one, at-three, at-four," in page
+    assert [f"`{command}`" in page for command in ("one", "two", "three", "four")] == [True, False, True, True]
+    assert "it ended" not in page
+
+
+@pytest.mark.parametrize("other", [{"machine": "another"}, {"repetitions": 5}, {"size": {"drain_s": 2.0, "pings": 3}}])
+def test_a_part_that_can_not_be_compared_is_refused(other):
+    results = Results()
+    results.begin(about("one"), ["rq"])
+    with pytest.raises(SystemExit, match=f"have {next(iter(other))}"):
+        results.begin(about("two", **other), ["arq"])
+
+
+def test_the_places_and_the_scripts_are_all_of_a_run():
+    parts = ["@redis", "@redis-everysec", "@sqlite", "@postgresql", "@mariadb", "growth,leader,startup"]
+    assert sorted(name for part in parts for name in contenders.chosen(part)) == sorted(contenders.chosen(""))
+    assert contenders.chosen("rq,redis-thread") == [goals.THREAD, "rq"]
+
+
+def test_a_drain_is_over_when_each_job_has_run():
+    marks = [0, 0, 0, 0]
+    watch, seen = trial.Watch(marks, 1, 3), []
+    for number in (1, 3, 2):
+        marks[number] = 1
+        seen.append(watch.over())
+    assert seen == [False, False, True]
+
+
+@pytest.mark.linux
+def test_the_bytes_of_a_waiting_job_are_what_its_store_grows_by(monkeypatch):
+    monkeypatch.setattr(trial, "ROOM_BYTES", 50_000)
+    weighed = replace(contenders.BY_NAME["callboard-sqlite-thread"], measures=frozenset({"bytes"}))
+    with places.Places() as empty:
+        once = trial.Trial(weighed, empty, trial.Size(0.1, 1, 1, 1, 1.0), 0.0)
+        once.run()
+    assert len(b"\x81\xa1a\x81\xa1n\xcd..") < once.values["bytes"] < 1_000
 
 
 def test_what_goals_speak_of_is_measured_in_each_repetition():
@@ -126,6 +183,7 @@ def test_what_goals_speak_of_is_measured_in_each_repetition():
     works = {name.partition(" ")[2] for name in asked if name.startswith(("drain ", "cpu "))}
     assert "sleep 10 ms" in works
     assert not works & contenders.ONCE
+    assert "bytes" in contenders.BY_NAME[goals.THREAD].repeated
 
 
 def test_the_page_names_who_did_not_run_and_its_plots_are_whole(tmp_path):
