@@ -128,12 +128,12 @@ def race(check: Callable[[Any], None]) -> Check:
 
 MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
     "match by id only": (
-        in_lua("finish", " or not has_token(r, {EPOCHS[i], tonumber(HANDS[i]), 0})", ""),
+        in_lua("finish", "not has_token(r, {EPOCHS[i], tonumber(HANDS[i]), r.first})", "false"),
         finishing.test_a_token_of_an_older_run_is_stale),
     "a hand of another epoch": (
         in_lua("finish", " and hand[1] == EPOCHS[i]", ""), finishing.test_a_token_that_never_was_is_stale),
     "match by token only": (
-        in_lua("finish", "plain_hand(hands[i], run)", "hands[i] and plain_hand(hands[i], read_hand(hands[i])[9])"),
+        in_lua("finish", "plain_hand(hands[i], run)", "hands[i] and plain_hand(hands[i], read_hand(hands[i])[7])"),
         finishing.test_a_token_that_never_was_is_stale),
     "no epoch check": (
         in_lua("base", "tonumber(STORE[3]) == epoch", "true"),
@@ -154,7 +154,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         in_lua("writes", "CALL('ZREMRANGEBYRANK'", "CALL('ZCOUNT'"),
         assigning.test_survey_forgets_a_queue_that_is_empty),
     "non-atomic move: an ended session keeps its rows": (
-        in_lua("release", "if r and r.session == session", "if false and r.session == session"),
+        in_lua("release", "if r.session == session", "if false and r.session == session"),
         partial(sessions.test_an_end_releases_rows_in_the_same_act, own=False)),
     "lost bell": (
         in_lua("queues", "if STORE[5] ~= '1' then return false end", "if true then return false end"),
@@ -174,7 +174,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         in_lua("release", "CALL('DEL', key, key", "CALL('DEL', key .. 'x', key"),
         assigning.test_an_ended_session_gets_nothing),
     "no healing": (
-        in_lua("take", "if A[3] then", "if false then"), taking.test_a_lost_reply_heals_itself),
+        in_lua("take", "A[3] and {RUNNING, ASSIGNED}", "false"), taking.test_a_lost_reply_heals_itself),
     "forgets ids": (
         in_lua("prune", " and over[3] < NOW - A[8]", ""), pushing.test_a_pruned_id_is_remembered),
     "holders of keys not looked at": (
@@ -217,7 +217,7 @@ MUTANTS: dict[str, tuple[Callable[[Patch], None], Check]] = {
         in_lua("finish", "r.flags = with(r.flags, HAS_NOTES)", ""),
         partial(lines.test_the_notes_of_a_run_go_with_its_job, how="purged", said="at its end")),
     "a job is looked for in its first line": (
-        in_lua("places", "and {0, 1, r.line}", "and false"),
+        in_lua("places", "and {r.line}", "and false"),
         lines.test_shelves_and_those_that_run_alone_have_lines_of_their_own),
     "pause leaves what is assigned": (
         in_lua("set_queue", "if A[2] then", "if false then"),

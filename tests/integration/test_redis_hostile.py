@@ -279,7 +279,8 @@ def test_a_session_with_an_absurd_count_of_jobs_gets_nothing_and_hides_no_other(
 KEYS = ["packs", "bodies", "moved", "lives", "ends", "queues", "q:q", "waits", "waits:q", "waits:/later", "later:q",
         "asks:q", "waits:/alone q", "notes:expires:in:", "over:completed", "over:cancelled", "over:failed",
         "over:forgotten", "keys", "keys:until", "sessions", "notes:draining", "notes:desired", "notes:cron",
-        "notes:cron:in:", "notes:guard", "ends:until", "s:*", "s:*:q", "s:*:stop", "hands:*", "hands:*:new"]
+        "notes:cron:in:", "notes:guard", "ends:until", "s:*", "s:*:q", "s:*:stop", "hands:*", "hands:*:new",
+        "runs", "more", "counting"]
 
 
 @pytest.mark.parametrize("key", KEYS)
@@ -307,7 +308,7 @@ def test_random_bytes_in_place_of_any_value(scene: Scene):
     for number in range(60):
         scene.push(f"j{number}")
         run = scene.run(f"j{number}")
-        key, field = chance.choice([("packs", run[22:]), ("lives", run[:18]), ("moved", run[:14]), ("ends", run[:18])])
+        key, field = chance.choice([("packs", run[22:]), ("lives", run[:18]), ("moved", run[:18]), ("ends", run[:18])])
         scene.enemy.hset(scene.key(key), field, chance.randbytes(chance.choice([0, 3, 50, 99, 104, 140, 400])))
         scene.assign()
         taken = scene.store.take(scene.session, ["q"])

@@ -84,7 +84,7 @@ def scene() -> Iterator[Scene]:
 
 def test_a_lone_push_writes_three_keys(scene: Scene):
     called = scene.commands(lambda: scene.store.push([job("a")]))
-    assert {key for command, key in called if command in {"HSET", "ZADD", "SADD", "HINCRBY"}} == {
+    assert {key for command, key in called if command in {"HSET", "HSETNX", "ZADD", "SADD", "HINCRBY"}} == {
         "packs", "waits:q", "store"}
 
 
@@ -155,8 +155,8 @@ def test_the_end_of_a_purged_pack_leaves_the_new_job_of_its_id_alone(scene: Scen
     assert [one.id for one in scene.run()] == ["a"]
 
 
-@pytest.mark.parametrize("schema", [2, 1_002])
+@pytest.mark.parametrize("schema", [2, 1_002, 3, 1_003])
 def test_a_layout_that_was_never_released_is_refused_by_name(scene: Scene, schema: int):
     scene.admin.hset(scene.prefix + "store", "schema", schema)
-    with pytest.raises(StoreError, match="schema version 2, which was never released"):
+    with pytest.raises(StoreError, match=f"schema version {schema % 1_000}, which was never released"):
         open_redis(scene.url)

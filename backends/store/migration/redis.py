@@ -54,7 +54,7 @@ class OldRedis:
         """
         _, schema, ledger, _ = self._keys.marks("look")
         if schema in NEVER_RELEASED:
-            raise refusals.never_released(self.name, min(NEVER_RELEASED))
+            raise refusals.never_released(self.name, NEVER_RELEASED[schema])
         if schema == UNDER_WAY:
             return Stage.UNDER_WAY
         if schema > SCHEMA:

@@ -10,6 +10,7 @@ from callboard.backends.store.redis.values import INLINE_MAX_BYTES
 from callboard.core.notes.values import Put
 from callboard.core.storing.hands import parts_of
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
+from callboard.core.storing.ids import split_id
 from callboard.core.storing.lines import FOR_GATE, LATER
 from callboard.core.storing.options import pack_options
 from callboard.core.storing.placing import Spot
@@ -25,7 +26,7 @@ if TYPE_CHECKING:
 NEW_KEYS: Final = (
     "packs", "bodies", "waits", "waits:/later", "moved", "ends", "ends:results", "ends:until", "over:completed",
     "over:cancelled", "over:failed", "over:forgotten", "lives", "lives:error", "lives:history", "keys", "keys:until",
-    "told",
+    "told", "runs", "more", "counting",
 )
 NEW_KEYS_OF_A_QUEUE: Final = ("waits:", "later:", "asks:")
 """No release wrote these."""
@@ -45,7 +46,9 @@ def write_job(out: Commands, job: Carried) -> None:
         pack.unique or "", pack.gate or False, pack_options(pack.options), line,
         pack.body if inline else len(pack.body)))
     if not inline:
-        out.add("HSET", "bodies", number, pack.body)
+        out.add("HSET", "bodies", field, pack.body)
+    if split_id(pack.id):
+        out.add("ZADD", "counting", 0, pack.id)
     if isinstance(where, Spot):
         _wait(out, run, pack.queue, where)
     else:
@@ -55,7 +58,7 @@ def write_job(out: Commands, job: Carried) -> None:
     for put in job.notes:
         out.put(put)
     if job.expires:
-        out.put(Put("expires", number, pack.id.encode(), place=pack.expires_ms or 0))
+        out.put(Put("expires", field, run.encode(), place=pack.expires_ms or 0))
 
 
 def _wait(out: Commands, run: str, queue: str, spot: Spot) -> None:

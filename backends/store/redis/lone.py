@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from callboard.core.leading.standing import BODY_MAX_BYTES
 from callboard.core.records import NewJob
-from callboard.core.storing.ids import MEMBER
+from callboard.core.storing.ids import MEMBER, split_id
 from callboard.core.storing.options import SHARED, options_of, pack_options, shared_of
 from callboard.core.storing.placing import ready_at_once
 
@@ -22,7 +22,7 @@ _MORE_BYTES: Final = len(b"$0\r\n\r\n") * len(_MORE)
 def is_lone(job: NewJob) -> bool:
     """Whether lone.lua can write it; all others are for push.lua."""
     return (job.unique is None and job.expires_s is None and len(job.body) <= BODY_MAX_BYTES and MEMBER not in job.id
-            and ready_at_once(job))
+            and ready_at_once(job) and split_id(job.id) is None)
 
 
 def pack_lone(sha: str, key: bytes, store: tuple[object, ...], seen: int, now_ms: int, job: NewJob) -> bytes:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from callboard.core.records import QueueLimits, Token
 
 _AT_ONCE: Final = 2_000
-"""Jobs that one script forgets: more go in several, so that none keeps the server for long."""
+"""Runs that one script forgets: more go in several, so that none keeps the server for long."""
 
 
 class OperatorPart(NotePart):
@@ -76,7 +76,7 @@ class OperatorPart(NotePart):
         """More than 2,000 go in several acts."""
         last_ms = self.notes(()).now_ms if until_ms is None else until_ms
         gone, went = 0, _AT_ONCE
-        while went == _AT_ONCE:
+        while went >= _AT_ONCE:
             (went,) = self._call("prune", 0, "", _AT_ONCE, 0, 0, 0, 0, 0, 0, last_ms)
             gone += went
             if told is not None:
@@ -92,9 +92,9 @@ class OperatorPart(NotePart):
 
     def purge(self, queue: str, told: Told | None = None) -> int:
         """More than 2,000 go in several acts."""
-        went, last, gone = 0, 0, _AT_ONCE
-        while gone == _AT_ONCE:
-            gone, last = self._call("purge", queue, _AT_ONCE, last)
+        went, last, more = 0, 0, True
+        while more:
+            gone, last, more = self._call("purge", queue, _AT_ONCE, last)
             went += gone
             if told is not None:
                 told(gone)

@@ -30,12 +30,12 @@ if TYPE_CHECKING:
 ROOM_BYTES: Final = 8 << 20
 """What is freed at once, at least, where a push finds the server's memory full: the next ones need not ask again."""
 _LOOK_AT: Final = 2_000
-SCHEMA: Final = 3
+SCHEMA: Final = 4
 """The layout of the keys. A version that only adds leaves it as it is: no other number may work on a store."""
-UNDER_WAY: Final = 1003
+UNDER_WAY: Final = 1004
 """Stands for it while `callboard migrate` carries a store over."""
-NEVER_RELEASED: Final = frozenset({2, 1002})
-"""The same two of builds between releases: nothing carries their stores over."""
+NEVER_RELEASED: Final = {2: 2, 1002: 2, 3: 3, 1003: 3}
+"""The same two of builds between releases, with the layout that each means: nothing carries their stores over."""
 
 
 class Refusal(Exception):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
@@ -14,7 +15,7 @@ from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shel
 from .part import Part
 from .rows import job_record
 from .sessions import view
-from .values import shown_text, stored_id
+from .values import ref_in, shown_text, singles_of, stored_id
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -48,7 +49,7 @@ class ReadPart(Part):
                                  for session, text in known})
 
     def job(self, job_id: str) -> JobRecord | None:
-        return self._job(job_id, awaited=False)
+        return self._job("job", job_id)
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
         (found,) = self._call("known", *map(stored_id, dict.fromkeys(job_ids)))
@@ -60,7 +61,7 @@ class ReadPart(Part):
         return {job_id: JobState(state) for job_id, state in zip(job_ids, found, strict=True) if state >= 0}
 
     def await_end(self, job_id: str) -> JobRecord | None:
-        return self._job(job_id, awaited=True)
+        return self._job("await_end", job_id)
 
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
@@ -70,24 +71,20 @@ class ReadPart(Part):
         newest: list[bytes] = []
         place, more = 0, True
         while more:
-            floor = _pack_in(newest[-1]) if len(newest) == limit else 0
+            floor = ref_in(newest[-1]) if len(newest) == limit else 0
             before, runs, looked, more = self._call("index", int(state), queue or "", before_id or "", place, _LOOK_AT,
                                                     floor)
             if before < 0:
                 raise refusals.no_page_mark(before_id or "")
-            newest = sorted({*newest, *runs}, reverse=True)[:limit]
+            singles = chain.from_iterable([singles_of(run, before) for run in sorted(runs, reverse=True)[:limit]])
+            newest = sorted({*newest, *islice(singles, limit)}, reverse=True)[:limit]
             place += looked
         (found,) = self._call("page", *newest)
         return tuple(one for one in readable(found, self._client.address.shown) if one.state is state)
 
-    def _job(self, job_id: str, *, awaited: bool) -> JobRecord | None:
-        (found,) = self._call("job", stored_id(job_id), awaited)
+    def _job(self, act: str, job_id: str) -> JobRecord | None:
+        (found,) = self._call(act, stored_id(job_id))
         return None if found is False else job_record(found)
-
-
-def _pack_in(run: bytes) -> int:
-    """0 of a run that is none of ours."""
-    return int(run[:14]) if run[:14].isdigit() else 0
 
 
 def readable(found: Sequence[Any], store: str) -> Iterator[JobRecord]:

@@ -10,29 +10,29 @@ import msgpack
 from callboard.core.errors import CodecError, StoreError
 from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.runs import progress_in
-from callboard.core.records import JobRecord, JobState, RunRecord, Step, TakenJob, Token
+from callboard.core.records import Hand, JobRecord, JobState, RunRecord, Step, TakenJob, Token
 from callboard.core.storing.hands import HAND_PLACES, token_of
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
+from callboard.core.storing.ids import split_id
 from callboard.core.storing.options import PackOptions, unpack_options
+from callboard.core.storing.packs import ref_of, split_pieces
 
-from .values import shown_text
+from .values import ID_AT, part_of, shown_text, span_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_ID_AT: Final = 22
-"""Where the id begins in a run's name."""
 _TEXT_MAX: Final = 255
 
 
-def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any) -> TakenJob:
-    """What a node gets of what handing.lua shows: the hot path.
+def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: int | None = None) -> TakenJob:
+    """What a node gets of what handing.lua shows: the hot path. With its `place` in a pack of many it has no body.
 
     Raises:
         CodecError: Raised when the bytes are none of ours.
     """
     match _unpack(pack):
-        case [int() as ref, _, _, bytes() as queue, bytes() as name, _, int() as due_ms, int() as pushed_ms, _, _, _,
+        case [int() as number, _, _, bytes() as queue, bytes() as name, _, int() as due_ms, int() as pushed_ms, _, _, _,
               bytes() as packed, _, bytes() | int() as body, *_]:
             options = unpack_options(packed)
         case _:
@@ -40,7 +40,10 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any) -> Take
     if options is None:
         raise CodecError("its pack or its options can't be read")
     life, error, apart = more or (False, b"", b"")
-    if isinstance(body, int):
+    job_id = run[ID_AT:]
+    if place is not None:
+        job_id, body = job_id[:-1] + run[14:18], b""
+    elif isinstance(body, int):
         if len(apart) != body:
             raise CodecError("its arguments are missing, or cut")
         body = apart
@@ -48,13 +51,42 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any) -> Take
     if isinstance(life, bytes):
         attempt, losses, doubts, step, due_ms = _life(life)
     try:
-        job_id, named, queue_name = run[_ID_AT:].decode(), _name(name), _name(queue)
+        shown_id, named, queue_name = job_id.decode(), _name(name), _name(queue)
     except UnicodeDecodeError as problem:
         raise CodecError("its id, name or queue is not UTF-8", cause=problem) from problem
     return TakenJob(
-        ref, job_id, Token(epoch, hand * HAND_PLACES), named, queue_name, body, attempt, losses, step,
+        number * HAND_PLACES + (place or 0), shown_id, Token(epoch, hand * HAND_PLACES + (place or 0)), named,
+        queue_name, body, attempt, losses, step,
         options.max_attempts, options.timeout_s, options.backoff, error or None, options.has_failed_hook, pushed_ms,
         doubts, options.at_most_once, options.result_ttl_ms > 0, due_ms, options.sealed_name or named)
+
+
+def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
+    """A run of a pack of many, cut where its bodies can't be read: each part's name, and its bodies or None."""
+    parts: list[tuple[int, int, tuple[bytes, ...] | None]] = []
+    for data, pieces, start, stop in slices:
+        bodies = split_pieces(data, pieces, start, stop) if data or (data == b"" and pieces == 1) else None
+        till = first + stop - start
+        if bodies is not None and parts and (before := parts[-1][2]) is not None:
+            parts[-1] = parts[-1][0], till, before + bodies
+        else:
+            parts.append((first, till, bodies))
+        first = till
+    return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
+
+
+def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, bodies: tuple[bytes, ...] | None) -> Hand:
+    """One of these parts.
+
+    Raises:
+        CodecError: Raised when the bytes are none of ours.
+    """
+    job = taken_job(run, epoch, hand, pack, more, int(run[14:18], 16))
+    if bodies is None:
+        raise CodecError("its arguments are missing, or cut")
+    if split_id(job.id) is None:
+        raise CodecError("its pack's id is none that counts")
+    return Hand(job._replace(body=bodies[0]), bodies)
 
 
 def _life(data: bytes) -> tuple[int, int, int, Step, int]:
@@ -86,8 +118,8 @@ def _name(data: bytes) -> str:
 
 
 def id_in(run: bytes) -> str:
-    """The id in a run's name, as it is shown."""
-    return shown_text(run[_ID_AT:])
+    """The id of a run's first job, as it is shown."""
+    return shown_text(run[ID_AT:-1] + run[14:18] if span_of(run) else run[ID_AT:])
 
 
 def job_record(found: Sequence[Any]) -> JobRecord:
@@ -99,9 +131,9 @@ def job_record(found: Sequence[Any]) -> JobRecord:
     job_id = shown_text(found[0])
     try:
         _, pack, apart, numbers, line, node, error, result, history, progress = found
-        ref, _, _, queue, name, priority, _, pushed_ms, _, unique, _, packed, _, body, *_ = _unpack(pack)
+        number, _, _, queue, name, priority, _, pushed_ms, _, unique, _, packed, _, body, *_ = _unpack(pack)
         (state, attempts, losses, doubts, due_ms, expires_ms, finished_ms, kept_ms, epoch, hand, place_in_hand,
-         assigned_ms, taken_ms, started_ms, place) = map(int, numbers)
+         assigned_ms, taken_ms, started_ms, place, place_in_pack) = map(int, numbers)
         options, named = unpack_options(packed) or PackOptions(), shown_text(name)
         token = token_of(epoch, hand, place_in_hand) if epoch else None
         return JobRecord(
@@ -113,8 +145,8 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             assigned_ms=assigned_ms or None, taken_ms=taken_ms or None, started_ms=started_ms or None,
             result=result or None, result_until_ms=kept_ms or None,
             progress=progress_in(progress[0], int(progress[1]), token) if progress else None,
-            history=_history(history), ref=int(ref), stored_name=options.sealed_name or named, line=shown_text(line),
-            place=place)
+            history=_history(history), ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
+            line=shown_text(line), place=place)
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
         raise StoreError(f"the pack of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
                          "written it", job=job_id, cause=problem) from problem

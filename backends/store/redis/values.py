@@ -6,14 +6,15 @@ import re
 from itertools import groupby
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.records import Token, UniqueUntil
+from callboard.core.records import NewPack, UniqueUntil
 from callboard.core.storing.hands import HAND_PLACES
-from callboard.core.storing.ids import MEMBER
+from callboard.core.storing.ids import COUNTS, HEAD, MEMBER, split_id
 from callboard.core.storing.options import options_of, pack_options, shared_of
+from callboard.core.storing.packs import join_pieces, place_of
 from callboard.core.storing.placing import pushed_spot
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from callboard.core.records import Held, NewJob
 
@@ -21,17 +22,41 @@ HANDS_PER_MS: Final = 100
 """A term's hands begin at its time in ms times this, which is more than a server gives."""
 INLINE_MAX_BYTES: Final = 512
 """Larger bodies lie apart from their pack, which every act on a job reads."""
+SLICE_BYTES: Final = 2_000
+"""The bodies of a pack of many lie in slices of about this size, so that who takes one job reads no more."""
+SLICE_MAX_JOBS: Final = 256
+"""A script that takes one body out of a slice writes anew where each of the others ends."""
+ID_AT: Final = 22
+"""Where the id begins in a run's name."""
 
+_OF_MANY: Final = re.compile(rb"\d{14}([0-9a-f]{4})([0-9a-f]{4}).{28}\*", re.DOTALL)
 _ESCAPED: Final = re.compile(rb"\\x([0-9a-f]{2})")
 
 
-def pack_jobs(jobs: Iterable[NewJob]) -> list[list[object]]:
-    """New jobs as insert.lua takes them: in groups of those that follow each other and are alike."""
-    return [_group(list(alike)) for _, alike in groupby(jobs, _likeness)]
+def pack_jobs(parts: Iterable[NewJob | NewPack]) -> list[list[object]]:
+    """New jobs as insert.lua takes them: in groups of those that follow each other and are alike, and packs of many."""
+    groups: list[list[object]] = []
+    for _, alike in groupby(parts, _likeness):
+        found = list(alike)
+        jobs = [part for part in found if not isinstance(part, NewPack)]
+        groups += [_group(jobs)] if jobs else [_pack_group(part) for part in found if isinstance(part, NewPack)]
+    return groups
 
 
-def _likeness(job: NewJob) -> tuple[object, ...]:
-    return shared_of(job), job.unique is None, MEMBER in job.id
+def _likeness(job: NewJob | NewPack) -> tuple[object, ...]:
+    return () if isinstance(job, NewPack) else (shared_of(job), job.unique is None, MEMBER in job.id)
+
+
+def pack_id_of(pack: NewPack) -> str:
+    """What a pack of many is stored under."""
+    return pack.job.id[:-4] + HEAD
+
+
+def _pack_group(pack: NewPack) -> list[object]:
+    group, bodies = _group([pack.job]), pack.bodies
+    per = min(SLICE_MAX_JOBS, max(1, SLICE_BYTES * len(bodies) // (sum(map(len, bodies)) + 2 * len(bodies))))
+    group[6:8] = [pack_id_of(pack)], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
+    return [*group, len(bodies), per]
 
 
 def _group(jobs: list[NewJob]) -> list[object]:
@@ -45,19 +70,55 @@ def _group(jobs: list[NewJob]) -> list[object]:
             MEMBER in first.id]
 
 
-def run_of(ref: int, job_id: str) -> str | bytes:
-    """The name of the run that is the one job of this pack."""
-    return stored_id(f"{ref:014d}00000001{job_id}")
+def in_many(ref: int, job_id: str) -> bool:
+    """Whether it may be a job of a pack of many. At place 0, scripts look for a pack of one, too."""
+    found = split_id(job_id)
+    return found is not None and found[1] == ref % HAND_PLACES
 
 
-def hand_of(token: Token) -> str:
-    """The hand whose one job has this token, as a field; empty where it is the token of none."""
-    return "" if token.seq % HAND_PLACES else str(token.seq // HAND_PLACES)
+def run_of(ref: int, job_id: str, jobs: int = 1) -> str | bytes:
+    """The name of the run from this job on, which may be a part of a stored one; several must be `in_many`."""
+    pack, place = place_of(ref)
+    if job_id[12:13] == COUNTS and in_many(ref, job_id):
+        return f"{pack:014d}{place:04x}{place + jobs:04x}{job_id[:-4]}{HEAD}"
+    return stored_id(f"{pack:014d}{'ffff' if place else '0000'}0001{job_id}")  # no run begins at ffff
+
+
+def span_of(run: bytes) -> tuple[int, int] | None:
+    """`first` and `till` of a run of a pack of many; None: it is no such run."""
+    found = _OF_MANY.fullmatch(run)
+    first, till = (int(found[1], 16), int(found[2], 16)) if found else (0, 0)
+    return (first, till) if first < till <= HAND_PLACES else None
+
+
+def part_of(run: bytes, first: int, till: int) -> bytes:
+    """The name of other jobs of the same pack of many."""
+    return b"%b%04x%04x%b" % (run[:14], first, till, run[ID_AT:])
+
+
+def ref_in(run: bytes) -> int:
+    """Of its first job; 0 of a run that is none of ours."""
+    return int(run[:14]) * HAND_PLACES + (span_of(run) or (0,))[0] if run[:14].isdigit() else 0
+
+
+def singles_of(run: bytes, below: int = 0) -> Iterator[bytes]:
+    """A name for each of its jobs, the last one first; of a pack of many only those below a ref, if one is said."""
+    span = span_of(run)
+    if span is None:
+        return iter((run,))
+    till = min(span[1], span[0] + below - ref_in(run)) if below else span[1]
+    return (part_of(run, place, place + 1) for place in reversed(range(span[0], till)))
+
+
+def hand_of(held: Held) -> str:
+    """The number of its hand; empty where its token is that of another place."""
+    hand, place = divmod(held.token.seq, HAND_PLACES)
+    return str(hand) if place == held.ref % HAND_PLACES else ""
 
 
 def pack_held(held: Held) -> tuple[str | bytes, int, str]:
     """Run, epoch and hand."""
-    return run_of(held.ref, held.id), held.token.epoch, hand_of(held.token)
+    return run_of(held.ref, held.id), held.token.epoch, hand_of(held)
 
 
 def shown_text(data: bytes) -> str:

@@ -47,55 +47,61 @@ end
 local function give(r, session, pool, takes)
   touch(r)
   HAND = HAND + 1
-  r.state, r.line, r.session, r.pool = takes and RUNNING or ASSIGNED, nil, session, pool
-  r.epoch, r.hand, r.place_in_hand, r.assigned, r.taken, r.started = EPOCH, HAND, 0, NOW, takes and NOW or 0, 0
+  r.state, r.line, r.session, r.pool = takes and RUNNING or ASSIGNED, false, session, pool
+  r.epoch, r.hand, r.place_in_hand, r.assigned, r.taken, r.started = EPOCH, HAND, r.first, NOW, takes and NOW or 0, 0
   if takes then
     start(r.pack)
     LEFT = LEFT - show(r.run, EPOCH, HAND, r.data, r.pack, r.life)
   end
-  got(session, r.queue, 1)
+  got(session, r.queue, r.jobs)
 end
 
--- Whether the job stands in this line, and was given; what has expired is cancelled.
-local function hand_out(r, line, session, pool)
-  if not r or r.line ~= line then return false end
+-- Gives up to n jobs from the front of a run that stands in this line, as one hand; what has expired is cancelled. How
+-- many were given, and whether the line is rid of the run.
+local function hand_out(r, n, line, session, pool)
+  if not r or r.line ~= line or left_in(r) == 0 then return 0, true end
   if expired(r) then
-    move(r, E_EXPIRE, 0, A[6])
-    return false
+    for _, job in ipairs(singly({r})) do move(job, E_EXPIRE, 0, A[6]) end
+    return 0, true
   end
-  give(r, session, pool, session == TAKE_FOR)
-  return true
+  n = math.min(n, left_in(r))
+  if session == TAKE_FOR then n = fitting(r, n) end
+  give(front(r, n), session, pool, session == TAKE_FOR)
+  return n, left_in(r) == 0
 end
 
--- The hot path: a job that has never left its pack's line needs no more than a hand. How many of the runs have left the
--- line, and how many were given.
-local function hand_out_all(runs, session, pool, queue)
+-- Gives up to n jobs of these runs. The hot path: a pack of one that has never left its line needs no more than a hand.
+-- How many of the runs have left the line, and how many jobs were given.
+local function hand_out_all(runs, n, session, pool, queue)
   local takes = session == TAKE_FOR
   local state, packs, ends, moved, lives = takes and RUNNING or ASSIGNED, read_runs(runs)
   local hands, moves = list_in(PUT, hands_key(session, state)), list_in(PUT, P .. 'moved')
-  local head = '\154' .. cmsgpack.pack(EPOCH, queue, pool, NOW, takes and NOW or 0, 0, 1, 1)  -- a list of 10
-  local where, heads, tails = '\145\148' .. cmsgpack.pack(0, 1, session), {}, {}  -- a list with a list of 4
+  local head = '\152' .. cmsgpack.pack(EPOCH, queue, pool, NOW, takes and NOW or 0, 0)  -- a list of 8
+  local where, heads, tails = '\146' .. cmsgpack.pack(session), {}, {}  -- a list of 2
   local seen, plain, others, h, m = 0, 0, 0, #hands, #moves
   for i, run in ipairs(runs) do
-    if takes and LEFT <= 0 then break end
-    local pack, number = packs[i] and glance(packs[i]), cut(run, 1, 14)
-    seen = i
-    if pack and not (ends[i] or moved[i] or lives[i]) and pack[9] == 0 and pack[13] == '' and pack[4] == queue
-      and pack[1] == tonumber(number) and cut(run, 15, 22) == WHOLE then
+    if (takes and LEFT <= 0) or plain + others >= n then break end
+    local pack = packs[i] and glance(packs[i])
+    if pack and not (ends[i] or moved[i] or lives[i]) and pack[3] == 1 and pack[9] == 0 and pack[13] == ''
+      and pack[4] == queue and pack[1] == tonumber(cut(run, 1, 14)) and cut(run, 15, 22) == WHOLE then
       local size, keep = #run, keep_of(run, pack)
       heads[size] = heads[size] or head .. cut(cmsgpack.pack(run), 1, -size - 1)
       tails[keep] = tails[keep] or cmsgpack.pack(keep)
       HAND, plain, h, m = HAND + 1, plain + 1, h + 2, m + 2
       hands[h - 1], hands[h] = exactly(HAND), heads[size] .. run .. tails[keep]
-      moves[m - 1], moves[m] = number, where .. packed_number(HAND)
+      moves[m - 1], moves[m] = cut(run, 1, 18), where .. packed_number(HAND)
       if takes then
         start(pack)
         LEFT = LEFT - show(run, EPOCH, HAND, packs[i], pack, false)
       end
-    elseif hand_out(job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue), queue, session,
-      pool) then
-      others = others + 1
+    else
+      local r = job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue)
+      if not r then count_run(P .. 'waits:' .. queue, jobs_in_run(run), -1) end
+      local jobs, through = hand_out(r, n - plain - others, queue, session, pool)
+      others = others + jobs
+      if not through then break end
     end
+    seen = i
   end
   if plain > 0 then
     got(session, queue, plain)
@@ -104,22 +110,35 @@ local function hand_out_all(runs, session, pool, queue)
   return seen, plain + others
 end
 
+-- The runs from a place on that have n jobs, or fewer. Where a line has runs of several, n runs would be far too many.
+local function first_runs(key, from, n)
+  local more = more_in(key)
+  if more == 0 then return CALL('ZRANGE', key, from, from + n - 1) end
+  local count, runs = CALL('ZCARD', key), {}
+  for i, run in ipairs(CALL('ZRANGE', key, from, from + math.ceil(n * count / (count + more)))) do
+    runs[i], n = run, n - jobs_in_run(run)
+    if n <= 0 then break end
+  end
+  return runs
+end
+
 local function give_ready(session, pool, queue, n)
   local key = P .. 'waits:' .. queue
   n = math.min(n, free(session, pool, queue))
   while n > 0 and (session ~= TAKE_FOR or LEFT > 0) do  -- nobody else gets arguments by this act
     local from = POPPED[key] or 0
-    local runs = CALL('ZRANGE', key, from, from + n - 1)
+    local runs = first_runs(key, from, n)
     if #runs == 0 then return end
-    local seen, jobs = hand_out_all(runs, session, pool, queue)
-    POPPED[key], n = from + seen, n - jobs
+    local seen, jobs = hand_out_all(runs, n, session, pool, queue)
+    if seen > 0 then POPPED[key] = from + seen end
+    n = n - jobs
   end
 end
 
 local function give_alone(session, pool, run, queue)
   local room = room_of(session)
   if not room or room.alone or free(session, pool, queue) < 1 then return end
-  room.alone = hand_out(jobs_of({run}, queue)[1], LINE_ALONE .. queue, session, pool)
+  room.alone = hand_out(jobs_named({run}, queue)[1], 1, LINE_ALONE .. queue, session, pool) > 0
 end
 
 -- What waits for a node that knows it, those first that were pushed first; the node takes them later.

@@ -10,7 +10,8 @@ local ASKED = cmsgpack.unpack(ARGV[1])
 local A = cmsgpack.unpack(ARGV[2])
 local DELAYED, READY, ASSIGNED, RUNNING, COMPLETED, FAILED, CANCELLED, FORGOTTEN, WAITING = 0, 1, 2, 3, 4, 5, 6, 7, 8
 
-local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'owner', 'waiting', 'hand', 'ref', 'noted', 'news')
+local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'owner', 'waiting', 'hand', 'ref', 'noted', 'news',
+  'packed')
 local WRITES = tonumber(STORE[2]) or 0
 local SET = {}  -- fields of the store's row to be written
 

@@ -15,7 +15,7 @@ for _, r in ipairs(jobs_of(A[3] and CALL('SMEMBERS', key .. ':stop') or {})) do
   end
 end
 local draining = CALL('HEXISTS', P .. 'notes:draining', node) == 1
-local waiting, running = CALL('HLEN', hands_key(A[1], ASSIGNED)), CALL('HLEN', hands_key(A[1], RUNNING))
+local waiting, running = size_of(hands_key(A[1], ASSIGNED), 'HLEN'), size_of(hands_key(A[1], RUNNING), 'HLEN')
 local more = raised(key, A[2])
 check(P .. 'queues', 'set')
 

@@ -9,7 +9,7 @@ local function oldest_finished(n, from)
   local one, two, i, j = read('completed'), read('cancelled'), 1, 1
   while #all < n and (one[i] or two[j]) do
     local a, b = tonumber(one[i + 1] or ''), tonumber(two[j + 1] or '')
-    if not b or (a and (a < b or a == b and pack_in(one[i]) < pack_in(two[j]))) then
+    if not b or (a and (a < b or a == b and ref_in(one[i]) < ref_in(two[j]))) then
       all[#all + 1], i = {one[i], a, 'completed'}, i + 2
     else
       all[#all + 1], j = {two[j], b, 'cancelled'}, j + 2

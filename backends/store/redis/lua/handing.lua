@@ -1,18 +1,45 @@
 -- What a node gets: {run, epoch, hand, pack, false or {life, error, bodies that are not in the pack}} by turns. A life
--- that can't be read is empty, and its job is failed. `show` returns the size of the bodies.
+-- that can't be read is empty, and its job is failed. Those bodies are, of a pack of many, a list of {slice or false,
+-- its pieces, first, till}. `show` returns the size of the bodies.
 local OUT, LEFT = {}, TAKE_MAX  -- and how many bytes of arguments this act may still hand out
 
+-- Of a slice of which one job is wanted, no more travels than its body.
+local function slices_of(pack, first, till)
+  local slices = {}
+  each_slice(pack, first, till, function(field, n, from, to)
+    local data = slice_at(field)
+    slices[#slices + 1] = to - from == 1 and {between(data, n, from, to), 1, 0, 1} or {data, n, from, to}
+  end)
+  return slices
+end
+
 local function show(run, epoch, hand, data, pack, life)
-  local n, bodies, more = #OUT, pack[14], false
-  local apart = type(bodies) == 'number'
-  if life or apart then
+  local n, size, more = #OUT, pack[14], false
+  if life or type(size) == 'number' then
+    local key, apart, first, till = cut(run, 1, 18), '', span_of(run)
+    life = till - first == 1 and life
+    if pack[3] > 1 then
+      apart, size = slices_of(pack, first, till), bytes_of(pack, first, till)
+    elseif type(size) == 'number' then
+      apart = CALL('HGET', P .. 'bodies', key) or ''
+    end
     local read = read_life(life)
     more = {life and (read and life or ''),
-      read and has(read[5], HAS_ERROR) and CALL('HGET', P .. 'lives:error', cut(run, 1, 18)) or '',
-      apart and CALL('HGET', P .. 'bodies', cut(run, 1, 14)) or ''}
+      read and has(read[5], HAS_ERROR) and CALL('HGET', P .. 'lives:error', key) or '', apart}
   end
   OUT[n + 1], OUT[n + 2], OUT[n + 3], OUT[n + 4], OUT[n + 5] = run, epoch, hand, data, more
-  return apart and bodies or #bodies
+  return type(size) == 'number' and size or #size
+end
+
+-- How many of the next n jobs of a run may still be handed out: the one that exceeds what is left is the last.
+local function fitting(r, n)
+  local first, low = r.first + (r.passed or 0), 1
+  if n == 1 or bytes_of(r.pack, first, first + n) < LEFT then return n end
+  while low < n do
+    local middle = math.floor((low + n) / 2)
+    if bytes_of(r.pack, first, first + middle) < LEFT then low = middle + 1 else n = middle end
+  end
+  return n
 end
 
 -- The job is being taken by its node: a key that is held until then is free.

@@ -1,13 +1,14 @@
--- needs: lines, values
--- A: {state, queue or '', id to go on from or '', place to look from, how many to look at, a pack that the caller needs
+-- needs: reading
+-- A: {state, queue or '', id to go on from or '', place to look from, how many to look at, a ref that the caller needs
 -- none below of, or 0}. Runs of this state from one slice of its sets, the newest of which are looked at first; how
--- many were looked at, and whether there are more. First the pack of the id, 0 where none was named, -1 where unknown.
+-- many were looked at, and whether there are more. First the ref of the id, 0 where none was named, -1 where unknown.
 local STATE, QUEUE, FLOOR = A[1], A[2], A[6]
 local HELD, ENDED = STATE == ASSIGNED or STATE == RUNNING, STATE >= COMPLETED and STATE <= CANCELLED
 local before = 0
 if A[3] ~= '' then
   local pack = read_pack(CALL('HGET', P .. 'packs', A[3]))
-  before = pack and pack[1] or -1
+  local r = not pack and known_by_id({A[3]})[1]
+  before = pack and pack[3] == 1 and pack[1] * HAND_PLACES or r and ref_of(r) or -1
 end
 
 local sets = {}  -- sorted sets, or sessions
@@ -34,8 +35,8 @@ for _, set in ipairs(sets) do
     local n = HELD and size - from or math.min(left, size - from)
     for _, run in ipairs(HELD and runs_in(hands_of(set, STATE, QUEUE ~= '' and QUEUE))
       or CALL('ZREVRANGE', set, from, from + n - 1)) do
-      local pack = pack_in(run)
-      if pack > FLOOR and (before == 0 or pack < before) then runs[#runs + 1] = run end
+      local ref = ref_in(run)
+      if ref + jobs_in_run(run) - 1 > FLOOR and (before == 0 or ref < before) then runs[#runs + 1] = run end
     end
     looked, left, from = looked + n, left - n, 0
   end

@@ -1,5 +1,6 @@
--- A job, put together of its pack, its life, and its line, hand or end. An act has one table for each job, which shows
--- what the act has made of it so far.
+-- A run, put together of its pack, its life, and its line, hand or end. An act has one table for each run, which shows
+-- what the act has made of it so far. A job with a life is a run of one. Of a run of several an act takes parts, which
+-- are runs like any other: the stored one is cut only where a part is changed, see places.lua.
 local function is_live(state)
   return state <= RUNNING or state == WAITING
 end
@@ -25,18 +26,54 @@ local function of_flow(id, pack)
   return pack[5] == FLOW_NAME or string.find(id, '~', 1, true) ~= nil
 end
 
-local node_of, read_runs, job_from, jobs_of, jobs_by_id, stand_in
+-- Some jobs of a stored run. What the act has not set in the part is read of the whole, so it sets false for nil.
+local function part(r, first, till)
+  if till - first == r.jobs then return r end
+  if not r.parts then r.parts, r.as_part = {}, {__index = r} end
+  local found = r.parts[first]
+  if found and found.jobs == till - first then return found end
+  local run = part_name(r.run, first, till)
+  found = setmetatable({whole = r, run = run, id = id_in(run), key = cut(run, 1, 18), first = first, jobs = till - first,
+    moved = false, place_in_hand = r.epoch > 0 and r.place_in_hand + first - r.first or 0}, r.as_part)
+  r.parts[first] = found
+  return found
+end
+
+-- For who works through a run from its front: how many jobs are left, and the next n of them.
+local function left_in(r)
+  return r.jobs - (r.passed or 0)
+end
+
+local function front(r, n)
+  local first = r.first + (r.passed or 0)
+  r.passed = (r.passed or 0) + n
+  return part(r, first, first + n)
+end
+
+-- The single jobs of some runs, as far as there are any.
+local function singly(runs)
+  local jobs = {}
+  for _, r in ipairs(runs) do
+    for _ = 1, r and left_in(r) or 0 do jobs[#jobs + 1] = front(r, 1) end
+  end
+  return jobs
+end
+
+local node_of, read_runs, job_from, jobs_of, stand_in, runs_around, jobs_named, known_by_id
 do
-  local LOADED, NODES = {}, {}
+  local LOADED, BY_ID, NODES, AROUND = {}, {}, {}, {}
 
   function node_of(session)
     if NODES[session] == nil then NODES[session] = CALL('HGET', P .. 's:' .. session, 'node') or '' end
     return NODES[session]
   end
 
-  -- In place of a pack that can't be read. Its options can't be read either, so it never runs.
+  -- In place of a pack that can't be read. Its options can't be read either, so it never runs. That of many has room
+  -- for any run, and a slice for each job, so that all that there are go with it.
   function stand_in(run, queue, line)
-    return {pack_in(run), 0, 1, queue, '', 0, NOW, NOW, 0, '', false, '', line or '', ''}
+    local many = of_many(run)
+    return {pack_in(run), 0, many and HAND_PLACES or 1, queue, '', 0, NOW, NOW, 0, '', false, '', line or '',
+      many and 1 or ''}
   end
 
   local function last_run(r, list, at)
@@ -52,17 +89,17 @@ do
       last_run(r, over, 6)
       return true
     end
-    if not moved then return true end
+    if not moved then return not r.many end
     local where, number = read_moved(moved)
     if type(where) ~= 'number' then
       r.line = where
       return where ~= nil
     end
     for _, state in ipairs({RUNNING, ASSIGNED}) do
-      local hand = read_hand(CALL('HGET', hands_key(where, state), exactly(number)))
-      if hand and hand[9] == r.run then
+      local hand = read_hand(CALL('HGET', hands_key(where, state), hand_field(exactly(number), r.first)))
+      if hand and hand[7] == r.run then
         r.state, r.session, r.pool = state, where, hand[3]
-        last_run(r, {hand[1], number, 0, 0, node_of(where), hand[4], hand[5], hand[6]}, 1)
+        last_run(r, {hand[1], number, r.first, 0, node_of(where), hand[4], hand[5], hand[6]}, 1)
         return hand
       end
     end
@@ -70,7 +107,10 @@ do
   end
 
   local function build(run, data, pack, over, moved, life_data, queue, line)
-    local r = {run = run, id = cut(run, 23), key = cut(run, 1, 18), data = data, moved = moved, life = life_data,
+    local first, till = span_of(run)
+    life_data = till - first == 1 and life_data
+    local r = {run = run, id = id_in(run), key = cut(run, 1, 18), first = first, jobs = till - first,
+      many = of_many(run), data = data, moved = moved, life = life_data,
       attempts = 0, losses = 0, doubts = 0, step = 0, flags = 0, finished = 0, end_flags = 0, kept = 0, epoch = 0,
       hand = 0, place_in_hand = 0, done = 0, node = '', assigned = 0, taken = 0, started = 0}
     local life = read_life(life_data)
@@ -97,52 +137,123 @@ do
     return r
   end
 
-  -- The job of a run, of what was read for it; false where there is none. With `queue`, and in a hand, one whose pack
-  -- can't be read has a stand-in, which stood first in `line`.
+  local function is_stored(run)
+    if not of_many(run) then return cut(run, 15, 22) == WHOLE end
+    return run == part_name(run, span_of(run)) and CALL('ZSCORE', P .. 'runs', cut(run, 1, 22))
+  end
+
+  -- A run, of what was read for it; false where there is none. With `queue`, and in a hand, one whose pack can't be
+  -- read has a stand-in, which stood first in `line`.
   function job_from(run, data, pack, over, moved, life, queue, line)
-    local id = cut(run, 23)
-    if not LOADED[id] and data and cut(run, 15, 22) == WHOLE and (not pack or pack[1] == pack_in(run)) then
-      LOADED[id] = build(run, data, pack, over, moved, life, queue, line)
+    pack = pack and fits(pack, run) and pack
+    if not LOADED[run] and data and (not pack or pack[1] == pack_in(run)) and is_stored(run) then
+      LOADED[run] = build(run, data, pack, over, moved, life, queue, line)
     end
-    return LOADED[id] and LOADED[id].run == run and LOADED[id] or false
+    return LOADED[run] or false
   end
 
   -- What is stored of these runs, as bytes: packs, unless they were read, ends, moves, lives.
   function read_runs(runs, packs)
-    local ids, numbers, keys = {}, {}, {}
-    for i, run in ipairs(runs) do ids[i], numbers[i], keys[i] = cut(run, 23), cut(run, 1, 14), cut(run, 1, 18) end
-    return packs or fields(P .. 'packs', ids), fields(P .. 'ends', keys), fields(P .. 'moved', numbers),
+    local ids, keys = {}, {}
+    for i, run in ipairs(runs) do ids[i], keys[i] = cut(run, 23), cut(run, 1, 18) end
+    return packs or fields(P .. 'packs', ids), fields(P .. 'ends', keys), fields(P .. 'moved', keys),
       fields(P .. 'lives', keys)
   end
 
-  -- For each run its job, also one that is forgotten, or false.
+  -- For each name of a stored run that run, also one that is forgotten, or false.
   function jobs_of(runs, queue, line)
-    local jobs, packs, ends, moved, lives = {}, read_runs(runs)
-    for i, run in ipairs(runs) do
-      jobs[i] = job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue, line)
+    local unread, seen, jobs = {}, {}, {}
+    for _, run in ipairs(runs) do
+      if not (LOADED[run] or seen[run]) then unread[#unread + 1], seen[run] = run, true end
+    end
+    local packs, ends, moved, lives = read_runs(unread)
+    for i, run in ipairs(unread) do
+      job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue, line)
+    end
+    for i, run in ipairs(runs) do jobs[i] = LOADED[run] or false end
+    return jobs
+  end
+
+  local function contains(run, place)
+    local first, till = span_of(run)
+    return first <= place and place < till
+  end
+
+  -- The name of the stored run that has the first job of this one. Who knows no more than a ref and an id can't tell
+  -- the first job of a pack of many from a pack of one with that id.
+  local function name_around(run)
+    if not of_many(run) then return run end
+    local number, id, place = cut(run, 1, 14), cut(run, 23), span_of(run)
+    local last = AROUND[number]
+    if last and contains(last .. id, place) then return last .. id end
+    last = CALL('ZREVRANGEBYLEX', P .. 'runs', '[' .. cut(run, 1, 18) .. '~', '[' .. number, 'LIMIT', 0, 1)[1]
+    AROUND[number] = last
+    if last and contains(last .. id, place) then return last .. id end
+    return place == 0 and number .. WHOLE .. id_in(run) or ''
+  end
+
+  -- For each name, which may be of a part, the stored run that has its first job, or false.
+  function runs_around(runs, queue)
+    local names = {}
+    for i, run in ipairs(runs) do names[i] = name_around(run) end
+    return jobs_of(names, queue)
+  end
+
+  -- For each name its first job, or false.
+  function jobs_named(runs, queue)
+    local jobs = runs_around(runs, queue)
+    for i, r in ipairs(jobs) do
+      local place = span_of(runs[i])
+      jobs[i] = r and part(r, place, place + 1)
     end
     return jobs
   end
 
-  -- For each id its job, or false, also where it is forgotten.
-  function jobs_by_id(ids)
-    local jobs, unread, runs, found, packs = {}, {}, {}, {}, {}
+  -- Ids that no pack of one has may be those of jobs in packs of many.
+  local function look_in_packs(ids)
+    local packs, names, asked = {}, {}, {}
     for _, id in ipairs(ids) do
-      if not LOADED[id] then unread[#unread + 1] = id end
+      local head, place = split_id(id)
+      if head and packs[head] == nil then packs[head] = read_pack(CALL('HGET', P .. 'packs', head)) or false end
+      if head and packs[head] then
+        names[#names + 1], asked[#asked + 1] = part_name(run_of(packs[head][1], head), place, place + 1), id
+      end
+    end
+    for i, r in ipairs(jobs_named(names)) do BY_ID[asked[i]] = r end
+  end
+
+  -- For each id its job, also one that is forgotten, or false.
+  function known_by_id(ids)
+    local jobs, unread, absent, runs, found, packs = {}, {}, {}, {}, {}, {}
+    for _, id in ipairs(ids) do
+      if BY_ID[id] == nil then unread[#unread + 1], BY_ID[id] = id, false end
     end
     for i, data in ipairs(fields(P .. 'packs', unread)) do
       local pack, n = read_pack(data), #runs + 1
-      if pack then runs[n], found[n], packs[n] = run_of(pack[1], unread[i]), data, pack end
+      if pack and pack[3] == 1 then runs[n], found[n], packs[n] = run_of(pack[1], unread[i]), data, pack end
+      if not data then absent[#absent + 1] = unread[i] end
     end
     local _, ends, moved, lives = read_runs(runs, found)
-    for i, run in ipairs(runs) do job_from(run, found[i], packs[i], ends[i], moved[i], lives[i]) end
-    for i, id in ipairs(ids) do jobs[i] = LOADED[id] and LOADED[id].state ~= FORGOTTEN and LOADED[id] or false end
+    for i, run in ipairs(runs) do BY_ID[cut(run, 23)] = job_from(run, found[i], packs[i], ends[i], moved[i], lives[i]) end
+    look_in_packs(absent)
+    for i, id in ipairs(ids) do jobs[i] = BY_ID[id] end
     return jobs
   end
 end
 
+-- For each id its job, or false, also where it is forgotten.
+local function jobs_by_id(ids)
+  local jobs = known_by_id(ids)
+  for i, r in ipairs(jobs) do jobs[i] = r and r.state ~= FORGOTTEN and r end
+  return jobs
+end
+
 local function job_by_id(id)
   return jobs_by_id({id})[1]
+end
+
+local function ref_of(r)
+  return r.pack[1] * HAND_PLACES + r.first
 end
 
 -- Whether its last token is this one: {epoch, hand, place}.

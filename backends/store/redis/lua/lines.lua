@@ -8,6 +8,18 @@ local function state_in(line)
   return begins(line, LINE_WAITING) and WAITING or DELAYED
 end
 
+-- By how many the jobs in a sorted set or hash of runs are more than its runs.
+local function more_in(key)
+  local n = tonumber(CALL('HGET', P .. 'more', cut(key, #P + 1)) or '') or 0
+  return n > 0 and n < 2 ^ 53 and math.floor(n) or 0
+end
+
+-- How many jobs it has; `command` counts the runs of a hash.
+local function size_of(key, command)
+  local runs = CALL(command or 'ZCARD', key)
+  return runs > 0 and runs + more_in(key) or 0
+end
+
 -- The lines of a kind that are not empty, in their order; its prefix ends with a space.
 local function lines_of(prefix, most)
   return CALL('ZRANGEBYLEX', P .. 'waits', '[' .. prefix, '(' .. cut(prefix, 1, -2) .. '!', 'LIMIT', 0, most or -1)
@@ -27,7 +39,7 @@ end
 local function jobs_in(queue, ...)
   local n = 0
   for _, state in ipairs({...}) do
-    for _, key in ipairs(sets_of(state, queue)) do n = n + CALL('ZCARD', key) end
+    for _, key in ipairs(sets_of(state, queue)) do n = n + size_of(key) end
   end
   return n
 end

@@ -1,4 +1,4 @@
--- needs: reading, queues, keys, insert, note_row, noting
+-- needs: placing, queues, insert, note_row, noting
 -- An act on notes that moves no job, and may push some. A: see noting.lua; A[3]: most jobs of a queue. For each change
 -- whether it was carried out, the version, the time.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
@@ -19,7 +19,13 @@ if #groups > 0 then
   if n > 0 then insert(groups) end
 end
 plan_notes(held)
-if #WRITE > 0 then write() else wrote() end
+if next(PUT) or #TOUCHED > 0 then
+  flush(#WRITE > 0 and write)
+elseif #WRITE > 0 then
+  write()
+else
+  wrote()
+end
 write_notes()
 wake(false)
 return answer(done, VERSION, NOW, 0)

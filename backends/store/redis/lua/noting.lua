@@ -7,7 +7,6 @@ local VERSION, held_changes, plan_notes, write_notes = WRITES + 1, nil, nil, nil
 do
   local ROWS, HEARD, OTHERS = {}, {}, nil  -- key to id to a note or false; number to news or false; workflow to numbers
   local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}  -- command to key to arguments; lines that change
-  local NOTED = {}  -- jobs that get their first note
 
   local function append(map, key, one, two)
     local list = map[key] or {}
@@ -96,7 +95,7 @@ do
     LINES[key .. ':in:' .. line] = {key, line}
   end
 
-  -- Reads, and looks at each key that will be written: after this nothing may fail.
+  -- Reads, and looks at each key that will be written: after this nothing may fail. A job's first note needs a `flush`.
   plan_notes = function(held)
     local last = {}
     for _, change in ipairs(held) do
@@ -107,7 +106,7 @@ do
       end
       for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'told', HEARD[n]) end
       local r = change[8] and change[8][3] and job_by_id(change[8][1])
-      if r and not has(r.flags, HAS_NOTES) then r.flags, NOTED[#NOTED + 1] = r.flags + HAS_NOTES, r end
+      if r and not has(r.flags, HAS_NOTES) then flag(r, HAS_NOTES) end
       for _, topic in ipairs(change[10]) do RINGS[topic] = true end
     end
     for key, writes in pairs(last) do
@@ -119,7 +118,6 @@ do
   end
 
   write_notes = function()
-    for _, r in ipairs(NOTED) do CALL('HSET', P .. 'lives', r.key, life_of(r)) end
     for _, command in ipairs({'HDEL', 'HSET', 'ZREM', 'ZADD'}) do
       for key, list in pairs(LISTS[command]) do bulk(command, key, list) end
     end

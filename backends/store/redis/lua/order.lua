@@ -1,5 +1,5 @@
 -- needs: reading, note_row, records
--- A: {state, queue or '', {place, pack, line} to go on from or false, how many, how many to look at, false or, for
+-- A: {state, queue or '', {place, ref, line} to go on from or false, how many, how many to look at, false or, for
 -- workflows' own jobs alone, how many workflows to look at one by one}. Jobs of this state in its own order; where the
 -- page ended, or false; how many were looked at.
 local STATE, QUEUE, FROM, WANTED, LOOK, FLOWS = A[1], A[2], A[3], A[4], A[5], A[6]
@@ -7,28 +7,38 @@ local DOWN = FLOWS and true or not in_line(STATE)  -- the newest first
 local MIXED = (QUEUE ~= '' and STATE ~= READY and STATE ~= DELAYED) or (FLOWS and STATE ~= WAITING)  -- with others
 local MOST = MIXED and LOOK or math.min(LOOK, WANTED)  -- one more is read: it says that the page is not the last
 
--- Whether the first comes before the second one; each is {place, pack, ...}.
+-- Whether the first comes before the second one; each is {place, ref, ...}.
 local function before(one, other)
   if one[1] ~= other[1] then return (one[1] < other[1]) ~= DOWN end
   return one[2] ~= other[2] and (one[2] < other[2]) ~= DOWN
 end
 
--- How many runs of a sorted set are below the mark; going up, the mark's own is among them.
+-- How many runs of a sorted set have nothing above the mark; going down, how many have something below it.
 local function below(key, mark)
   local low, high = CALL('ZCOUNT', key, '-inf', '(' .. exactly(mark[1])), CALL('ZCOUNT', key, '-inf', exactly(mark[1]))
   while low < high do
     local middle = math.floor((low + high) / 2)
-    local pack = pack_in(CALL('ZRANGE', key, middle, middle)[1])
-    if pack < mark[2] or (pack == mark[2] and not DOWN) then low = middle + 1 else high = middle end
+    local run = CALL('ZRANGE', key, middle, middle)[1]
+    if ref_in(run) + (DOWN and 1 or jobs_in_run(run) - 1) <= mark[2] then low = middle + 1 else high = middle end
   end
   return low
 end
 
--- Adds {place, pack, line, run} of n runs of a sorted set that come behind the mark.
+-- Adds {place, ref, line, stored run, place in its pack} of n jobs of a sorted set that come behind the mark.
 local function gather(found, key, mark, n, line)
   local from = mark and (DOWN and CALL('ZCARD', key) - below(key, mark) or below(key, mark)) or 0
   local some = CALL(DOWN and 'ZREVRANGE' or 'ZRANGE', key, from, from + n - 1, 'WITHSCORES')
-  for i = 1, #some, 2 do found[#found + 1] = {tonumber(some[i + 1]), pack_in(some[i]), line or '', some[i]} end
+  local most = #found + n
+  for i = 1, #some, 2 do
+    local score, zero, first, till = tonumber(some[i + 1]), pack_in(some[i]) * HAND_PLACES, span_of(some[i])
+    if mark and score == mark[1] then
+      if DOWN then till = math.min(till, mark[2] - zero) else first = math.max(first, mark[2] - zero + 1) end
+    end
+    for j = 1, math.min(till - first, most - #found) do
+      local place = DOWN and till - j or first + j - 1
+      found[#found + 1] = {score, zero + place, line or '', some[i], place}
+    end
+  end
   return found
 end
 
@@ -61,7 +71,7 @@ end
 local function ended_flows()
   local found = {}
   for _, r in ipairs(jobs_by_id(CALL('HKEYS', P .. 'notes:plan'))) do
-    local one = r and r.state == STATE and {r.finished, r.pack[1], '', r.run}
+    local one = r and r.state == STATE and {r.finished, ref_of(r), '', r.run, 0}
     if one and (not FROM or before(FROM, one)) then found[#found + 1] = one end
   end
   table.sort(found, before)
@@ -93,7 +103,10 @@ while looked < last and #out < WANTED do
   for i, r in ipairs(jobs_of(runs)) do
     if #out == WANTED then break end
     looked = looked + 1
-    if not r or wanted(r) then add_record(out, r, cut(runs[i], 23)) end
+    local place = found[looked][5]
+    if not r or wanted(r) then
+      add_record(out, r and part(r, place, place + 1), id_in(part_name(runs[i], place, place + 1)))
+    end
   end
 end
 return answer(out, looked < #found and {unpack(found[looked], 1, 3)} or false, looked)

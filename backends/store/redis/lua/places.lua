@@ -1,7 +1,8 @@
--- Where a job is stored. Before an act changes one it calls `touch`, which takes it out of its line, hand or end;
--- `flush` puts each into that of its new state, and writes everything in few commands.
+-- Where a run is stored. Before an act changes one it calls `touch`, which takes it out of its line, hand or end;
+-- `flush` puts each into that of its new state, and writes everything in few commands. Where a part is touched the whole
+-- run is taken out, and `flush` puts back what lies between such parts.
 local OVER = {[COMPLETED] = 'completed', [FAILED] = 'failed', [CANCELLED] = 'cancelled', [FORGOTTEN] = 'forgotten'}
-local TOUCHED, FREED = {}, {}  -- jobs; {unique key, pack} of those to be freed
+local TOUCHED, FREED = {}, {}  -- runs; {unique key, pack} of those to be freed
 
 local function isolated(losses)
   return losses >= ISOLATE_AT
@@ -16,60 +17,123 @@ local function free_unique(pack)
   if pack[10] ~= '' then FREED[#FREED + 1] = {pack[10], pack[1]} end
 end
 
-local touch, flush
+-- Into a line of a queue, with `place`, or out of it.
+local function stand_run(run, line, queue, place, jobs)
+  local score = place and exactly(place)
+  list_run(P .. 'waits:' .. line, run, score, jobs)
+  if line == LINE_LATER then list_run(P .. 'later:' .. queue, run, score, jobs) end
+  if begins(line, LINE_FOR_GATE) then list_run(P .. 'asks:' .. queue, run, place and 0, jobs) end
+  if begins(line, '/') then NAMED[P .. 'waits:' .. line] = {P .. 'waits', line} end
+end
+
+local touch, flush, drop_run
 do
-  -- Into its line, with `place`, or out of it.
+  local CUT, THINNED = {}, {}  -- runs of which parts were touched; packs of many that lose runs, by id
+
   local function stand(r, place)
-    local line, where, score = r.line, place and ZPUT or ZDROP, place and exactly(place)
-    local function set(key, at)
-      if place then add(where, P .. key, at, r.run) else add(where, P .. key, r.run) end
-    end
-    set('waits:' .. line, score)
-    if line == LINE_LATER then set('later:' .. r.queue, score) end
-    if begins(line, LINE_FOR_GATE) then set('asks:' .. r.queue, 0) end
-    if begins(line, '/') then NAMED[P .. 'waits:' .. line] = {P .. 'waits', line} end
-    if can_expire(r) then own_note('expires', cut(r.run, 1, 14), '', r.expires, place and r.id) end
+    stand_run(r.run, r.line, r.queue, place, r.jobs)
+    if can_expire(r) then own_note('expires', r.key, '', r.expires, place and r.run) end
   end
 
   -- n: 1 as it comes into its session, -1 as it leaves.
   local function hold(r, n)
-    count_held(r.session, r.queue, r.state, n)
+    count_held(r.session, r.queue, r.state, n * r.jobs)
+    if r.jobs > 1 then count_run(hands_key(r.session, r.state), r.jobs, n) end
     if isolated(r.losses) then count(P .. 's:' .. r.session, 'alone', n) end
+  end
+
+  local function leave(r)
+    if in_line(r.state) then
+      stand(r)
+    elseif is_held(r.state) then
+      hold(r, -1)
+      add(DROP, hands_key(r.session, r.state), hand_field(exactly(r.hand), r.first))
+      if has(r.flags, CANCEL) then add(SDROP, P .. 's:' .. r.session .. ':stop', r.run) end
+    else
+      list_run(P .. 'over:' .. OVER[r.state], r.run, nil, r.jobs)
+      add(DROP, P .. 'ends', r.key)
+      if r.state == FAILED then count(P .. 'q:' .. r.queue, 'failed', -r.jobs) end
+    end
   end
 
   function touch(r)
     if r.touched then return end
     r.touched, TOUCHED[#TOUCHED + 1] = true, r
-    if in_line(r.state) then
-      stand(r)
-    elseif is_held(r.state) then
-      hold(r, -1)
-      add(DROP, hands_key(r.session, r.state), exactly(r.hand))
-      if has(r.flags, CANCEL) then add(SDROP, P .. 's:' .. r.session .. ':stop', r.run) end
-    else
-      add(ZDROP, P .. 'over:' .. OVER[r.state], r.run)
-      add(DROP, P .. 'ends', r.key)
-      if r.state == FAILED then count(P .. 'q:' .. r.queue, 'failed', -1) end
+    local whole = r.whole
+    if not whole then return leave(r) end
+    if not whole.gone then
+      whole.gone, CUT[#CUT + 1] = {}, whole
+      whole.place = in_line(whole.state) and tonumber(CALL('ZSCORE', P .. 'waits:' .. whole.line, whole.run) or '') or NOW
+      leave(whole)
+      add(ZDROP, P .. 'runs', cut(whole.run, 1, 22))
+      if whole.moved then add(DROP, P .. 'moved', whole.key) end
     end
+    whole.gone[#whole.gone + 1] = r
+  end
+
+  -- What is left of a run stays where it was, with its own results.
+  local function keep_part(whole, first, till)
+    if first >= till then return end
+    local r = part(whole, first, till)
+    TOUCHED[#TOUCHED + 1] = r
+    local results = has(r.end_flags, HAS_RESULT) and NOW < r.kept and between(
+      CALL('HGET', P .. 'ends:results', whole.key), whole.jobs, first - whole.first, till - whole.first)
+    if results then
+      add(PUT, P .. 'ends:results', r.key, results)
+      add(ZPUT, P .. 'ends:until', exactly(r.kept), r.key)
+    end
+  end
+
+  local function keep_rest(whole)
+    table.sort(whole.gone, function(one, other) return one.first < other.first end)
+    local at = whole.first
+    for _, r in ipairs(whole.gone) do
+      keep_part(whole, at, r.first)
+      at = r.first + r.jobs
+    end
+    keep_part(whole, at, whole.first + whole.jobs)
+  end
+
+  -- Its ids are known no more. `pack`: what stands under its pack's id, which may be another one by now.
+  function drop_run(run, pack)
+    local id, own = cut(run, 23), pack and pack[1] == pack_in(run)
+    if of_many(run) then
+      add(ZDROP, P .. 'runs', cut(run, 1, 22))
+      SET.packed = math.max(0, (SET.packed or tonumber(STORE[10] or '') or 0) - jobs_in_run(run))
+      THINNED[id] = own and fits(pack, run) and pack or THINNED[id]
+    elseif own then
+      add(DROP, P .. 'packs', id)
+      if split_id(id) then add(ZDROP, P .. 'counting', id) end
+    end
+  end
+
+  -- A pack goes with its last run.
+  local function drop_if_empty(id, pack)
+    local number, slices = string.format('%014d', pack[1]), {}
+    if CALL('ZRANGEBYLEX', P .. 'runs', '[' .. number, '(' .. number .. '~', 'LIMIT', 0, 1)[1] then return end
+    each_slice(pack, 0, pack[3], function(field) slices[#slices + 1] = field end)
+    bulk('HDEL', P .. 'bodies', slices)
+    CALL('HDEL', P .. 'packs', id)
   end
 
   -- Returns what `moved` has to say of it.
   local function enter(r)
+    if r.outright then return drop_run(r.run, r.pack) end
+    if r.whole then add(ZPUT, P .. 'runs', 0, cut(r.run, 1, 22)) end
     if in_line(r.state) then
       stand(r, r.place)
-      return r.line ~= (r.pack[13] ~= '' and r.pack[13] or r.queue) and {0, 1, r.line}
+      return (r.many or r.line ~= (r.pack[13] ~= '' and r.pack[13] or r.queue)) and {r.line}
     end
     if is_held(r.state) then
       hold(r, 1)
-      add(PUT, hands_key(r.session, r.state), exactly(r.hand), cmsgpack.pack({r.epoch, r.queue, r.pool, r.assigned,
-        r.taken, r.started, 1, 1, r.run, r.repack and -1 or keep_of(r.id, r.pack)}))
-      return {0, 1, r.session, r.hand}
+      add(PUT, hands_key(r.session, r.state), hand_field(exactly(r.hand), r.first), cmsgpack.pack({r.epoch, r.queue,
+        r.pool, r.assigned, r.taken, r.started, r.run, r.repack and -1 or keep_of(r.id, r.pack)}))
+      return {r.session, r.hand}
     end
-    if r.outright then return add(DROP, P .. 'packs', r.id) end
-    add(ZPUT, P .. 'over:' .. OVER[r.state], exactly(r.finished), r.run)
-    add(PUT, P .. 'ends', r.key, cmsgpack.pack({1, r.state, r.finished, r.end_flags, r.kept, r.epoch, r.hand,
+    list_run(P .. 'over:' .. OVER[r.state], r.run, exactly(r.finished), r.jobs)
+    add(PUT, P .. 'ends', r.key, cmsgpack.pack({r.jobs, r.state, r.finished, r.end_flags, r.kept, r.epoch, r.hand,
       r.place_in_hand, r.done, r.node, r.assigned, r.taken, r.started}))
-    if r.state == FAILED then count(P .. 'q:' .. r.queue, 'failed', 1) end
+    if r.state == FAILED then count(P .. 'q:' .. r.queue, 'failed', r.jobs) end
   end
 
   local function replace(key, field, before, now)
@@ -89,14 +153,26 @@ do
     end
   end
 
-  function flush()
+  -- `first`: as for `write_all`.
+  function flush(first)
+    for _, whole in ipairs(CUT) do keep_rest(whole) end
     for _, r in ipairs(TOUCHED) do
       local moved = enter(r)
-      replace('moved', cut(r.run, 1, 14), r.moved, moved and cmsgpack.pack({moved}))
+      replace('moved', r.key, r.moved, moved and cmsgpack.pack(moved))
       replace('lives', r.key, r.life, life_of(r))
-      if r.repack and not r.outright then add(PUT, P .. 'packs', r.id, cmsgpack.pack(r.pack)) end
+      if r.repack and not r.outright then add(PUT, P .. 'packs', cut(r.run, 23), cmsgpack.pack(r.pack)) end
     end
+    blanked(list_in(DROP, P .. 'bodies'), list_in(PUT, P .. 'bodies'))
+    if next(THINNED) then check(P .. 'bodies', 'hash') end
     free_keys()
-    write_all()
+    write_all(first)
+    for id, pack in pairs(THINNED) do drop_if_empty(id, pack) end
   end
+end
+
+-- Sets a flag in the life of a job that stays where it is, but in a run of its own.
+local function flag(r, which)
+  if r.whole then touch(r) end
+  r.flags = with(r.flags, which)
+  if not r.touched then add(PUT, P .. 'lives', r.key, life_of(r)) end
 end

@@ -2,18 +2,23 @@
 -- A: {epoch, owner, limit, error of what expired}. How many became ready, how many expired, ms until the next or -1.
 if not leads(A[1], A[2]) then return stale() end
 local LIMIT, LATER = A[3], P .. 'waits:' .. LINE_LATER
-local ended, over, moved = {}, 0, 0  -- runs that have expired, and how many; how many are ready
+local ended, over, moved = {}, 0, 0  -- how many jobs of each run have expired, and of all; how many are ready
 
 local function expire()
-  local runs, packs = {}, CALL('ZRANGEBYSCORE', P .. 'notes:expires:in:', '-inf', exactly(NOW), 'LIMIT', 0, LIMIT)
-  for i, packed in ipairs(fields(P .. 'notes:expires', packs)) do
-    runs[i] = packs[i] .. WHOLE .. (packed and note_row(packed)[4] or '')
+  local runs, keys = {}, CALL('ZRANGEBYSCORE', P .. 'notes:expires:in:', '-inf', exactly(NOW), 'LIMIT', 0, LIMIT)
+  local jobs = 0
+  for i, packed in ipairs(fields(P .. 'notes:expires', keys)) do
+    if jobs >= LIMIT then break end
+    runs[i] = packed and note_row(packed)[4] or ''
+    jobs = jobs + jobs_in_run(runs[i])
   end
   for i, r in ipairs(jobs_of(runs)) do
-    if r and in_line(r.state) and can_expire(r) and move(r, E_EXPIRE, 0, A[4]) then
-      ended[r.run], over = true, over + 1
+    if r and r.key == keys[i] and in_line(r.state) and can_expire(r) then
+      local n = math.min(r.jobs, LIMIT - over)
+      for _ = 1, n do move(front(r, 1), E_EXPIRE, 0, A[4]) end
+      ended[r.run], over = n, over + n
     else
-      own_note('expires', packs[i], '')
+      own_note('expires', keys[i], '')
     end
   end
 end
@@ -23,65 +28,83 @@ local function first(key)
   return tonumber(CALL('ZRANGE', key, 0, 0, 'WITHSCORES')[2] or '')
 end
 
--- Adds those to `runs` that are due of n from a place on; whether there may be more.
-local function take(runs, key, from, n)
-  local some = CALL('ZRANGE', key, from, from + n - 1, 'WITHSCORES')
-  for i = 1, #some, 2 do
-    if tonumber(some[i + 1]) > NOW then return false end
-    if not ended[some[i]] then runs[#runs + 1] = some[i] end
+local RUNS, WANTED, CHOSEN = {}, {}, 0  -- what is to become ready: runs, how many jobs of each, and of all
+
+-- Chooses up to n jobs that are due; `set` is {key, place to go on from}. Whether there may be more.
+local function choose(set, n)
+  local ask = more_in(set[1]) > 0 and 4 or n  -- few runs of several may be enough
+  while n > 0 do
+    ask = math.min(2 * ask, n)
+    local some = CALL('ZRANGE', set[1], set[2], set[2] + ask - 1, 'WITHSCORES')
+    for i = 1, #some, 2 do
+      if tonumber(some[i + 1]) > NOW then return false end
+      local run = some[i]
+      local left = jobs_in_run(run) - (ended[run] or 0) - (WANTED[run] or 0)
+      local jobs = math.min(left, n)
+      if jobs > 0 then
+        if not WANTED[run] then RUNS[#RUNS + 1] = run end
+        WANTED[run], CHOSEN, n = (WANTED[run] or 0) + jobs, CHOSEN + jobs, n - jobs
+      end
+      if jobs < left then return true end
+      set[2] = set[2] + 1
+    end
+    if #some < 2 * ask then return false end
   end
-  return #some == 2 * n
+  return true
 end
 
 -- Where more are due than may go, each queue that has some gets its share, the earliest first; the others have what one
 -- leaves over.
 local function by_turns()
-  local runs, late = {}, {}  -- {key, when its first one was due, place to go on from}
+  local late = {}  -- {key, place to go on from, when its first one was due}
   for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
     local at = first(P .. 'later:' .. name)
-    if at and at <= NOW then late[#late + 1] = {P .. 'later:' .. name, at, 0} end
+    if at and at <= NOW then late[#late + 1] = {P .. 'later:' .. name, 0, at} end
   end
   table.sort(late, function(one, two)
-    if one[2] ~= two[2] then return one[2] < two[2] end
+    if one[3] ~= two[3] then return one[3] < two[3] end
     return one[1] < two[1]
   end)
-  while #runs < LIMIT and #late > 0 do
-    local share, more = math.max(1, math.floor((LIMIT - #runs) / #late)), {}
-    for _, q in ipairs(late) do
-      local n = math.min(share, LIMIT - #runs)
-      if n > 0 and take(runs, q[1], q[3], n) then more[#more + 1] = {q[1], q[2], q[3] + n} end
+  while CHOSEN < LIMIT and #late > 0 do
+    local share, more = math.max(1, math.floor((LIMIT - CHOSEN) / #late)), {}
+    for _, set in ipairs(late) do
+      local n = math.min(share, LIMIT - CHOSEN)
+      if n > 0 and choose(set, n) then more[#more + 1] = set end
     end
     late = more
   end
-  return runs
 end
 
-local function due_runs()
-  local runs, at = {}, first(LATER)
-  if not at or at > NOW then return runs end
-  local n = CALL('ZCOUNT', LATER, '-inf', exactly(NOW))
-  if n > LIMIT then runs = by_turns() end
-  if #runs == 0 and LIMIT > 0 then take(runs, LATER, 0, math.min(n, LIMIT)) end
-  return runs
+-- The line of all queues will do unless more are due than may go.
+local function choose_due()
+  local at = first(LATER)
+  if not at or at > NOW then return end
+  local runs = CALL('ZCOUNT', LATER, '-inf', exactly(NOW))
+  local jobs = runs
+  if runs <= LIMIT and more_in(LATER) > 0 then
+    for _, run in ipairs(CALL('ZRANGE', LATER, 0, runs - 1)) do jobs = jobs + jobs_in_run(run) - 1 end
+  end
+  if jobs > LIMIT then by_turns() end
+  if CHOSEN == 0 then choose({LATER, 0}, math.min(jobs, LIMIT)) end
 end
 
 -- A run that is no delayed job leaves the line; one whose pack can't be read goes on, to be failed by who takes it.
 local function mend(run)
-  add(ZDROP, LATER, run)
-  NAMED[LATER] = {P .. 'waits', LINE_LATER}
+  local queue = ''
   for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
-    if CALL('ZSCORE', P .. 'later:' .. name, run) then
-      add(ZDROP, P .. 'later:' .. name, run)
-      return jobs_of({run}, name, LINE_LATER)[1]
-    end
+    if CALL('ZSCORE', P .. 'later:' .. name, run) then queue = name end
   end
+  local r = queue ~= '' and jobs_of({run}, queue, LINE_LATER)[1]
+  if r and r.line == LINE_LATER then return r end
+  stand_run(run, LINE_LATER, queue)
 end
 
 expire()
-local runs = due_runs()
-for i, r in ipairs(jobs_of(runs)) do
-  if not r or r.line ~= LINE_LATER then r = mend(runs[i]) end
-  if r and r.line == LINE_LATER and move(r, E_PROMOTE) then moved = moved + 1 end
+choose_due()
+for i, r in ipairs(jobs_of(RUNS)) do
+  if not r or r.line ~= LINE_LATER then r = mend(RUNS[i]) end
+  r = r and front(r, WANTED[r.run])
+  if r and move(r, E_PROMOTE) then moved = moved + r.jobs end
 end
 if next(ZDROP) then
   flush()

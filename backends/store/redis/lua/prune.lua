@@ -2,7 +2,7 @@
 -- A: {epoch, owner, limit, finished at most, their age in ms, failed at most, their age, age of ids,
 --    finished ones stay at least so long, or false: an operator has all removed that finished until then}.
 if not A[10] and not leads(A[1], A[2]) then return stale() end
-local LIMIT, ids = A[3], 0  -- how many ids are known no more
+local LIMIT, ids, id_runs = A[3], 0, 0  -- how many ids are known no more, and in how many runs
 local PACKS, ENDS = P .. 'packs', P .. 'ends'
 local SETS = {completed = P .. 'over:completed', cancelled = P .. 'over:cancelled', failed = P .. 'over:failed'}
 
@@ -10,56 +10,67 @@ local function older(key, until_ms, limit)
   return CALL('ZRANGEBYSCORE', P .. key, '-inf', '(' .. exactly(until_ms), 'LIMIT', 0, limit)
 end
 
--- The usual way of a job without a life: its id is old enough to go with it.
+-- The usual way of a pack of one without a life: its id is old enough to go with it.
 local function drop_plain(run, pack, over)
   local key = cut(run, 1, 18)
-  add(DROP, PACKS, cut(run, 23))
+  drop_run(run, pack)
   add(DROP, ENDS, key)
-  if type(pack[14]) == 'number' then add(DROP, P .. 'bodies', cut(run, 1, 14)) end
+  if type(pack[14]) == 'number' then add(DROP, P .. 'bodies', key) end
   if over[4] > 0 then
     add(DROP, P .. 'ends:results', key)
     add(ZDROP, P .. 'ends:until', key)
   end
 end
 
--- Forgets these runs, which are the first of the sets `over:NAME`. An id that is old enough goes at once.
-local function drop(runs, names)
-  local packs, ends, moved, lives = read_runs(runs)
+-- Forgets these runs, which are the first of the sets `over:NAME`; of the last one only so many jobs, if that is said.
+-- An id that is old enough goes at once. How many jobs went.
+local function drop(runs, names, of_last)
+  local went, packs, ends, moved, lives = 0, read_runs(runs)
   for i, run in ipairs(runs) do
     local pack, over, key = packs[i] and glance(packs[i]), read_end(ends[i]), SETS[names[i]]
-    POPPED[key] = (POPPED[key] or 0) + 1
+    local jobs, r = i == #runs and of_last or jobs_in_run(run), false
+    POPPED[key], went = (POPPED[key] or 0) + 1, went + jobs
     if pack and over and OVER[over[2]] == names[i] and pack[1] == pack_in(run) then
-      local outright = not A[10] and ids < LIMIT and over[3] < NOW - A[8]
-      if outright then ids = ids + 1 end
-      if outright and not lives[i] and over[2] ~= FAILED then
+      local outright = not A[10] and id_runs < LIMIT and over[3] < NOW - A[8]
+      if outright then ids, id_runs = ids + jobs, id_runs + 1 end
+      if outright and not lives[i] and over[2] ~= FAILED and not of_many(run) then
         drop_plain(run, pack, over)
       else
-        local r = job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i])
-        if r then
-          r.outright = outright
-          forget(r, r.finished)
-        end
+        r = job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i])
+      end
+      if r then
+        r = front(r, jobs)
+        r.outright = outright
+        forget(r, r.finished)
       end
     end
+    if not r then count_run(key, jobs_in_run(run), -1) end
   end
-  return #runs
+  return went
 end
 
+-- How many jobs went, and in how many runs. The bound of their number is met exactly, by cutting a run.
 local function prune_finished(most, age, least)
-  local excess = CALL('ZCARD', P .. 'over:completed') + CALL('ZCARD', P .. 'over:cancelled') - most
+  local excess = size_of(SETS.completed) + size_of(SETS.cancelled) - most
   local function ended_before(bound)
-    return CALL('ZCOUNT', P .. 'over:completed', '-inf', bound) + CALL('ZCOUNT', P .. 'over:cancelled', '-inf', bound)
+    return CALL('ZCOUNT', SETS.completed, '-inf', bound) + CALL('ZCOUNT', SETS.cancelled, '-inf', bound)
   end
-  local n = math.min(LIMIT, ended_before(exactly(NOW - least)), math.max(excess, ended_before('(' .. exactly(NOW - age))))
-  if n <= 0 then return 0 end
-  local runs, names, past = {}, {}, spared()
+  local old = ended_before('(' .. exactly(NOW - age))
+  local n = math.min(LIMIT, ended_before(exactly(NOW - least)), math.max(excess, old))
+  if n <= 0 then return 0, 0 end
+  local runs, names, past, of_last = {}, {}, spared(), nil
   for i, one in ipairs(oldest_finished(n, {completed = 0, cancelled = 0})) do
-    runs[i], names[i], past[one[3]] = one[1], one[3], math.max(0, past[one[3]] - 1)
+    if i > old and excess <= 0 then break end
+    local jobs = jobs_in_run(one[1])
+    of_last = i > old and excess < jobs and excess or nil
+    runs[i], names[i], excess = one[1], one[3], excess - jobs
+    if not of_last then past[one[3]] = math.max(0, past[one[3]] - 1) end
   end
   SET.spared_completed, SET.spared_cancelled = past.completed, past.cancelled
-  return drop(runs, names)
+  return drop(runs, names, of_last), #runs
 end
 
+-- Each failed job has a life, and so is a run of its own.
 local function prune_failed(most, age, limit)
   local old = CALL('ZCOUNT', P .. 'over:failed', '-inf', '(' .. exactly(NOW - age))
   local n = math.min(math.max(CALL('ZCARD', P .. 'over:failed') - most, old), limit)
@@ -69,17 +80,16 @@ local function prune_failed(most, age, limit)
   return drop(runs, names)
 end
 
--- A pack goes with its end, unless its id is another job's by now.
 local function drop_ids()
   local runs, names = older('over:forgotten', NOW - A[8], LIMIT), {}
   for i, run in ipairs(runs) do names[i] = cut(run, 23) end
-  for i, data in ipairs(fields(P .. 'packs', names)) do
-    local pack = read_pack(data)
-    if pack and pack[1] == pack_in(runs[i]) then add(DROP, P .. 'packs', names[i]) end
-    add(DROP, P .. 'ends', cut(runs[i], 1, 18))
-    add(ZDROP, P .. 'over:forgotten', runs[i])
+  for i, data in ipairs(fields(PACKS, names)) do
+    drop_run(runs[i], read_pack(data))
+    add(DROP, ENDS, cut(runs[i], 1, 18))
+    list_run(P .. 'over:forgotten', runs[i])
+    ids = ids + jobs_in_run(runs[i])
   end
-  ids = #runs
+  id_runs = #runs
 end
 
 local function drop_results()
@@ -103,7 +113,7 @@ local function recount(session)
   for _, state in ipairs({ASSIGNED, RUNNING}) do
     for _, data in ipairs(CALL('HVALS', hands_key(session, state))) do
       local hand = read_hand(data)
-      if hand then held[hand[2]], jobs[#jobs + 1] = (held[hand[2]] or 0) + hand[8], cut(hand[9], 1, 18) end
+      if hand then held[hand[2]], jobs[#jobs + 1] = (held[hand[2]] or 0) + jobs_in_run(hand[7]), cut(hand[7], 1, 18) end
     end
   end
   for _, data in ipairs(fields(P .. 'lives', jobs)) do
@@ -127,8 +137,8 @@ end
 drop_results()
 drop_ids()
 drop_periods()
-local went = prune_finished(A[4], A[5], A[9])
-went = went + prune_failed(A[6], A[7], LIMIT - went)
+local went, runs = prune_finished(A[4], A[5], A[9])
+went = went + prune_failed(A[6], A[7], LIMIT - runs)
 if went > 0 or next(ZDROP) then flush() end
 for _, session in ipairs(live_sessions()) do recount(session) end
 return answer(went + ids)

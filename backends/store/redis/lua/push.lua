@@ -1,7 +1,9 @@
 -- needs: reading, queues, keys, insert, standing
 -- A: {groups of jobs, most jobs of a queue that may wait or run, whether an order may give the one job away}. Answers
--- with ids, or true where all are new.
-local ids, n = choose(A[1])
+-- with ids, or true where all are new. Packs of many whose jobs may be known are refused: those have to come one by one.
+local doubtful = doubtful_packs(A[1])
+if #doubtful > 0 then return refuse('singly', doubtful) end
+local ids, n, all_new = choose(A[1])
 local queue, holds, most, more = full(A[1], A[2], n)
 if queue then return refuse('full', queue, holds, most, more) end
 if n == 0 then return answer(ids, 0, false) end
@@ -18,4 +20,4 @@ end)
 NEW_WORK = true
 write()
 if to then CALL('PUBLISH', to.bell, told) end
-return answer(n == #ids or ids, n, wake(false))
+return answer(all_new or ids, n, wake(false))

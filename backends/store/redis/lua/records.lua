@@ -1,14 +1,30 @@
 -- What an operator sees of a job; `job_record` in records.py names the parts.
+local function body_of(r)
+  if not r.many then return type(r.pack[14]) == 'number' and CALL('HGET', P .. 'bodies', r.key) end
+  local body
+  each_slice(r.pack, r.first, r.first + 1, function(field, ...) body = between(slice_at(field), ...) end)
+  return body
+end
+
+local function result_of(r)
+  if not (has(r.end_flags, HAS_RESULT) and NOW < r.kept) then return false end
+  local whole = r.whole or r
+  whole.results = whole.results or CALL('HGET', P .. 'ends:results', whole.key)
+  return between(whole.results, whole.jobs, r.first - whole.first, r.first - whole.first + 1)
+end
+
 local function record_of(r)
+  local stored = (r.whole or r).run
   local function extra(there, key, field)
     return there and CALL('HGET', P .. key, field) or ''
   end
   local progress = has(r.flags, HAS_NOTES) and note_row(CALL('HGET', P .. 'notes:' .. PROGRESS, r.id))
-  return {r.id, r.data, extra(type(r.pack[14]) == 'number', 'bodies', cut(r.run, 1, 14)),
+  return {r.id, r.data, body_of(r) or '',
     {r.state, r.attempts, r.losses, r.doubts, r.due, r.expires, r.finished, r.kept, r.epoch, r.hand, r.place_in_hand,
-      r.assigned, r.taken, r.started, r.line and tonumber(CALL('ZSCORE', P .. 'waits:' .. r.line, r.run) or '') or 0},
+      r.assigned, r.taken, r.started, r.line and tonumber(CALL('ZSCORE', P .. 'waits:' .. r.line, stored) or '') or 0,
+      r.first},
     r.line or '', r.node, extra(has(r.flags, HAS_ERROR), 'lives:error', r.key),
-    extra(has(r.end_flags, HAS_RESULT) and NOW < r.kept, 'ends:results', r.key),
+    result_of(r) or '',
     extra(has(r.flags, HAS_HISTORY), 'lives:history', r.key), progress and {progress[4], progress[3]} or false}
 end
 
@@ -18,6 +34,6 @@ local function add_record(out, r, id)
     if r.state ~= FORGOTTEN then out[#out + 1] = record_of(r) end
     return
   end
-  local data = CALL('HGET', P .. 'packs', id)
+  local data = CALL('HGET', P .. 'packs', id) or split_id(id) and CALL('HGET', P .. 'packs', (split_id(id)))
   if data and not read_pack(data) then out[#out + 1] = {id} end
 end

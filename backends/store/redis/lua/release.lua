@@ -34,13 +34,14 @@ local function release(r)
 end
 
 for _, state in ipairs({ASSIGNED, RUNNING}) do
-  for _, r in ipairs(jobs_of(runs_in(hands_of(session, state)))) do
-    if r and r.session == session and is_held(r.state) then release(r) end
+  for _, r in ipairs(singly(jobs_of(runs_in(hands_of(session, state))))) do
+    if r.session == session and is_held(r.state) then release(r) end
   end
 end
 RINGS['session-' .. session] = true
 flush()
 CALL('DEL', key, key .. ':q', key .. ':stop', hands_key(session, ASSIGNED), hands_key(session, RUNNING))
+redis.pcall('HDEL', P .. 'more', 'hands:' .. session, 'hands:' .. session .. ':new')  -- of rows that can't be read
 if STORE[8] then redis.pcall('ZREM', P .. 'changed', session) end
 if CALL('HGET', P .. 'sessions', s[1]) == tostring(session) then CALL('HDEL', P .. 'sessions', s[1]) end
 wake(true)

@@ -4,9 +4,7 @@
 local key = P .. 'q:' .. A[1]
 if A[2] then
   for _, session in ipairs(CALL('HVALS', P .. 'sessions')) do
-    for _, r in ipairs(jobs_of(runs_in(hands_of(session, ASSIGNED, A[1])))) do
-      if r then move(r, E_WITHDRAW) end
-    end
+    for _, r in ipairs(singly(jobs_of(runs_in(hands_of(session, ASSIGNED, A[1]))))) do move(r, E_WITHDRAW) end
   end
 end
 if A[3] then flush() else wrote() end

@@ -49,8 +49,8 @@ if STORE[5] == '1' then
   -- Writes the hand in which a new job runs, by `put`. Returns what its node is told: see handing.lua.
   function give(put, to, queue, run, data, body, keep)
     put('HSET', P .. 'hands:' .. to.session, string.format('%.0f', to.hand),
-      cmsgpack.pack({to.epoch, queue, to.pool, NOW, NOW, 0, 1, 1, run, keep}))
-    put('HSET', P .. 'moved', cut(run, 1, 14), cmsgpack.pack({{0, 1, to.session, to.hand}}))
+      cmsgpack.pack({to.epoch, queue, to.pool, NOW, NOW, 0, run, keep}))
+    put('HSET', P .. 'moved', cut(run, 1, 18), cmsgpack.pack({to.session, to.hand}))
     put('HINCRBY', P .. 's:' .. to.session .. ':q', queue, 1)
     put('HINCRBY', P .. 'q:' .. queue, 'running', 1)
     return cmsgpack.pack({run, to.epoch, to.hand, data, #body > INLINE_MAX and {false, '', body}})

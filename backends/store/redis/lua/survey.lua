@@ -6,11 +6,11 @@ if not leads(A[1], A[2]) then return stale() end
 local ready, shown = {}, {}
 for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
   if CALL('HGET', P .. 'q:' .. name, 'paused') ~= '1' then
-    local n = CALL('ZCARD', P .. 'waits:' .. name)
+    local n = size_of(P .. 'waits:' .. name)
     if n > 0 then ready[#ready + 1] = {name, math.min(n, A[3])} end
     local line = LINE_ALONE .. name
     for _, r in ipairs(jobs_of(CALL('ZRANGE', P .. 'waits:' .. line, 0, A[4] - 1), name)) do
-      if r and r.line == line then shown[#shown + 1] = {r.pack[1], r.id, r.queue} end
+      if r and r.line == line then shown[#shown + 1] = {ref_of(r), r.id, r.queue} end
     end
   end
 end

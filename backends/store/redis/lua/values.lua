@@ -23,6 +23,51 @@ local function pack_in(run)
   return tonumber(cut(run, 1, 14)) or 0
 end
 
+-- Whether it is a run of a pack of many, whose id is a head and a star.
+local function of_many(run)
+  return byte(run, -1) == 42 and #run == 51
+end
+
+-- `first` and `till`.
+local function span_of(run)
+  if not of_many(run) then return 0, 1 end
+  local first, till = tonumber(cut(run, 15, 18), 16), tonumber(cut(run, 19, 22), 16)
+  if first and till and first < till and till <= HAND_PLACES then return first, till end
+  return 0, 1
+end
+
+local function jobs_in_run(run)
+  local first, till = span_of(run)
+  return till - first
+end
+
+-- The ref of its first job.
+local function ref_in(run)
+  return pack_in(run) * HAND_PLACES + span_of(run)
+end
+
+-- The name of other jobs of the same pack.
+local function part_name(run, first, till)
+  return of_many(run) and cut(run, 1, 14) .. string.format('%04x%04x', first, till) .. cut(run, 23) or run
+end
+
+-- The id of its first job.
+local function id_in(run)
+  return of_many(run) and cut(run, 23, -2) .. cut(run, 15, 18) or cut(run, 23)
+end
+
+-- As `split_id` in core/storing/ids.py.
+local function split_id(id)
+  if byte(id, 13) ~= 102 or #id ~= 32 or byte(id, 29) ~= 48 or string.find(id, '[^0-9a-f]') then return nil end
+  return cut(id, 1, 28) .. '*', tonumber(cut(id, 29), 16)
+end
+
+-- Whether a pack has the jobs that a run names.
+local function fits(pack, run)
+  if not of_many(run) then return pack[3] == 1 end
+  return pack[3] > 1 and select(2, span_of(run)) <= pack[3]
+end
+
 -- A number as msgpack, for lists that are put together of bytes: packing each anew takes three times as long.
 local function packed_number(number)
   return '\207' .. struct.pack('>I8', number)
@@ -48,12 +93,14 @@ do
   end
 
   -- {pack, at, jobs, queue, name, priority, due, pushed, expires, unique key, gate, options, line, bodies}
-  local PACK_NUMBERS, PACK_STRINGS = {1, 6, 7, 8, 9}, {4, 5, 10, 12, 13}
+  local PACK_NUMBERS, PACK_STRINGS = {1, 3, 6, 7, 8, 9}, {4, 5, 10, 12, 13}
   function read_pack(data)
     local pack = read(data, PACK_NUMBERS, PACK_STRINGS)
-    if not pack or pack[2] ~= 0 or pack[3] ~= 1 or (pack[11] ~= false and type(pack[11]) ~= 'string') then return nil end
+    if not pack or pack[2] ~= 0 or (pack[11] ~= false and type(pack[11]) ~= 'string') then return nil end
     local bodies = type(pack[14])
-    return (bodies == 'string' or bodies == 'number' and pack[14] > 0) and pack or nil
+    if pack[3] == 1 then return (bodies == 'string' or bodies == 'number' and pack[14] > 0) and pack or nil end
+    return pack[3] > 1 and pack[3] <= HAND_PLACES and pack[3] % 1 == 0 and pack[10] == '' and not pack[11]
+      and bodies == 'number' and pack[14] >= 1 and pack[14] % 1 == 0 and pack or nil
   end
 
   -- For the hot paths: a pack that has no key and no gate, and of which a script needs no more than its options and the
@@ -64,8 +111,8 @@ do
       and type(pack[12]) == 'string' and type(pack[14]) == 'string' and pack or read_pack(data)
   end
 
-  -- {epoch, queue, pool, assigned, taken, started, jobs, has, run, how long results are kept or -1}
-  local HAND_NUMBERS, HAND_STRINGS = {1, 4, 5, 6, 8, 10}, {2, 3, 9}
+  -- {epoch, queue, pool, assigned, taken, started, run, how long results are kept or -1}
+  local HAND_NUMBERS, HAND_STRINGS = {1, 4, 5, 6, 8}, {2, 3, 7}
   function read_hand(data)
     return read(data, HAND_NUMBERS, HAND_STRINGS)
   end
@@ -85,12 +132,11 @@ do
     return life and (life[4] == 0 or life[4] == 1) and life or nil
   end
 
-  -- Of a pack's one run: its line, or its session and hand.
+  -- A run's line, or its session and hand.
   function read_moved(data)
-    local runs = read(data, {}, {})
-    local run = runs and runs[1]
-    if type(run) ~= 'table' then return nil end
-    if type(run[3]) == 'string' or (type(run[3]) == 'number' and type(run[4]) == 'number') then return run[3], run[4] end
+    local where = read(data, {}, {}) or {}
+    if type(where[1]) == 'string' then return where[1] end
+    if type(where[1]) == 'number' and type(where[2]) == 'number' then return where[1], where[2] end
   end
 
   -- What scripts need of core/storing/options.py. A job whose options can't be read is failed by who takes it.
@@ -110,23 +156,38 @@ local function hands_key(session, state)
   return P .. 'hands:' .. session .. (state == ASSIGNED and ':new' or '')
 end
 
--- A session's hands of this state, of one queue or of all, the oldest first; and their fields.
+-- The field of a hand's row; `hand` is its number as a text.
+local function hand_field(hand, first)
+  return first > 0 and hand .. ':' .. first or hand
+end
+
+-- The rows of a session's hands of this state, of one queue or of all, the oldest first; their fields and numbers.
 local function hands_of(session, state, queue)
-  local all, numbers, at, hands, names = CALL('HGETALL', hands_key(session, state)), {}, {}, {}, {}
+  local all, found, rows = CALL('HGETALL', hands_key(session, state)), {}, {}
   for i = 1, #all, 2 do
-    local number = tonumber(all[i])
-    if number and number > 0 then numbers[#numbers + 1], at[number] = number, i end
+    local number = tonumber(all[i]) or tonumber(string.match(all[i], '^(%d+):%d+$') or '')
+    if number and number > 0 then
+      if rows[number] then table.insert(rows[number], i) else found[#found + 1], rows[number] = number, {i} end
+    end
   end
-  table.sort(numbers)
-  for _, number in ipairs(numbers) do
-    local hand, n = read_hand(all[at[number] + 1]), #hands + 1
-    if hand and (not queue or hand[2] == queue) then hands[n], names[n] = hand, all[at[number]] end
+  local function by_first(one, other)
+    return (tonumber(string.match(all[one], ':(%d+)') or '') or 0) < (tonumber(string.match(all[other], ':(%d+)') or '') or 0)
   end
-  return hands, names
+  table.sort(found)
+  local hands, names, numbers = {}, {}, {}
+  for _, number in ipairs(found) do
+    local places = rows[number]
+    if places[2] then table.sort(places, by_first) end
+    for j = 1, #places do
+      local hand, n = read_hand(all[places[j] + 1]), #hands + 1
+      if hand and (not queue or hand[2] == queue) then hands[n], names[n], numbers[n] = hand, all[places[j]], number end
+    end
+  end
+  return hands, names, numbers
 end
 
 local function runs_in(hands)
   local runs = {}
-  for i, hand in ipairs(hands) do runs[i] = hand[9] end
+  for i, hand in ipairs(hands) do runs[i] = hand[7] end
   return runs
 end

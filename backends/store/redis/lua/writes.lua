@@ -1,6 +1,7 @@
 -- What an act is going to write, by key. Of one key, what is dropped goes before what is put.
 local PUT, DROP, ZPUT, ZDROP, SPUT, SDROP = {}, {}, {}, {}, {}, {}  -- key to a list of arguments
 local COUNT = {}  -- hash to field to a number to be added
+local MORE = {}  -- sorted set or hash of runs to what is added to `more_in`
 local POPPED = {}  -- sorted set to how many of its first members go, before all else
 local NAMED = {}  -- sorted set of a line to {the set that names it unless it is empty, its name}
 local NEWS = {}  -- {an id, a state, data}
@@ -23,6 +24,17 @@ end
 local function count(key, field, n)
   local counts = list_in(COUNT, key)
   counts[field] = (counts[field] or 0) + n
+end
+
+-- A run of so many jobs joins (1) or leaves (-1) a sorted set or a hash.
+local function count_run(key, jobs, n)
+  if jobs > 1 then MORE[key] = (MORE[key] or 0) + n * (jobs - 1) end
+end
+
+-- Into a sorted set, with a score, or out of it; `jobs` where the caller knows them.
+local function list_run(key, run, score, jobs)
+  if score then add(ZPUT, key, score, run) else add(ZDROP, key, run) end
+  count_run(key, jobs or jobs_in_run(run), score and 1 or -1)
 end
 
 -- So many jobs of a queue more are assigned to a session, or run there.
@@ -53,7 +65,9 @@ do
   local function check_keys()
     local types = {}
     for _, one in ipairs(LISTS) do
-      for key in pairs(one[2]) do types[key] = TYPE_OF[one[1]] end
+      for key, list in pairs(one[2]) do
+        if list[1] then types[key] = TYPE_OF[one[1]] end
+      end
     end
     for key in pairs(COUNT) do types[key] = 'hash' end
     for _, one in pairs(NAMED) do types[one[1]] = 'zset' end
@@ -82,9 +96,19 @@ do
     SET.news = n + #NEWS
   end
 
-  function write_all()
+  -- A key that is empty begins anew, whatever another program has done to it.
+  local function write_more(key, n)
+    local field = cut(key, #P + 1)
+    if n > 0 and CALL('EXISTS', key) == 1 then return CALL('HSET', P .. 'more', field, exactly(n)) end
+    CALL('HDEL', P .. 'more', field)
+  end
+
+  -- `first` is called when all is checked, and may write.
+  function write_all(first)
     if #NEWS > 0 then add_news() end
     check_keys()
+    for key, n in pairs(MORE) do MORE[key] = n ~= 0 and n + more_in(key) or nil end
+    if first then first() end
     wrote()
     for key, n in pairs(POPPED) do CALL('ZREMRANGEBYRANK', key, 0, n - 1) end
     for _, one in ipairs(LISTS) do
@@ -95,6 +119,7 @@ do
         if n ~= 0 then CALL('HINCRBY', key, field, n) end
       end
     end
+    for key, n in pairs(MORE) do write_more(key, n) end
     for key, one in pairs(NAMED) do
       if CALL('EXISTS', key) == 1 then CALL('ZADD', one[1], 0, one[2]) else CALL('ZREM', one[1], one[2]) end
     end

@@ -1,0 +1,72 @@
+"""Outcomes as finish.lua takes them, and what its answer means."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.notes.runs import put_progress
+from callboard.core.records import OutcomeKind, outcomes_in
+from callboard.core.storing.packs import join_pieces
+from callboard.core.storing.runs import gather
+
+from .values import hand_of, in_many, run_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.records import Completed, Held, Outcome
+    from callboard.core.storing.runs import EndedRun
+
+
+class Outcomes:
+    """Those of one finish: single ones in their order, then runs that have completed."""
+
+    def __init__(self, ends: Sequence[Outcome | Completed]) -> None:
+        """Of these."""
+        self._ends = ends
+        self._runs: list[EndedRun] = []
+        runs, self._singles = gather(ends)
+        self._reordered = bool(runs)
+        for run in runs:
+            if in_many(run.held.ref, run.held.id):
+                self._runs.append(run)
+            else:
+                self._singles += run.each()
+
+    def packed(self) -> tuple[object, ...]:
+        """The script's arguments behind the session."""
+        runs: list[str | bytes] = []
+        epochs: list[int] = []
+        hands: list[str] = []
+        more: dict[int, list[object]] = {}
+        for held, _, delay_s, error, result, progress, shelf in self._singles:
+            runs.append(run_of(held.ref, held.id))
+            epochs.append(held.token.epoch)
+            hands.append(hand_of(held))
+            if delay_s or error is not None or result is not None or progress is not None or shelf:
+                said = b"" if progress is None else put_progress(held.id, held.token, *progress).data
+                more[len(runs)] = [round(delay_s * 1000), error or b"", result or b"", said, shelf]
+        several: list[int] = []
+        for held, jobs, results in self._runs:
+            runs.append(run_of(held.ref, held.id, jobs))
+            epochs.append(held.token.epoch)
+            hands.append(hand_of(held))
+            if results:
+                more[len(runs)] = [0, b"", join_pieces(results), b"", ""]
+            if jobs > 1:
+                several.append(len(runs))
+        kinds = [one.kind for one in self._singles] + [OutcomeKind.COMPLETED] * len(self._runs)
+        return runs, epochs, hands, kinds, more, several
+
+    def stale(self, found: Sequence[Any]) -> tuple[Held, ...]:
+        """The jobs that the script names, in the order in which they were given."""
+        stale: list[Held] = []
+        for place, offset, jobs in found:
+            if place <= len(self._singles):
+                stale.append(self._singles[place - 1].held)
+            else:
+                stale += [one.held for one in self._runs[place - len(self._singles) - 1].each()[offset : offset + jobs]]
+        if not (stale and self._reordered):
+            return tuple(stale)
+        named = set(stale)  # where there are runs, no job is named twice
+        return tuple(one.held for one in outcomes_in(self._ends) if one.held in named)
