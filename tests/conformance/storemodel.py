@@ -23,7 +23,7 @@ from callboard.core.records import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from storekit import FakeClock
 
@@ -79,7 +79,7 @@ class ModelJob:
         over = self.result_until_ms is not None and now_ms >= self.result_until_ms
         return (self.state, self.attempts, self.losses, self.token, self.due_ms,
                 self.doubts, self.expires_ms, self.node, self.assigned_ms, self.taken_ms, self.started_ms,
-                self.progress, None if over else self.result, self.result_until_ms, self.history[-20:])
+                self.progress, None if over else self.result, self.result_until_ms, self.history[-20:], self.new.body)
 
 
 def seen_of(job: JobRecord) -> tuple[object, ...]:
@@ -87,7 +87,7 @@ def seen_of(job: JobRecord) -> tuple[object, ...]:
     return (job.state, job.attempts, job.losses, job.token, job.due_ms, job.doubts, job.expires_ms, job.node,
             job.assigned_ms, job.taken_ms, job.started_ms,
             None if job.progress is None else job.progress.message, job.result, job.result_until_ms,
-            [(run.token, run.started_ms, run.ended_ms) for run in job.history])
+            [(run.token, run.started_ms, run.ended_ms) for run in job.history], job.body)
 
 
 @dataclass
@@ -173,7 +173,7 @@ class Model:
 
     # Acts -----------------------------------------------------------------------------------------------------------
 
-    def push(self, batch: list[NewJob]) -> tuple[tuple[str, ...], int] | None:
+    def push(self, batch: Sequence[NewJob]) -> tuple[tuple[str, ...], int] | None:
         """Ids as answered, and how many are new; None: it is refused."""
         ids, new, keys = [], {}, {}
         for one in batch:

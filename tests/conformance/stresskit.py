@@ -9,6 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from packkit import done, pack, runs
 from storekit import BOOM, Rig, held, info, job, pools
 
 from callboard.core.errors import Conflict, Fenced, NotFound, QueueFull
@@ -18,6 +19,7 @@ from callboard.core.records import (
     Held,
     IsolatedAssignment,
     JobState,
+    NewJobs,
     Outcome,
     OutcomeKind,
     Plan,
@@ -28,12 +30,14 @@ from callboard.core.records import (
     TermClaim,
     Token,
     UniqueUntil,
+    outcomes_in,
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from callboard.core.ports import JobStore
+    from callboard.core.records import NewJob
 
 QUEUES = ("q", "r")
 NODES = ("n1", "n2")
@@ -57,6 +61,23 @@ class Told:
     completed: list[Held] = field(default_factory=list)
     terms: list[Epoch] = field(default_factory=list)
     done: Counter[str] = field(default_factory=Counter)
+
+
+def some_jobs(rng: random.Random) -> Sequence[NewJob]:
+    """Each with options of its own."""
+    form = rng.choice((*UniqueUntil,))
+    return [job(f"{rng.getrandbits(40):x}", rng.choice(QUEUES), priority=rng.randint(-1, 1),
+                unique=rng.choice((None, None, f"k{rng.randint(0, 9)}")), unique_until=form, unique_period_s=0.5,
+                expires_s=rng.choice((None, None, 0.4)), delay_s=rng.choice((0.0, 0.0, 0.2)),
+                at_most_once=rng.random() < 0.2, has_failed_hook=rng.random() < 0.2)
+            for _ in range(rng.randint(1, 20))]
+
+
+def some_packs(rng: random.Random) -> Sequence[NewJob]:
+    """Larger than what a node gets at once, so that all meet in one."""
+    return NewJobs([pack(rng.getrandbits(56), rng.randint(2, 15), rng.choice(QUEUES), priority=rng.randint(-1, 1),
+                         expires_s=rng.choice((None, None, 0.4)), delay_s=rng.choice((0.0, 0.0, 0.2)),
+                         has_failed_hook=rng.random() < 0.2) for _ in range(rng.randint(1, 2))])
 
 
 class Crowd:
@@ -134,7 +155,8 @@ class Crowd:
             mine += fresh
             if not mine:
                 self.over.wait(0.002)
-            refused = store.mark_started(session, [held(one) for one in mine if rng.random() < 0.7])
+            marks = rng.choice((0.0, 0.3, 0.9))  # a mark cuts a hand
+            refused = store.mark_started(session, [held(one) for one in mine if rng.random() < marks])
             mine = [one for one in mine if held(one) not in refused]
             if rng.random() < 0.3:
                 store.report_progress(session, [Progress(held(one), rng.random(), "x") for one in mine])
@@ -148,10 +170,11 @@ class Crowd:
 
     def finish(self, store: JobStore, session: SessionId, jobs: list[TakenJob], rng: random.Random) -> None:
         """Report ends, sometimes twice."""
-        outcomes = [Outcome(held(one), rng.choice(KINDS), 0.0, BOOM, b"1") for one in jobs]
+        outcomes = runs(jobs) if rng.random() < 0.4 else [
+            Outcome(held(one), rng.choice(KINDS), 0.0, BOOM, b"1") for one in jobs]
         for _ in range(rng.choice((1, 1, 2))):
             stale = store.finish(session, outcomes).stale
-            self.told.completed += [one.held for one in outcomes
+            self.told.completed += [one.held for one in outcomes_in(outcomes)
                                     if one.kind is OutcomeKind.COMPLETED and one.held not in stale]
         self.told.done["finish"] += len(jobs)
 
@@ -161,19 +184,14 @@ class Crowd:
         if waiting > WAITING_MAX or len(self.told.pushed) > JOBS_MAX:
             self.over.wait(0.01)
             return
-        form = rng.choice((*UniqueUntil,))
-        batch = [job(f"{rng.getrandbits(40):x}", rng.choice(QUEUES), priority=rng.randint(-1, 1),
-                     unique=rng.choice((None, None, f"k{rng.randint(0, 9)}")), unique_until=form, unique_period_s=0.5,
-                     expires_s=rng.choice((None, None, 0.4)), delay_s=rng.choice((0.0, 0.0, 0.2)),
-                     at_most_once=rng.random() < 0.2, has_failed_hook=rng.random() < 0.2)
-                 for _ in range(rng.randint(1, 20))]
+        batch = some_packs(rng) if rng.random() < 0.5 else some_jobs(rng)
         before = self.purges
         ids, new, _ = store.push(batch)
         written = {one.id for one, told in zip(batch, ids, strict=True) if one.id == told}
         assert new == len(written)
         self.told.pushed += written
         purges = self.purges
-        again, more, _ = store.push(batch)  # what met a key before may be written now
+        again, more, _ = store.push(rng.choice((batch, list(batch))))  # what met a key before may be written now
         written_then = {one.id for one, told in zip(batch, again, strict=True) if one.id == told}
         if before == purges == self.purges and purges % 2 == 0:  # else it may be new once more
             assert written <= written_then
@@ -228,7 +246,7 @@ class Crowd:
                 break
             alone = tuple(IsolatedAssignment(session, one.queue, one) for one in survey.isolated[:1])
             store.assign(epoch, Plan(tuple(Assignment(session, queue, queue, 50) for queue in QUEUES), alone))
-            outcomes = [Outcome(held(one), OutcomeKind.COMPLETED) for one in store.take(session, QUEUES)]
+            outcomes = list(map(done, store.take(session, QUEUES)))
             receipt = store.finish(session, outcomes)
             assert receipt.stale == ()
             self.told.completed += [one.held for one in outcomes if self._ended_well(store, one.held)]

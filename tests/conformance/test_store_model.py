@@ -12,6 +12,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule, run_state_machine_as_test
+from packkit import pack
 from storedraws import (
     COUNTS,
     DELAYS,
@@ -21,6 +22,7 @@ from storedraws import (
     LOSE,
     NODES,
     OPERATE,
+    PACKS,
     RARELY,
     REPLIES,
     RESULTS,
@@ -36,17 +38,21 @@ from callboard.core.leading.shelves import shelf_line
 from callboard.core.leading.surveys import Kept, merge
 from callboard.core.records import (
     Assignment,
+    Completed,
     Epoch,
     Held,
     IsolatedAssignment,
     IsolatedJob,
     JobState,
+    NewJobs,
     Outcome,
     OutcomeKind,
     Plan,
     Progress,
     ShelfAssignment,
+    outcomes_in,
 )
+from callboard.core.storing.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -82,8 +88,9 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         self.runs: list[Held] = []
         for node in NODES[:2]:
             self.open_as(node)
-        self.push_all([job(f"j{number}", QUEUES[number % 2], has_failed_hook=number < 2) for number in range(6)])
+        self.push_all([job(f"j{number}", QUEUES[number % 2], has_failed_hook=number < 2) for number in range(3)])
         self.push_all([job("j6", at_most_once=True), job("j7", "r", expires_s=20.0)])
+        self.push_all(NewJobs([pack(11, 4), pack(12, 5, "r")]))
 
     def teardown(self) -> None:
         self.cleanup.close()
@@ -111,7 +118,14 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         for _ in range(draw(REPLIES)):
             self.push_all(batch)
 
-    def push_all(self, batch: list[NewJob]) -> None:
+    def push_packs(self, draw: Draw) -> None:
+        """Where the reply is lost, the same comes again, or its jobs by their ids."""
+        batch = NewJobs(draw(st.lists(PACKS, min_size=1, max_size=2)) + draw(st.lists(JOBS, max_size=1)))
+        self.push_all(batch)
+        if draw(REPLIES) > 1:
+            self.push_all(draw(st.sampled_from([batch, batch[:], batch[1::2]])))
+
+    def push_all(self, batch: Sequence[NewJob]) -> None:
         expected = self.model.push(batch)
         if expected is None:
             with pytest.raises(QueueFull):
@@ -252,11 +266,11 @@ class Acts(OperatorActs, RuleBasedStateMachine):
 
     def check_taken(self, taken: Sequence[TakenJob], expected: list[ModelJob]) -> None:
         """Exactly these jobs were taken, with what a child needs."""
-        got = {one.id: (one.token, one.step, one.losses, one.attempt, one.queue, one.doubts, one.at_most_once)
+        got = {one.id: (one.token, one.step, one.losses, one.attempt, one.queue, one.doubts, one.at_most_once, one.body)
                for one in taken}
         assert len(got) == len(taken)
         assert got == {one.new.id: (one.token, one.step, one.losses, one.attempts + (one.step == 0), one.new.queue,
-                                    one.doubts, one.new.at_most_once) for one in expected}
+                                    one.doubts, one.new.at_most_once, one.new.body) for one in expected}
         self.refs |= {one.id: one.ref for one in taken}
         self.runs += map(held, taken)
 
@@ -294,6 +308,25 @@ class Acts(OperatorActs, RuleBasedStateMachine):
             for _ in range(draw(REPLIES)):
                 self.finish_all(self.session(draw), outcomes)
 
+    def finish_runs(self, draw: Draw) -> None:
+        """Neighbours complete: as a run, or each with its result; other ends of the same jobs may come with them."""
+        if self.runs:
+            ends: list[Outcome | Completed] = []
+            for _ in range(draw(st.integers(1, 2))):
+                run = self.neighbours(self.run_of(draw), draw(st.sampled_from([3, 3, 2])))
+                ends += [one._replace(result=draw(RESULTS)) for one in run.each()] if draw(RARELY) else [run]
+            if draw(RARELY):
+                ends.insert(draw(st.integers(0, len(ends))), self.outcome(draw))
+            for _ in range(draw(REPLIES)):
+                self.finish_all(self.session(draw), ends)
+
+    def neighbours(self, run: Held, most: int) -> Completed:
+        """The longest run of jobs that were taken which has this one, whatever became of them."""
+        taken = [one for one in self.runs if split_id(one.id) and 0 <= run.ref - one.ref < most]
+        found = [Completed(first, jobs) for jobs in range(most, 1, -1) for first in taken]
+        return next((one for one in found if run in (named := {end.held for end in one.each()})
+                     and named <= set(self.runs)), Completed(run, 1))
+
     def outcome(self, draw: Draw) -> Outcome:
         """How a run ended; a job that must run alone is put on no shelf."""
         run, kind, delay_s = self.run_of(draw), draw(KINDS), draw(DELAYS)
@@ -303,13 +336,14 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         shelf = shelf_line("q" if one is None else one.new.queue, "app.work")
         return Outcome(run, kind, delay_s, BOOM, draw(RESULTS), shelf=shelf)
 
-    def finish_all(self, session: int, outcomes: list[Outcome]) -> None:
+    def finish_all(self, session: int, ends: Sequence[Outcome | Completed]) -> None:
         """Send a batch of outcomes."""
-        receipt = self.store.finish(session, outcomes)
+        receipt, outcomes = self.store.finish(session, ends), outcomes_in(ends)
         told = [(outcome.held, self.model.finish(outcome)) for outcome in outcomes]
         either = [run for run, what in told if what == "either"]
         stale = [run for run, what in told if what == "stale" and run not in either]
-        assert [run for run in receipt.stale if run not in either] == stale
+        assert sorted(run for run in receipt.stale if run not in either) == sorted(stale)
+        assert any(split_id(run.id) for run in stale) or [run for run in receipt.stale if run in stale] == stale
         assert receipt.applied == len(outcomes) - len(receipt.stale)
         assert receipt.quarantined == tuple(run.id for run, what in told if what == "quarantined")
 

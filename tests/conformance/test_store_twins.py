@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
+from packkit import pack, runs
 from storekit import BOOM, Rig, held, job
 from storeplaces import PLACES, rigs
 from test_store_flows import jobs_of, step
@@ -27,14 +28,14 @@ from callboard.actors.gates import Gating
 from callboard.core.errors import QueueError
 from callboard.core.limits.gatewords import About, Tenant, pack_about
 from callboard.core.limits.lines import unpack_joined
-from callboard.core.records import JobState, KeyLimit, Outcome, OutcomeKind
+from callboard.core.records import JobState, KeyLimit, NewJobs, Outcome, OutcomeKind
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.storing.news import GATE
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import all_to_look_at, moves_of, pack_addition
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
 
     from callboard.core.records import FlowNews, NewJob, TakenJob
 
@@ -102,6 +103,7 @@ class Twins(RuleBasedStateMachine):
         self.both(lambda twin: twin.store.set_key("two", KeyLimit(running=2)))
         self.push_flow(SHAPES[0], frozenset(), None, None)
         self.push_limited([("k",), ("k",), ("k", "two")], tenant=None, delay_s=0.0)
+        self.push_pack(3, 0.0, None, None)
 
     @rule(shape=st.sampled_from(SHAPES), gated=st.frozensets(st.sampled_from("abc")),
           unique=st.sampled_from([None, None, "u"]), expires_s=st.sampled_from([None, None, 5.0]))
@@ -121,7 +123,15 @@ class Twins(RuleBasedStateMachine):
         self.push([job(f"n{first + number:03}", gate=about(one, tenant) if one or tenant else None, delay_s=delay_s)
                    for number, one in enumerate(keys)])
 
-    def push(self, jobs: list[NewJob]) -> None:
+    @rule(jobs=st.integers(2, 6), delay_s=st.sampled_from([0.0, 0.0, 3.0]), expires_s=st.sampled_from([None, 5.0]),
+          again=st.none() | st.integers(0, 50))
+    def push_pack(self, jobs: int, delay_s: float, expires_s: float | None, again: int | None) -> None:
+        """Among those that must be let in; `again`: of a head that may be known."""
+        number = len(self.ids) if again is None else again
+        made = pack(number, jobs, delay_s=delay_s, expires_s=expires_s)
+        self.push(NewJobs([made, job(self.name(), gate=about(("k",)))]))
+
+    def push(self, jobs: Sequence[NewJob]) -> None:
         self.both(lambda twin: twin.store.push(jobs)[:2])
         self.ids += [one.id for one in jobs if one.id not in self.ids]
 
@@ -182,6 +192,13 @@ class Twins(RuleBasedStateMachine):
                 if kind is not OutcomeKind.RETRY:  # whose outcome comes once more
                     del twin.running[job_id]
 
+    @rule(first=st.integers(0, 2), count=st.integers(2, 4))
+    def finish_by_runs(self, first: int, count: int) -> None:
+        """Only what runs: each store has runs of its own."""
+        running = [one for one in sorted(self.twins[0].running) if self.twins[0].rig.state(one) is JobState.RUNNING]
+        ended = running[first : first + count]
+        self.both(lambda twin: twin.store.finish(twin.session, runs(map(twin.running.pop, ended))).applied)
+
     @rule(times=st.integers(1, 3), kinds=st.lists(KINDS, min_size=4, max_size=4))
     def work(self, times: int, kinds: list[OutcomeKind]) -> None:
         """As long as all goes well."""
@@ -235,7 +252,7 @@ class Twins(RuleBasedStateMachine):
     def jobs_are_alike(self) -> None:
         self.both(lambda twin: {
             one.id: (one.state, one.attempts, one.losses, one.doubts, one.due_ms, one.expires_ms, one.error,
-                     one.line, one.place)
+                     one.line, one.place, one.body)
             for state in JobState for one in twin.store.jobs(state, None, 1_000)})
         self.both(lambda twin: twin.store.job_states(self.ids))
         self.both(lambda twin: twin.store.counts(["q"]))
