@@ -15,6 +15,7 @@ from callboard.core.storing.hands import parts_of
 from callboard.core.storing.history import add_run
 from callboard.core.storing.news import GATE
 from callboard.core.storing.options import PackOptions, pack_options
+from callboard.core.storing.packs import ref_of
 from callboard.core.storing.placing import Spot
 
 from .entries import JOBS
@@ -107,12 +108,12 @@ class SqlJobs:
                       for pack in (job.pack for job in jobs)])
         self._insert("waits (line, place, pack, till, first)",
                      [(*job.where, job.pack.number, 1, 0) for job in jobs if isinstance(job.where, Spot)])
-        self._insert(f"ends (pack, first, jobs, state, freed, finished_ms, results_until_ms, results, {_RUN})",
+        self._insert(f"ends (pack, first, till, state, freed, finished_ms, results_until_ms, results, {_RUN})",
                      [_end(job, job.where) for job in jobs if isinstance(job.where, End)])
         self._insert(f"lives (pack, place, attempts, losses, doubts, step, flags, due_ms, error, history, {_RUN})",
                      [*_lives(jobs)])
         self._insert("news (id, state)", [(job.pack.id, int(job.state)) for job in jobs if job.is_news])
-        expiries = [Put(EXPIRES, str(job.pack.number), b"", place=job.pack.expires_ms or 0)
+        expiries = [Put(EXPIRES, str(ref_of(job.pack.number)), b"", place=job.pack.expires_ms or 0)
                     for job in jobs if job.expires]
         if notes := [*(put for job in jobs for put in job.notes), *expiries]:
             self._write_notes(notes)

@@ -23,7 +23,7 @@ class AgingPart(Part):
     def set_aging(self, queue: str, aging_s: float | timedelta | None) -> int:
         """Set how many seconds of waiting make up for one step of priority, and rank the ready jobs anew.
 
-        In transactions of 2,000 jobs each: for a moment some are ranked by the old setting, none is left out. Other
+        In transactions of 2,000 runs each: for a moment some are ranked by the old setting, none is left out. Other
         jobs get their rank when they become ready.
 
         Args:
@@ -41,13 +41,13 @@ class AgingPart(Part):
             tx.many("node.know_queue", [(queue,)])
             tx.run("aging.set_aging", aging_ms, queue)
             last = tx.run("operator.last_pack").fetchone()[0]
-        ranked = place = 0
+        ranked = pack = till = 0
         while True:
             with self._act() as tx:
-                rows = tx.run("aging.ready_after", place, last, queue, ALONE + queue, _BATCH_ROWS).fetchall()
-                tx.many("changes.move", [(line, storable(rank(priority, due_ms, tx.aging_s(queue))), pack)
-                                         for pack, line, priority, due_ms in rows])
-            ranked += len(rows)
+                rows = tx.run("aging.ready_after", pack, last, queue, ALONE + queue, _BATCH_ROWS, till).fetchall()
+                tx.many("changes.move", [(line, storable(rank(priority, due_ms, tx.aging_s(queue))), *run)
+                                         for *run, line, priority, due_ms in rows])
+            ranked += sum(row[2] - row[1] for row in rows)
             if len(rows) < _BATCH_ROWS:
                 return ranked
-            place = rows[-1][0]
+            pack, _, till = rows[-1][:3]

@@ -2,25 +2,28 @@
 
 from __future__ import annotations
 
+from itertools import islice, starmap
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
-from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storing.ids import FLOW_NAME, PACK_PLACES
 from callboard.core.storing.lines import ALONE, FLOW, FOR_GATE, FOR_JOBS, SPANS, span_of
+from callboard.core.storing.packs import place_of, ref_of
 
+from .columns import id_in
 from .reads import page_of
 from .tx import Call, Part, Tx
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from callboard.core.records import Front
 
 _FIRST: Final = PageMark(-(1 << 63), 0)
 _LAST: Final = PageMark((1 << 63) - 1, 0)
-_QUEUE, _NAME = 3, 4
+_QUEUE, _NAME = 5, 6
 """Columns of rows that are looked at."""
 
 
@@ -33,8 +36,9 @@ class BoardPart(Part):
         refusals.check_order(state, queue, limit)
         with self._look() as tx:
             if state is JobState.READY:
-                rows = tx.run("board.ready_after", queue, f"{ALONE}{queue}", *(after or _FIRST)[:2], limit)
-                page = [PageMark(*row) for row in rows]
+                rows = tx.run("board.ready_after", queue, f"{ALONE}{queue}", *_behind(after or _FIRST), limit)
+                marks = (mark for row in rows.fetchall() for mark in _marks((*row, ""), after, back=False))
+                page = list(islice(marks, limit))
                 looked_at, more = len(page), len(page) == limit
                 last = page[-1] if page else None
             else:
@@ -49,7 +53,7 @@ class BoardPart(Part):
             flows = [flow for (flow,) in tx.run("board.flows", refusals.PLANS_MAX + 1)]
             if len(flows) <= refusals.PLANS_MAX:
                 rows = tx.run("board.ended_flows", tx.array(flows), int(state)) if flows else ()
-                found = [mark for mark in (PageMark(*row) for row in rows) if after is None or mark < after]
+                found = [mark for mark in starmap(_lone, rows) if after is None or mark < after]
                 return _in_order(tx, found[:limit], found[limit - 1] if len(found) > limit else None, len(flows))
             page, last, looked_at, more = _filtered(tx, state, limit, after, (_NAME, FLOW_NAME))
             return _in_order(tx, page, last if more else None, looked_at)
@@ -68,7 +72,7 @@ class BoardPart(Part):
         reads = list(dict.fromkeys([*calls, *lengths]))
         with self._look(*reads) as tx:
             rows = {call: tx.run(*call).fetchall() for call in reads}
-        return Lines(tuple(tuple(map(Waiter._make, rows[call])) for call in calls),
+        return Lines(tuple(tuple(islice(_waiters(rows[call]), call[-1])) for call in calls),
                      {line: jobs for call in lengths for line, jobs in rows[call]})
 
 
@@ -85,7 +89,8 @@ def _waiting_flows(tx: Tx, limit: int, before: PageMark) -> JobsInOrder:
         (line,) = tx.run("board.next_line", line, till).fetchone()
         if line is None:
             break
-        found += [PageMark(*row) for row in tx.run("board.line_before", line, *before[:2], limit + 1)]
+        pack = -(-before.ref // PACK_PLACES)
+        found += starmap(_lone, tx.run("board.line_before", line, before.place, pack, limit + 1))
     found.sort(reverse=True)
     return _in_order(tx, found[:limit], found[limit - 1] if len(found) > limit else None, len(found))
 
@@ -106,19 +111,19 @@ def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
     """
     page: list[PageMark] = []
     last, looked_at = after, 0
-    column, text = wanted
+    (column, text), back = wanted, state not in SPANS
     while True:
         most = min(refusals.LOOK_AT_ONCE, refusals.LOOK_AT - looked_at)
         if text is None:
             most = min(most, limit - len(page))
         rows = _rows(tx, state, last, most)
         for row in rows:
-            last = PageMark(*row[:3])
             looked_at += 1
             if text in {None, row[column]}:
-                page.append(last)
+                page += islice(_marks(row, after, back=back), limit - len(page))
                 if len(page) == limit:
-                    return page, last, looked_at, True
+                    return page, page[-1], looked_at, True
+            last = PageMark(row[0], ref_of(row[1], row[2] if back else row[3] - 1), row[4])
         if len(rows) < most:
             return page, last, looked_at, False
         if looked_at >= refusals.LOOK_AT:
@@ -126,9 +131,35 @@ def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
 
 
 def _rows(tx: Tx, state: JobState, last: PageMark | None, most: int) -> Sequence[tuple[Any, ...]]:
-    """What its index says next: place, pack, line, queue, and of those that ended the name."""
+    """The runs that its index has next: place, pack, first, till, line, queue, and of those that ended the name."""
     if state not in SPANS:
-        return tx.run("board.over_before", int(state), *(last or _LAST)[:2], most).fetchall()
+        place, ref, _ = last or _LAST
+        return tx.run("board.over_before", int(state), place, *place_of(ref), most).fetchall()
     first, till = SPANS[state]
-    place, pack, line = last if last is not None and last.line >= first else _FIRST._replace(line=first)
-    return tx.run("board.lines_after", line, place, pack, till, most).fetchall()
+    mark = last if last is not None and last.line >= first else _FIRST._replace(line=first)
+    return tx.run("board.lines_after", mark.line, *_behind(mark), till, most).fetchall()
+
+
+def _behind(mark: PageMark) -> tuple[int, int, int]:
+    """Place, pack and till: runs beyond these have jobs behind the mark."""
+    pack, at = place_of(mark.ref)
+    return mark.place, pack, at + 1
+
+
+def _marks(run: tuple[Any, ...], after: PageMark | None, *, back: bool) -> Iterator[PageMark]:
+    """Of a run's jobs, forwards or back; where the page before ended within it, from there on."""
+    place, pack, first, till, line = run[:5]
+    low, high = ref_of(pack, first), ref_of(pack, till)
+    if after is not None and after.place == place and line in {"", after.line} and low <= after.ref < high:
+        low, high = (low, after.ref) if back else (after.ref + 1, high)
+    return (PageMark(place, ref, line) for ref in range(low, high)[:: -1 if back else 1])
+
+
+def _lone(place: int, pack: int) -> PageMark:
+    """Of a pack of one."""
+    return PageMark(place, ref_of(pack))
+
+
+def _waiters(runs: Iterable[tuple[Any, ...]]) -> Iterator[Waiter]:
+    return (Waiter(id_in(pack_id, jobs, at), *alike) for pack_id, jobs, first, till, *alike in runs
+            for at in range(first, till))

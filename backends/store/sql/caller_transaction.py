@@ -20,7 +20,7 @@ class Seen(NamedTuple):
 
     Attributes:
         queues: rows of `producer.queues_of`, one of each of its queues.
-        ids: those of its jobs that the store has already.
+        ids: those of its jobs, and the heads of its packs, that the store has already.
         free: those that were purged, which the caller's snapshot may still show.
         holders: by unique key, the job that holds it.
     """

@@ -5,50 +5,110 @@ Where a server is asked, the choice comes with what opens the transaction, and t
 
 from __future__ import annotations
 
-from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from .changes import free_keys
 from .columns import frees_at_start
+from .cuts import do_at, grids
 from .expiries import drop_expiries
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Sequence
 
     from callboard.core.running.prefetch import Handful
 
     from .columns import TakenColumns
+    from .cuts import Key
+    from .fronts import Fronts
     from .tx import Call, Tx
 
-Chosen = tuple[int, int, str | None, str, bytes, int, int, int]
-"""pack, the bytes of its body, its unique key, and with one its id and options; whether it expires, and has a gate; the
-number of its hand, where a dialect draws that with the choice."""
-_chosen_bytes: Final = itemgetter(1)
+Chosen = tuple[int, int, int, int, int, str | None, str, bytes, int, int]
+"""A run: pack, first, till; the pack's jobs, the bytes of each, its unique key, and with one its id and options;
+whether it expires, and has a gate."""
+_ANY_BYTES: Final = 1 << 62
+_LONG_ROWS: Final = 32
+"""Among so many first runs of a line, one of several jobs is waited for."""
+
+
+class Wish(NamedTuple):
+    """So many jobs of a line, for which so many rows are locked first."""
+
+    line: str
+    jobs: int
+    rows: int
+
+    def choose(self, rows: int, alive_ms: int = 0) -> Call:
+        """Choose the first runs; what expires at alive_ms or before is left out."""
+        return "leader.choose", self.line, rows, alive_ms
+
+    @property
+    def long_runs(self) -> Call:
+        """Look which runs of several jobs it should choose; before it does."""
+        return "leader.long_runs", self.line, min(self.rows, _LONG_ROWS)
 
 
 class Choice:
-    """The first jobs of a line, which nobody else gets meanwhile: chosen once for all orders of a plan."""
+    """The first jobs of a line, which nobody else gets meanwhile: chosen once for all orders of a plan.
 
-    def __init__(self, tx: Tx, call: Call) -> None:
-        """Nothing is chosen yet; call: see `choose`."""
+    Attributes:
+        ran_dry: an order got fewer than it might have.
+    """
+
+    def __init__(self, tx: Tx, fronts: Fronts, wish: Wish, alive_ms: int) -> None:
+        """Nothing is chosen yet."""
         self._tx = tx
-        self._call = call
+        self._fronts = fronts
+        self._wish = wish
+        self._alive_ms = alive_ms
         self._rows: list[Chosen] | None = None
+        self.ran_dry = False
 
-    def first(self, count: int, handful: Handful | None = None) -> list[Chosen]:
-        """The next of them, as long as they fit into the handful."""
-        if self._rows is None:
-            self._rows = self._tx.run(*self._call).fetchall()
-        found = self._rows[:count]
+    def passed(self) -> Key | None:
+        """The first run of several jobs that was left out, for another act has locked it."""
+        long = self._tx.run(*self._wish.long_runs).fetchall()
+        chosen = {(row[0], row[2]) for row in self._chosen()} if long else set[tuple[int, int]]()
+        return next(((pack, till) for pack, till in long if (pack, till) not in chosen), None)
+
+    def take(self, count: int, handful: Handful | None = None) -> list[Chosen]:
+        """The next of them leave their line, as long as they fit into the handful."""
+        rows, whole = self._chosen(), 0
+        front: list[Chosen] = []
+        left_bytes = _ANY_BYTES if handful is None else handful.left_bytes
+        for row in rows:
+            if count <= 0 or left_bytes <= 0:
+                break
+            jobs = row[2] - row[1]
+            fit = jobs if jobs <= 1 else min(count, fitting(jobs, row[4], left_bytes))
+            count, left_bytes = count - fit, left_bytes - fit * row[4]
+            if fit < jobs:
+                front.append((row[0], row[1], row[1] + fit, *row[3:]))
+                rows[whole] = (row[0], row[1] + fit, *row[2:])
+                self._tx.do("cuts.trim_waits", row[0], row[2], row[1] + fit)
+                break
+            whole += 1
         if handful is not None:
-            found = handful.first(found, _chosen_bytes)
-        self._rows = self._rows[len(found) :]
-        return found
+            handful.left_bytes = left_bytes
+        self.ran_dry |= count > 0 and left_bytes > 0
+        self._rows = rows[whole:]
+        leave(self._tx, rows[:whole])
+        return rows[:whole] + front
+
+    def _chosen(self) -> list[Chosen]:
+        if self._rows is None:
+            self._rows = self._fronts.read(
+                *self._wish, lambda rows: self._tx.run(*self._wish.choose(rows, self._alive_ms)).fetchall())
+        return self._rows
 
 
-def choose(line: str, at_most: int, alive_ms: int = 0) -> Call:
-    """Choose the first jobs of a line; what expires at alive_ms or before is left out."""
-    return "leader.choose", line, at_most, alive_ms
+def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
+    """How many jobs of a run go into a handful: the one that exceeds it is the last."""
+    return jobs if each_bytes <= 0 else min(jobs, -(-left_bytes // each_bytes))
+
+
+def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
+    """Whole runs leave their line."""
+    do_at(tx, "cuts.leave_waits", [(run[0], run[2]) for run in runs])
+    drop_expiries(tx, [(run[0], run[2]) for run in runs if run[8]])
 
 
 class Hands(NamedTuple):
@@ -63,30 +123,12 @@ class Hands(NamedTuple):
     alone: int
 
 
-def may_be_plain(job: Chosen) -> bool:
+def may_be_plain(run: Chosen) -> bool:
     """Whether its hand is, unless `lives` has a row of it when the hand is written."""
-    return job[2] is None and not job[6]
+    return run[5] is None and not run[9]
 
 
-def claim(
-    tx: Tx, hold: Callable[[Tx, Hands, Sequence[Chosen]], None], hands: Hands, chosen: Sequence[Chosen]
-) -> list[TakenColumns]:
-    """Move chosen jobs from their line into hands.
-
-    Args:
-        tx: in which they were chosen.
-        hold: writes a hand for each, numbered in their order, in the dialect's way.
-        hands: whose.
-        chosen: at least one.
-
-    Returns:
-        What a node needs of those that run at once: the list is filled when the transaction is committed.
-    """
-    packs = tx.array([job[0] for job in chosen])
-    tx.do("changes.leave_waits", packs)
-    hold(tx, hands, chosen)
-    drop_expiries(tx, [job[0] for job in chosen if job[5]])
-    if hands.taken_ms is None:
-        return []
-    free_keys(tx, [(job[2], job[3]) for job in chosen if job[2] is not None and frees_at_start(job[4])])
-    return tx.ask("leader.given", packs)
+def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
+    """Runs whose hands are written run at once; what a node needs of them, once the transaction is committed."""
+    free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
+    return [tx.ask(*call) for call in grids(tx, "leader.given", [(run[0], run[2]) for run in chosen])]

@@ -12,6 +12,7 @@ from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.values import NUMBER_MAX
 from callboard.core.records import PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
 from callboard.core.storing.hands import HAND_PLACES
+from callboard.core.storing.ids import PACK_PLACES, id_at
 from callboard.core.storing.options import PackOptions, unpack_options
 
 if TYPE_CHECKING:
@@ -22,11 +23,19 @@ _STORED_MAX: Final = 1 << 62
 _STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
 _UNREADABLE: Final = PackOptions(at_most_once=True)
 
-TakenColumns = tuple[int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int]
-"""pack, id, name, queue, body, options, pushed_ms, unique_key, attempts, losses, doubts, step, due_ms, error, epoch,
-hand."""
+TakenColumns = tuple[
+    int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int, int, int, int]
+"""A run of a hand: pack, id, name, queue, the body of a pack of one, options, pushed_ms, unique_key, attempts, losses,
+doubts, step, due_ms, error, the pack's jobs, epoch, hand, first, till."""
 OPTIONS: Final = 5
+JOBS: Final = 14
+HAND: Final = 16
 """Where they are in these."""
+
+
+def id_in(pack_id: str, jobs: int, place: int) -> str:
+    """The id of a job of a pack that has so many."""
+    return id_at(pack_id, place) if jobs > 1 else pack_id
 
 
 def options_in(column: bytes) -> PackOptions:
@@ -40,20 +49,26 @@ def storable(number: int) -> int:
 
 
 def taken(row: TakenColumns) -> TakenJob:
-    """A job for its node."""
-    (pack, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, epoch,
-     hand) = row
+    """The first job of a run, for its node."""
+    (pack, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, jobs,
+     epoch, hand, at, _) = row
     options, step = options_in(packed), _STEPS[step_number]
     return TakenJob(
-        pack, job_id, Token(epoch, hand * HAND_PLACES), name, queue, body, attempt_number(attempts, step), losses, step,
-        options.max_attempts, options.timeout_s, options.backoff, error, options.has_failed_hook, pushed_ms, doubts,
-        options.at_most_once, options.result_ttl_ms > 0, due_ms, options.sealed_name or name,
+        pack * PACK_PLACES + at, id_at(job_id, at) if jobs > 1 else job_id, Token(epoch, hand * HAND_PLACES + at), name,
+        queue, body, attempt_number(attempts, step), losses, step, options.max_attempts, options.timeout_s,
+        options.backoff, error, options.has_failed_hook, pushed_ms, doubts, options.at_most_once,
+        options.result_ttl_ms > 0, due_ms, options.sealed_name or name,
     )
+
+
+def piece_of(row: TakenColumns, first: int, till: int) -> TakenColumns:
+    """Some of a run's places."""
+    return (*row[:-2], first, till)
 
 
 def as_given(rows: Iterable[TakenColumns]) -> list[TakenColumns]:
     """In the order of their tokens."""
-    return sorted(rows, key=itemgetter(-2, -1))
+    return sorted(rows, key=itemgetter(-4, -3, -2))
 
 
 def frees_at_start(options: bytes) -> bool:

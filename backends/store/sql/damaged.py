@@ -6,15 +6,17 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Hand, Held, Outcome, OutcomeKind, TakenJobs
+from callboard.core.storing.ids import split_id
 from callboard.core.storing.options import pack_options, unpack_options
+from callboard.core.storing.packs import split_pieces
 
-from .columns import OPTIONS, taken
-from .tx import Part
+from .columns import JOBS, OPTIONS, piece_of, taken
+from .tx import Part, Tx
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Mapping, Sequence
 
-    from callboard.core.records import FinishReceipt, SessionId, TakenJob
+    from callboard.core.records import FinishReceipt, SessionId
 
     from .columns import TakenColumns
 
@@ -36,9 +38,20 @@ def readable(data: bytes) -> str:
         return Damaged(data.decode("utf-8", "backslashreplace"))
 
 
-def _is_damaged(row: TakenColumns) -> bool:
-    """Whether the job's id, name or options could not be read."""
-    return type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None
+def ask_bodies(tx: Tx, packs: Collection[int]) -> list[tuple[int, bytes]]:
+    """Those of packs of many, each once however many hands it has; known after the commit."""
+    return tx.ask("finding.bodies", tx.array(list(packs))) if packs else []
+
+
+def _hand(row: TakenColumns, shared: Mapping[int, bytes]) -> Hand | None:
+    """The run for its node; None: its ids, name, options or bodies can't be read."""
+    if type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None:
+        return None
+    job = taken(row)
+    if row[JOBS] == 1:
+        return Hand(job, (job.body,))
+    bodies = split_pieces(shared.get(row[0], b""), row[JOBS], *row[-2:])
+    return None if bodies is None or split_id(job.id) is None else Hand(job._replace(body=bodies[0]), bodies)
 
 
 _CAUSE: Final = "another program wrote it, or the disk is failing"
@@ -50,18 +63,19 @@ class DamagedPart(Part):
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
         raise NotImplementedError
 
-    def _sound(self, session: SessionId, rows: Sequence[TakenColumns]) -> TakenJobs:
+    def _sound(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
         """The jobs without damaged ones, which go to the failed list: there each has an id that can be named."""
-        damaged = [(taken(row), row[OPTIONS]) for row in rows if _is_damaged(row)]
-        if not damaged:
-            return TakenJobs(Hand.of(taken(row)) for row in rows)
-        with self._act() as tx:
-            for job, options in damaged:
-                tx.run("damaged.free_keys", job.ref)
-                tx.run("damaged.mend", str(job.id), str(job.name), _without_hook(options), job.ref)
-        self.finish(session, [Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=_error(job))
-                              for job, _ in damaged])
-        return TakenJobs(Hand.of(taken(row)) for row in rows if not _is_damaged(row))
+        hands = [_hand(row, shared) for row in rows]
+        damaged = [row for row, hand in zip(rows, hands, strict=True) if hand is None]
+        if damaged:
+            with self._act() as tx:
+                for row in damaged:
+                    tx.run("damaged.free_keys", row[0])
+                    tx.run("damaged.mend", str(row[1]), str(row[2]), _without_hook(row[OPTIONS]), row[0])
+            jobs = [(taken(piece_of(row, at, at + 1)), _error(row)) for row in damaged for at in range(*row[-2:])]
+            self.finish(session, [Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=error)
+                                  for job, error in jobs])
+        return TakenJobs([hand for hand in hands if hand is not None])
 
 
 def _without_hook(packed: bytes) -> bytes:
@@ -70,8 +84,9 @@ def _without_hook(packed: bytes) -> bytes:
     return packed if options is None else pack_options(options._replace(has_failed_hook=False))
 
 
-def _error(job: TakenJob) -> bytes:
-    found = [f"its {what} in the store is not UTF-8 ({text})" for what, text in (("id", job.id), ("name", job.name))
+def _error(row: TakenColumns) -> bytes:
+    found = [f"its {what} in the store is not UTF-8 ({text})" for what, text in (("id", row[1]), ("name", row[2]))
              if type(text) is Damaged]
-    what = found[0] if found else "its options in the store can't be read"
+    part = "options" if unpack_options(row[OPTIONS]) is None else "pack's id or arguments"
+    what = found[0] if found else f"its {part} in the store can't be read"
     return encode_error(ErrorRecord("DamagedRow", f"{what}: {_CAUSE}"))

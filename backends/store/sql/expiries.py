@@ -1,8 +1,10 @@
-"""The notes that say when jobs expire. A pack has one exactly while its job waits and can expire."""
+"""The notes that say when jobs expire. A run has one exactly while it waits and can expire."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
+
+from callboard.core.storing.packs import ref_of
 
 from .columns import new_version
 
@@ -12,16 +14,17 @@ if TYPE_CHECKING:
     from .tx import Tx
 
 EXPIRES: Final = "expires"
-"""Their kind; the id is the pack's number, the place the instant."""
+"""Their kind; the id is the ref of the run's last job, the place the instant."""
 
 
-def put_expiries(tx: Tx, packs: Sequence[tuple[int, int]]) -> None:
-    """These packs wait from now on, each until an instant."""
-    if packs:
+def put_expiries(tx: Tx, runs: Sequence[tuple[int, int, int]]) -> None:
+    """These runs wait from now on: pack, till, and until which instant."""
+    if runs:
         version = new_version()
-        tx.many("notes.put", [(EXPIRES, str(pack), version, "", at_ms, b"") for pack, at_ms in packs])
+        tx.many("notes.put", [(EXPIRES, str(ref_of(pack, till - 1)), version, "", at_ms, b"")
+                              for pack, till, at_ms in runs])
 
 
-def drop_expiries(tx: Tx, packs: Sequence[int]) -> None:
+def drop_expiries(tx: Tx, runs: Sequence[tuple[int, int]]) -> None:
     """These wait no more."""
-    tx.do_for("notes.drop", [str(pack) for pack in packs], EXPIRES)
+    tx.do_for("notes.drop", [str(ref_of(pack, till - 1)) for pack, till in runs], EXPIRES)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.records import JobState, Step
 from callboard.core.storing.hands import token_of
+from callboard.core.storing.ids import PACK_PLACES, id_at, split_id
 from callboard.core.storing.lines import state_in
+from callboard.core.storing.packs import ref_of
 
 from .columns import options_in
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.core.records import Token
     from callboard.core.storing.options import PackOptions
 
@@ -37,6 +41,9 @@ class JobRow(NamedTuple):
     """What decides about a job, without its body: the part `job` of the statements.
 
     Attributes:
+        jobs: of its pack.
+        at: its place there.
+        first, till: the run that it is in; None: it is nowhere.
         aging_ms: its queue's setting.
         stored: its state, unless it stands in a line.
         lived: it has a row in `lives`; where not, the columns from there on are as if it had.
@@ -45,6 +52,10 @@ class JobRow(NamedTuple):
 
     pack: int
     id: str
+    jobs: int
+    at: int
+    first: int | None
+    till: int | None
     name: str
     queue: str
     priority: int
@@ -79,6 +90,16 @@ class JobRow(NamedTuple):
     started_ms: int | None
 
     @property
+    def ref(self) -> int:
+        """Its number."""
+        return ref_of(self.pack, self.at)
+
+    @property
+    def run(self) -> tuple[int, int]:
+        """First and till; one that is nowhere is by itself."""
+        return (self.at, self.at + 1) if self.first is None or self.till is None else (self.first, self.till)
+
+    @property
     def state(self) -> JobState:
         """Where it is."""
         return state_of(self.line, self.stored)
@@ -93,7 +114,7 @@ class JobRow(NamedTuple):
         """The last token."""
         if self.epoch is None or self.hand is None:
             return None
-        return token_of(self.epoch, self.hand, self.hand_place or 0)
+        return token_of(self.epoch, self.hand, (self.hand_place or 0) + self.at)
 
     @property
     def expires_ms(self) -> int | None:
@@ -115,9 +136,24 @@ class JobRow(NamedTuple):
         """Those of them that `ends` keeps, too."""
         return self[_LAST_RUN:]
 
+    def each(self, most: int = PACK_PLACES) -> list[JobRow]:
+        """The first jobs of its run, which are all alike."""
+        first, till = self.run
+        if till - first == 1:
+            return [self][:most]
+        head = split_id(self.id)
+        return [self._replace(at=at, id=self.id if head is None else id_at(head[0], at))
+                for at in range(first, min(till, first + most))]
+
     def expired(self, now_ms: int) -> bool:
         """Whether it must not be assigned any more."""
         return self.expiring_ms is not None and self.expiring_ms <= now_ms
+
+
+def job_row(columns: Sequence[Any]) -> JobRow:
+    """Of the part `job`, which has the id of the pack."""
+    row = JobRow._make(columns)
+    return row._replace(id=id_at(row.id, row.at)) if row.jobs and row.jobs > 1 else row
 
 
 WIDTH: Final = len(JobRow._fields)

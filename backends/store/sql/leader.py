@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.store import refusals
 from callboard.core.leading.backlog import READ_MAX, Backlog
@@ -21,19 +21,40 @@ from callboard.core.records import (
     Survey,
 )
 from callboard.core.storing.lines import LATER, SHELF, span_of
+from callboard.core.storing.packs import place_of, ref_of
 from callboard.core.storing.placing import Placed, ready_spot
 
 from .again import again
-from .columns import storable, unpack_queues
+from .columns import id_in, storable, unpack_queues
+from .cuts import Cuts, Locked, Table, grids
 from .dialect import Fence
+from .expiries import put_expiries
 from .release import expire, has_expired, release, release_reads
 from .tx import DELAYED, READY, Part, Tx
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
     from callboard.core.records import TermClaim
 
+    from .fronts import Fronts
     from .store_row import StoreRow
     from .tx import Call
+
+
+class Due(NamedTuple):
+    """A run of delayed jobs: the part `due`."""
+
+    pack: int
+    first: int
+    till: int
+    queue: str
+    priority: int
+    due_ms: int
+    losses: int
+    aging_ms: int | None
+    line: str
+    expires_ms: int | None
 
 
 class LeaderPart(Part):
@@ -50,18 +71,19 @@ class LeaderPart(Part):
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
         """All sessions are read at once, which costs little more than to find those that changed."""
         del known
-        with self._look(("leader.ready", ready_limit), ("leader.isolated",), *VIEWS) as tx:
+        with self._look(("leader.ready",), ("leader.isolated",), *VIEWS) as tx:
             tx.fenced(epoch)
-            ready = {queue: k for queue, k in tx.run("leader.ready", ready_limit) if k}
-            isolated = tuple(IsolatedJob(*row) for row in tx.run("leader.isolated"))
+            ready = {queue: min(max(k, 1), ready_limit) for queue, k in tx.run("leader.ready") if ready_limit}
+            isolated = tuple(IsolatedJob(ref_of(pack, at), id_in(pack_id, jobs, at), queue)
+                             for pack, at, pack_id, jobs, queue in tx.run("leader.isolated"))
             return Survey(session_views(tx), ready, isolated)
 
     def look(self, epoch: Epoch) -> Look:
         shelf: Call = "board.next_line", *span_of(SHELF)
         comes: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
-        with self._look(("leader.ready", 1), ("leader.isolated",), *comes, shelf, ("leader.entries",), *VIEWS) as tx:
+        with self._look(("leader.ready",), ("leader.isolated",), *comes, shelf, ("leader.entries",), *VIEWS) as tx:
             tx.fenced(epoch)
-            ready = any(k for _, k in tx.run("leader.ready", 1)) or bool(tx.run("leader.isolated").fetchall())
+            ready = bool(tx.run("leader.ready").fetchall() or tx.run("leader.isolated").fetchall())
             found = [tx.run(*call).fetchone()[0] for call in comes]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
             return Look(
@@ -72,6 +94,9 @@ class LeaderPart(Part):
 
     _backlog: Backlog | None = None
     """Where more jobs are due than one act moves."""
+    _begun: Sequence[int] = ()
+    """Runs that had their turn in it, and have jobs left."""
+    _fronts: Fronts
 
     @again
     def promote_due(self, epoch: Epoch, limit: int) -> Promoted:
@@ -86,27 +111,37 @@ class LeaderPart(Part):
             left = tx.ask("leader.next_due") if due or expired else first
         (next_ms,) = left[0]
         next_s = None if next_ms is None else max(0.0, (next_ms - tx.now_ms) / 1000)
-        return Promoted(len(due), next_s, expired)
+        return Promoted(sum(jobs for _, jobs in due), next_s, expired)
 
-    def _due(self, tx: Tx, limit: int) -> list[tuple[Any, ...]]:
-        """The part `due` of the jobs that are moved: the earliest, unless other queues wait behind them."""
-        first = tx.run("leader.due", tx.now_ms, limit).fetchall()
-        if len(first) < limit:
-            self._backlog = None
-            return first
+    def _due(self, tx: Tx, limit: int) -> list[tuple[Due, int]]:
+        """The runs that are moved, and how many jobs of each: the earliest, unless other queues wait behind them."""
+        first = [*map(Due._make, self._fronts.read(
+            LATER, limit, self._fronts.rows_for(LATER, limit),
+            lambda rows: tx.run("leader.due", tx.now_ms, rows).fetchall()))]
+        earliest = _shares(first, limit, {})
+        counts: Counter[str] = Counter()
+        for run, jobs in earliest:
+            counts[run.queue] += jobs
+        if counts.total() < limit:
+            self._backlog, self._begun = None, ()
+            return earliest
         if self._backlog is None:
             self._backlog = Backlog(tx.now_ms)
-        counts = Counter(queue for _, queue, *_ in first)
-        others = self._backlog.turns(limit // 2, {queue for queue, jobs in counts.items() if 4 * jobs >= limit})
-        if not others:
-            return first
-        due = {row[0]: row for row in tx.run("leader.due_among", tx.array(others))
-               if row[-1] == LATER and row[3] <= tx.now_ms}
-        return list((due | {row[0]: row for row in first}).values())[:limit]
+        half, served = limit // 2, {queue for queue, jobs in counts.items() if 4 * jobs >= limit}
+        refs = {*self._begun, *self._backlog.turns(max(0, half - len(self._begun)), served)}
+        calls = grids(tx, "leader.due_among", [(pack, at + 1) for pack, at in map(place_of, refs)])
+        tx.ahead(*calls)
+        others = [run for call in calls for run in map(Due._make, tx.run(*call))
+                  if run.line == LATER and run.due_ms <= tx.now_ms]
+        each = max(1, half // max(1, len(others)))
+        moved = _shares(first, limit, {run: min(each, run.till - run.first) for run in others[:limit]})
+        self._begun = [ref_of(run.pack, run.till - 1) for run, jobs in moved
+                       if jobs < run.till - run.first and run.queue not in served]
+        return moved
 
     def _read_ahead(self, backlog: Backlog) -> None:
-        newer = "leader.due_after", *backlog.newest, READ_MAX
-        older = "leader.due_before", *backlog.oldest, READ_MAX
+        newer = "leader.due_after", *_spot(*backlog.newest), READ_MAX
+        older = "leader.due_before", *_spot(*backlog.oldest), READ_MAX
         with self._look(newer, older) as tx:
             backlog.saw_newer(tx.run(*newer), tx.now_ms)
             backlog.saw_older(tx.run(*older).fetchall())
@@ -121,16 +156,47 @@ VIEWS: Final = (("leader.pools",), ("leader.held",), ("leader.sessions",))
 """What `session_views` reads."""
 
 
-def _promote(tx: Tx, due: list[tuple[Any, ...]]) -> None:
-    """Move jobs that are due to their places among the ready ones."""
-    moves: list[tuple[str, int, int]] = []
-    for pack, queue, priority, due_ms, losses, aging_ms, _ in due:
+def _spot(due_ms: int, ref: int) -> tuple[int, int, int]:
+    """Where a run stands in the index of lines, by its last job."""
+    pack, at = place_of(ref)
+    return due_ms, pack, at + 1
+
+
+def _shares(runs: Iterable[Due], limit: int, given: Mapping[Due, int]) -> list[tuple[Due, int]]:
+    """What is `given` of some runs, and the first jobs of these up to the limit."""
+    shares = {run[:3]: (run, jobs) for run, jobs in given.items()}
+    left = limit - sum(given.values())
+    for run in runs:
+        if left <= 0:
+            break
+        had = shares.get(run[:3], (run, 0))[1]
+        more = min(left, run.till - run.first - had)
+        shares[run[:3]] = run, had + more
+        left -= more
+    return list(shares.values())
+
+
+def _promote(tx: Tx, due: Sequence[tuple[Due, int]]) -> None:
+    """Move the first jobs of runs that are due to their places among the ready ones."""
+    moves: list[tuple[str, int, int, int, int]] = []
+    fronts: list[tuple[str, int, int, int, int]] = []
+    expiring: list[tuple[int, int, int]] = []
+    cuts = Cuts(tx)
+    for (pack, first, till, queue, priority, due_ms, losses, aging_ms, _, expires_ms), jobs in due:
         line, place = ready_spot(Placed(queue, priority, 0, due_ms, losses), tx.know_aging(queue, aging_ms))
-        moves.append((line, storable(place), pack))
-        tx.count(queue, DELAYED, -1)
-        tx.count(queue, READY, 1)
+        if jobs == till - first:
+            moves.append((line, storable(place), pack, first, till))
+        else:
+            cuts.take(Locked(Table.WAITS, pack, first, till, expires_ms), (first, first + jobs))
+            fronts.append((line, storable(place), pack, first, first + jobs))
+            expiring += [] if expires_ms is None else [(pack, first + jobs, expires_ms)]
+        tx.count(queue, DELAYED, -jobs)
+        tx.count(queue, READY, jobs)
         tx.became_ready(queue)
     tx.many("changes.move", moves)
+    cuts.flush()
+    tx.many("changes.wait", fronts)
+    put_expiries(tx, expiring)
 
 
 def _next_epoch(row: StoreRow, claim: TermClaim) -> int:

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from itertools import groupby
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from callboard.core.records import NewPack
+from callboard.core.storing.ids import HEAD
 from callboard.core.storing.lines import state_in
 from callboard.core.storing.options import options_of, pack_options, shared_of
+from callboard.core.storing.packs import join_pieces
 from callboard.core.storing.placing import pushed_due_ms, pushed_spot, waits_for_others
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.records import JobState, NewJob
     from callboard.core.storing.placing import Spot
 
-OWN: Final = 3
+OWN: Final = 4
 """Columns in which the rows of a group differ: the last of `producer.insert`."""
+Own = tuple[str, str | None, bytes, int]
 
 
 class Common(NamedTuple):
@@ -37,12 +41,12 @@ class Alike(NamedTuple):
 
     Attributes:
         spot: where they will wait.
-        own: of each its id, unique key and body.
+        own: of each its id, unique key, bodies, and how many jobs it has.
     """
 
     spot: Spot
     common: Common
-    own: Sequence[tuple[str, str | None, bytes]]
+    own: Sequence[Own]
 
     @property
     def queue(self) -> str:
@@ -55,20 +59,36 @@ class Alike(NamedTuple):
         return state_in(self.spot.line)
 
 
-def rows_of(jobs: Sequence[NewJob], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
+def pack_id(pack: NewPack) -> str:
+    """As it is stored."""
+    return pack.job.id[:-4] + HEAD
+
+
+def rows_of(parts: Sequence[NewJob | NewPack], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
     """The jobs as rows, in their order; aging_s: by queue."""
+    if len(parts) == 1 and not isinstance(lone := parts[0], NewPack):
+        return [_group(lone, [(lone.id, lone.unique, lone.body, 1)], now_ms, aging_s)]
     groups: list[Alike] = []
-    for _, alike in groupby(jobs, shared_of):
-        some = list(alike)
-        # Where a job with a gate stands depends on its id, too.
-        parts = [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
-        groups += [_group(part, now_ms, aging_s[part[0].queue]) for part in parts]
+    for kind, following in groupby(parts, type):
+        some: list[Any] = list(following)
+        if kind is NewPack:
+            groups += [_group(pack.job, [(pack_id(pack), None, join_pieces(pack.bodies), len(pack.bodies))], now_ms,
+                              aging_s) for pack in some]
+        else:
+            groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms, aging_s)
+                       for jobs in _alike(some)]
     return groups
 
 
-def _group(jobs: Sequence[NewJob], now_ms: int, aging_s: float) -> Alike:
-    first = jobs[0]
+def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
+    for _, alike in groupby(jobs, shared_of):
+        some = list(alike)
+        # Where a job with a gate stands depends on its id, too.
+        yield from [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
+
+
+def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: Mapping[str, float]) -> Alike:
     expires_ms = None if first.expires_s is None else now_ms + round(first.expires_s * 1000)
     common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
                     first.gate, pack_options(options_of(first)))
-    return Alike(pushed_spot(first, now_ms, aging_s), common, [(job.id, job.unique, job.body) for job in jobs])
+    return Alike(pushed_spot(first, now_ms, aging_s[first.queue]), common, own)

@@ -26,7 +26,8 @@ from callboard.core.storing.placing import Spot
 from .again import again
 from .changes import Changes
 from .columns import new_version
-from .finding import ANYWHERE, Table, by_id
+from .cuts import Table
+from .finding import ANYWHERE, by_id
 from .jobrow import NOTED
 from .operator import key_holder
 from .producer import push_in
@@ -126,7 +127,7 @@ def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]
     """Those that the changes name. Where they only ask whether jobs run, no others need be locked."""
     ids = named_jobs(changes)
     tables = ANYWHERE if any(change.moves for change in changes) else (Table.HANDS,)
-    return by_id(array(ids), *tables) if ids else None
+    return by_id(array, ids, *tables) if ids else None
 
 
 def _facts(

@@ -9,18 +9,20 @@ from callboard.core.lifecycle import LIVE, Event
 from callboard.core.notes.slots import DRAINING
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
 from callboard.core.storing.lines import SPANS
+from callboard.core.storing.packs import ref_of
 
 from .again import again
 from .changes import Changes
 from .columns import new_version
+from .cuts import Table
 from .dialect import Fence
-from .finding import LIVING, Table, by_id, by_pack
+from .finding import LIVING, by_id, by_ref
 from .producer import take_key
 from .spans import ready_spans
 from .tx import Part, Tx
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from callboard.core.ports.operators import Told
     from callboard.core.records import QueueLimits, Token
@@ -28,14 +30,15 @@ if TYPE_CHECKING:
     from .jobrow import JobRow
 
 T = TypeVar("T")
+_Run = tuple[int, int, int]
+"""pack, first, till."""
 
 BATCH_ROWS: Final = 2_000
 """Rows of one transaction where an order concerns any number: others get their turn in between."""
 _LOOK_AT: Final = 10_000
 """Rows that one statement reads where no index has them by queue: of all queues' it would take too long."""
-_BEFORE_ALL: Final = (-(1 << 63), 0)
+_BEFORE_ALL: Final = (-(1 << 63), 0, 0)
 _PURGED: Final = LIVE - {JobState.RUNNING}
-_FAILED: Final = frozenset({JobState.FAILED})
 _ANY_TERM: Final = -1
 """Each term of an adopted cluster is newer."""
 
@@ -46,7 +49,7 @@ class OperatorPart(Part):
     @again
     def retry_failed(self, job_id: str, token: Token | None) -> None:
         with self._act() as tx:
-            rows = by_id(tx.array([job_id]), Table.ENDS).rows(tx)
+            rows = by_id(tx.array, [job_id], Table.ENDS).rows(tx)
             if not rows or (row := rows[0]).state is not JobState.FAILED:
                 raise refusals.not_failed(job_id)
             if token is not None and row.token != token:
@@ -59,7 +62,7 @@ class OperatorPart(Part):
     @again
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
         with self._act() as tx:
-            rows = by_id(tx.array(sorted(jobs)), Table.ENDS).rows(tx)
+            rows = by_id(tx.array, jobs, Table.ENDS).rows(tx)
             free = [row for row in rows if row.state is JobState.FAILED and jobs[row.id] in {None, row.token}
                     and key_holder(tx, row) is None]
             done = _change(tx, free, Event.OPERATOR_RETRY)
@@ -78,7 +81,7 @@ class OperatorPart(Part):
     @again
     def _retry(self, found: list[int]) -> Retried:
         with self._act() as tx:
-            rows = [row for row in by_pack(tx.array(found), Table.ENDS).rows(tx) if row.state is JobState.FAILED]
+            rows = [row for row in by_ref(tx.array(found), Table.ENDS).rows(tx) if row.state is JobState.FAILED]
             free = [row for row in rows if key_holder(tx, row) is None]
             return Retried(_change(tx, free, Event.OPERATOR_RETRY), len(rows) - len(free))
 
@@ -88,8 +91,7 @@ class OperatorPart(Part):
     ) -> int:
         """In transactions of 2,000 jobs each."""
         if job_ids is None:
-            return sum(self._move(found, (Table.ENDS,), _FAILED, Event.FORGET)
-                       for found in self._failed(queue, until_ms, told))
+            return sum(self._forget_found(found) for found in self._failed(queue, until_ms, told))
         unique_ids = sorted(set(job_ids))
         return sum(self._forget(part, queue) for part in _slices(unique_ids, told))
 
@@ -102,21 +104,22 @@ class OperatorPart(Part):
             call = "operator.failed_after", *place, _LOOK_AT
             with self._look(call) as tx:
                 rows = tx.run(*call).fetchall()
-            yield from _slices([pack for at_ms, pack, of in rows if queue in {None, of} and at_ms <= last_ms], told)
+            yield from _slices([ref_of(pack, till - 1) for at_ms, pack, till, of in rows
+                                if queue in {None, of} and at_ms <= last_ms], told)
             if len(rows) < _LOOK_AT or rows[-1][0] > last_ms:
                 return
-            place = rows[-1][:2]
+            place = rows[-1][:3]
 
     @again
     def _forget(self, job_ids: Sequence[str], queue: str | None) -> int:
         with self._act() as tx:
-            rows = [row for row in by_id(tx.array(job_ids), Table.ENDS).rows(tx)
+            rows = [row for row in by_id(tx.array, job_ids, Table.ENDS).rows(tx)
                     if row.state is JobState.FAILED and queue in {None, row.queue}]
             return _change(tx, rows, Event.FORGET)
 
     @again
     def cancel(self, job_id: str) -> CancelResult:
-        finding = by_id(self._dialect.array([job_id]), *LIVING)
+        finding = by_id(self._dialect.array, [job_id], *LIVING)
         with self._act(*finding.calls) as tx:
             rows = finding.rows(tx)
             if not rows or (row := rows[0]).state is JobState.FORGOTTEN:
@@ -132,26 +135,51 @@ class OperatorPart(Part):
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: Told | None = None) -> int:
-        """In transactions of 2,000 jobs each. A job that was seen goes wherever it is by then, unless it runs."""
+        """In transactions of 2,000 runs each. A job that was seen goes wherever it is by then, unless it runs."""
         with self._look() as tx:
             (last,) = tx.run("operator.last_pack").fetchone()
-        return sum(self._move(part, LIVING, _PURGED, Event.PURGE) for found in self._unbegun(queue)
-                   for part in _slices([pack for pack in found if pack <= last], told))
+        purged = 0
+        for found in self._unbegun(queue):
+            for part in _slices([run for run in found if run[0] <= last], told, _jobs_in):
+                left = part
+                while left:
+                    jobs, left = self._purge(left)
+                    purged += jobs
+        return purged
 
-    def _unbegun(self, queue: str) -> Iterator[list[int]]:
-        """The queue's packs, state by state as jobs pass them: so what moves on meanwhile is met, too."""
+    @again
+    def _purge(self, runs: Sequence[_Run]) -> tuple[int, list[_Run]]:
+        """Purge the front of each, as far as that is one run still; how many jobs went, and what is behind those."""
+        tills = {ref_of(pack, first): till for pack, first, till in runs}
+        finding = by_ref(self._dialect.array(list(tills)), *LIVING)
+        with self._act(*finding.calls) as tx:
+            changes, jobs = Changes(tx), 0
+            left: list[_Run] = []
+            for row in finding.rows(tx):
+                till = min(tills[row.ref], row.run[1])
+                if row.state in _PURGED:
+                    changes.purge(row, till)
+                    jobs += till - row.at
+                if till < tills[row.ref]:
+                    left.append((row.pack, till, tills[row.ref]))
+            changes.flush()
+            return jobs, left
+
+    def _unbegun(self, queue: str) -> Iterator[list[_Run]]:
+        """The queue's runs, state by state as jobs pass them: so what moves on meanwhile is met, too."""
         for first, till in (SPANS[JobState.WAITING], SPANS[JobState.DELAYED], *ready_spans(queue)):
             place = first, *_BEFORE_ALL
             while True:
                 call = "board.lines_after", *place, till, _LOOK_AT
                 with self._look(call) as tx:
                     rows = tx.run(*call).fetchall()
-                yield [pack for _, pack, _, of in rows if of == queue]
+                yield [row[1:4] for row in rows if row[5] == queue]
                 if len(rows) < _LOOK_AT:
                     break
-                place = rows[-1][2], *rows[-1][:2]
+                at, pack, _, end, line, _ = rows[-1]
+                place = line, at, pack, end
         with self._look() as tx:
-            assigned = [pack for (pack,) in tx.run("operator.assigned_of_queue", queue)]
+            assigned = tx.run("operator.assigned_of_queue", queue).fetchall()
         yield assigned
 
     @again
@@ -183,30 +211,34 @@ class OperatorPart(Part):
             tx.run("store.set_fence", tx.row.epoch, tx.row.owner, cluster_id, backend, _ANY_TERM)
 
     @again
-    def _move(self, found: list[int], tables: Sequence[Table], states: Collection[JobState], event: Event) -> int:
-        """Apply the event to those that are still in one of the states."""
-        finding = by_pack(self._dialect.array(found), *tables)
+    def _forget_found(self, found: list[int]) -> int:
+        finding = by_ref(self._dialect.array(found), Table.ENDS)
         with self._act(*finding.calls) as tx:
-            return _change(tx, [row for row in finding.rows(tx) if row.state in states], event)
+            return _change(tx, [row for row in finding.rows(tx) if row.state is JobState.FAILED], Event.FORGET)
+
+
+def _jobs_in(runs: list[_Run]) -> int:
+    return sum(till - first for _, first, till in runs)
 
 
 def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
     tx.lock("operator.lock_queue", queue)
     tx.run("operator.set_paused", int(paused), queue)
-    if paused and (assigned := [pack for (pack,) in tx.run("operator.assigned_of_queue", queue)]):
-        rows = by_pack(tx.array(assigned), Table.HANDS).rows(tx)
+    runs = tx.run("operator.assigned_of_queue", queue).fetchall() if paused else []
+    if assigned := [ref_of(pack, at) for pack, first, till in runs for at in range(first, till)]:
+        rows = by_ref(tx.array(assigned), Table.HANDS).rows(tx)
         _change(tx, [row for row in rows if row.state is JobState.ASSIGNED], Event.WITHDRAW)
     tx.freed()
     tx.rings.add("nodes")
 
 
-def _slices(found: list[T], told: Told | None) -> Iterator[list[T]]:
+def _slices(found: list[T], told: Told | None, jobs: Callable[[list[T]], int] = len) -> Iterator[list[T]]:
     """So many at a time as one transaction deals with."""
     for start in range(0, len(found), BATCH_ROWS):
         part = found[start : start + BATCH_ROWS]
         yield part
         if told is not None:
-            told(len(part))
+            told(jobs(part))
 
 
 def key_holder(tx: Tx, row: JobRow) -> str | None:

@@ -9,8 +9,9 @@ from callboard.core.records import JobState, Released, Step
 from callboard.core.storing.enderrors import EXPIRED, node_lost, node_stopped
 
 from .changes import Changes
+from .cuts import Table
 from .expiries import EXPIRES
-from .finding import Table, held_by, if_free
+from .finding import held_by, if_free
 from .jobrow import STOP
 
 if TYPE_CHECKING:
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
     from .tx import Call, Tx
 
-_PACK_DIGITS: Final = 18
+_REF_DIGITS: Final = 18
 
 
 def has_expired(tx: Tx) -> bool:
@@ -30,18 +31,19 @@ def has_expired(tx: Tx) -> bool:
 def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
     """Cancel up to `limit` jobs that wait and have expired. Returns their number."""
     notes = tx.run("notes.in_line", EXPIRES, "", -(1 << 63), tx.now_ms, limit).fetchall()
-    packs = {note_id: int(note_id) for note_id, *_ in notes if note_id.isdecimal() and len(note_id) <= _PACK_DIGITS}
-    rows, busy = if_free(tx.array(list(packs.values())), Table.WAITS).attempt(tx, set()) if packs else ([], [])
-    due = {row.pack: row for row in rows if row.line is not None and row.expired(tx.now_ms)}
-    left_out = {row.pack for row in busy}
+    refs = {note_id: int(note_id) for note_id, *_ in notes if note_id.isdecimal() and len(note_id) <= _REF_DIGITS}
+    rows, busy = if_free(tx.array(list(set(refs.values()))), Table.WAITS).attempt(tx, set()) if refs else ([], [])
+    due = {row.ref: row for row in rows if row.line is not None and row.till == row.at + 1 and row.expired(tx.now_ms)}
+    left_out = {row.ref for row in busy}
     changes, expired = Changes(tx), 0
-    for note_id, version, *_ in notes:
-        row = due.pop(packs.get(note_id, -1), None)
+    for note_id, version, *_ in sorted(notes, key=lambda note: (note[3], refs.get(note[0], -1))):
+        row = due.pop(refs.get(note_id, -1), None)
         if row is None:  # it has gone on just now; or the note is not ours, and would keep the leader from resting
             tx.do("damaged.drop_expiry", note_id, version)
-        elif row.pack not in left_out and (row.state is JobState.READY or not only_ready):
-            changes.apply(row, Event.EXPIRE, error=EXPIRED)
-            expired += 1
+        elif row.ref not in left_out and (row.state is JobState.READY or not only_ready):
+            for one in row.each(limit - expired):
+                changes.apply(one, Event.EXPIRE, error=EXPIRED)
+                expired += 1
     changes.flush()
     return expired
 
@@ -67,7 +69,7 @@ def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | No
     quarantined: list[str] = []
     planned = stops([slots for (slots,) in tx.run("node.slots_of", session)])
     error = node_stopped(found[1]) if planned else node_lost(found[1], why)
-    rows = held_by(session).rows(tx)
+    rows = [one for row in held_by(session).rows(tx) for one in row.each()]
     for row in rows:
         state, once = row.state, row.options.at_most_once
         event = release_event(Holding(

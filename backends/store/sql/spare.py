@@ -12,19 +12,21 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.leading.pace import LEAST
 from callboard.core.records import JobState
 
+from .bodies import drop_bodies
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from .tx import Call, Tx
 
 SAMPLE: Final = 500
-"""Jobs that are looked at, at most."""
+"""Packs that are looked at, at most."""
 FEWEST: Final = 30
 """From fewer jobs nothing is concluded, unless there are no more. Then most of what is stored waits."""
 
-Place = tuple[int, int]
-"""When a job ended in ms, and its number: jobs that are over stand in this order."""
-START: Final[Place] = -1, 0
+Place = tuple[int, int, int]
+"""When a run ended in ms, its pack and its till: runs that are over stand in this order."""
+START: Final[Place] = -1, 0, 0
 
 
 class Bared(NamedTuple):
@@ -35,7 +37,7 @@ class Bared(NamedTuple):
 
 
 def sample(ends: tuple[int, int], limit: int, array: Callable[[Sequence[object]], object]) -> Call:
-    """What looks at jobs with numbers between these two.
+    """What looks at packs with numbers between these two.
 
     One stands at a random place of each part, so that no rhythm of the jobs is met.
     """
@@ -53,26 +55,29 @@ def carried(finished: int, jobs: int, size: int) -> int:
 
 
 def bare(tx: Tx, excess: int, since: Place, limit: int) -> Bared:
-    """Take arguments from jobs that are over, the oldest first, until `excess` bytes are gone.
+    """Take arguments from runs that are over, the oldest first, until `excess` bytes are gone.
 
     Args:
         tx: the pruning's.
         excess: bytes.
         since: where the last one ended.
-        limit: jobs that may be passed now.
+        limit: runs that may be passed now.
     """
     if excess <= 0:
         return Bared(0, since)
-    over = sorted((finished_ms, n, size) for state in (JobState.COMPLETED, JobState.CANCELLED)
-                  for n, finished_ms, size in tx.run("prune.carrying", int(state), *since, limit).fetchall())
+    over = sorted(row for state in (JobState.COMPLETED, JobState.CANCELLED)
+                  for row in tx.run("prune.carrying", int(state), *since, limit).fetchall())
     if not over:
         return Bared(0, START)  # some were passed while others had them locked, or ended by an earlier clock
     passed = 0
-    for finished_ms, n, size in over[:limit]:
+    runs: list[tuple[int, int, int, int]] = []
+    for finished_ms, pack, till, first, jobs, size in over[:limit]:
         if excess <= 0:
             break
-        excess -= size
-        passed += 1
-        since = finished_ms, n
-    tx.do_for("changes.bare", [n for _, n, size in over[:passed] if size], b"")
+        if size:
+            excess -= size * (till - first) // max(1, jobs)
+            runs.append((pack, jobs, first, till))
+        passed += till - first
+        since = finished_ms, pack, till
+    drop_bodies(tx, runs)
     return Bared(passed, since)

@@ -43,7 +43,7 @@ class Giving:
         self.epoch, self.session, self._most = int(epoch), SessionId(int(session)), int(most)
         self._queue = row.queue
         self._tell = tell
-        ((_, key, _),) = row.own
+        ((_, key, _, _),) = row.own
         self._plain = int(key is None and row.common.gate is None)
         self.pack = 0
         self._locked = tx.ask("standing.lock", self.epoch, self.session, row.queue)

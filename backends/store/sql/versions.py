@@ -6,14 +6,14 @@ from typing import Final, NamedTuple
 
 from callboard.backends.store import refusals
 
-SCHEMA_VERSION: Final = 12
+SCHEMA_VERSION: Final = 13
 """Of the tables in schemas/."""
-NEEDS_VERSION: Final = 12
+NEEDS_VERSION: Final = 13
 """The oldest version whose code may work on them. A version that only adds leaves it as it is."""
-UNDER_WAY: Final = 1012
+UNDER_WAY: Final = 1013
 """Stands for that number while `callboard migrate` carries a store over: no version may work on it then."""
-_NEVER_RELEASED: Final = (11, 1011)
-"""A format between two releases, whole and half migrated to: nothing carries it over."""
+_NEVER_RELEASED: Final = {11: 11, 1011: 11, 12: 12, 1012: 12}
+"""Formats between two releases, by the numbers of whole and of half migrated stores: nothing carries them over."""
 
 
 class Versions(NamedTuple):
@@ -43,8 +43,8 @@ def readable_versions(name: str, has: list[object], needs: list[object]) -> Vers
     if len(has) != 1 or not str(has[0]).isdecimal() or not all(isinstance(one, int) for one in needs):
         raise refusals.unreadable_version(name)
     found = Versions(int(str(has[0])), int(str(needs[0] if needs else has[0])))
-    if found.has in _NEVER_RELEASED or found.needs in _NEVER_RELEASED:
-        raise refusals.never_released(name, _NEVER_RELEASED[0])
+    if between := _NEVER_RELEASED.get(found.has) or _NEVER_RELEASED.get(found.needs):
+        raise refusals.never_released(name, between)
     if found.has > SCHEMA_VERSION and found.needs > SCHEMA_VERSION:
         raise refusals.too_new(name, found.has, SCHEMA_VERSION)
     return found

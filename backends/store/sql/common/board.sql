@@ -1,30 +1,34 @@
--- Pages in a state's own order, each from where the one before ended.
+-- Pages in a state's own order, each from the run in which the one before ended.
 -- name: ready_after
-SELECT place, pack FROM (
-    SELECT place, pack FROM callboard_waits
-    WHERE line = ?1 AND (place, pack) > (?3, ?4) ORDER BY place, pack LIMIT ?5) AS others
+SELECT place, pack, first, till FROM (
+    SELECT place, pack, first, till FROM callboard_waits {by callboard_waits_line}
+    WHERE line = ?1 AND {beyond > place ?3 pack ?4 till ?5} ORDER BY place, pack, till LIMIT ?6) AS others
 UNION ALL
-SELECT place, pack FROM (
-    SELECT place, pack FROM callboard_waits
-    WHERE line = ?2 AND (place, pack) > (?3, ?4) ORDER BY place, pack LIMIT ?5) AS alone
-ORDER BY place, pack LIMIT ?5
+SELECT place, pack, first, till FROM (
+    SELECT place, pack, first, till FROM callboard_waits {by callboard_waits_line}
+    WHERE line = ?2 AND {beyond > place ?3 pack ?4 till ?5} ORDER BY place, pack, till LIMIT ?6) AS alone
+ORDER BY place, pack, till LIMIT ?6
 
--- Through lines up to, but without, ?4.
+-- Through lines up to, but without, ?5.
 -- name: lines_after
-SELECT w.place, w.pack, w.line, p.queue FROM callboard_waits w {beside callboard_packs p pack = w.pack}
-WHERE (w.line, w.place, w.pack) > (?1, ?2, ?3) AND w.line < ?4 ORDER BY w.line, w.place, w.pack LIMIT ?5
+SELECT w.place, w.pack, w.first, w.till, w.line, p.queue FROM callboard_waits w {by callboard_waits_line}
+{beside callboard_packs p pack = w.pack}
+WHERE {beyond > w.line ?1 w.place ?2 w.pack ?3 w.till ?4} AND w.line < ?5
+ORDER BY w.line, w.place, w.pack, w.till LIMIT ?6
 
+-- Of packs of one.
 -- name: line_before
-SELECT place, pack FROM callboard_waits
-WHERE line = ?1 AND (place, pack) < (?2, ?3) ORDER BY place DESC, pack DESC LIMIT ?4
+SELECT place, pack FROM callboard_waits {by callboard_waits_line}
+WHERE line = ?1 AND {beyond < place ?2 pack ?3} ORDER BY place DESC, pack DESC LIMIT ?4
 
 -- name: next_line
 SELECT min(line) FROM callboard_waits WHERE line > ? AND line < ?
 
 -- name: over_before
-SELECT e.finished_ms, e.pack, '', p.queue, p.name FROM callboard_ends e {by callboard_ends_over}
+SELECT e.finished_ms, e.pack, e.first, e.till, '', p.queue, p.name FROM callboard_ends e {by callboard_ends_over}
 {beside callboard_packs p pack = e.pack}
-WHERE e.state = ?1 AND (e.finished_ms, e.pack) < (?2, ?3) ORDER BY e.finished_ms DESC, e.pack DESC LIMIT ?4
+WHERE e.state = ?1 AND {beyond < e.finished_ms ?2 e.pack ?3 e.first ?4}
+ORDER BY e.finished_ms DESC, e.pack DESC, e.till DESC LIMIT ?5
 
 -- name: waiting
 SELECT p.queue, count(*) FROM (SELECT pack FROM callboard_waits WHERE line >= ?1 AND line < ?2 LIMIT ?3) AS w
@@ -40,9 +44,9 @@ SELECT finished_ms, pack FROM callboard_ends
 WHERE {part named} AND nullif(state, 0) = ?2 ORDER BY finished_ms + 0 DESC, pack DESC
 
 -- name: front
-SELECT p.id, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate FROM callboard_waits w
+SELECT p.id, p.jobs, w.first, w.till, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate FROM callboard_waits w
 {part due_joins}
-WHERE w.line = ? ORDER BY w.place, w.pack LIMIT ?
+WHERE w.line = ? ORDER BY w.place, w.pack, w.till LIMIT ?
 
 -- name: lengths
-SELECT line, count(*) FROM callboard_waits WHERE line >= ? AND line < ? GROUP BY line
+SELECT line, sum(till - first) FROM callboard_waits WHERE line >= ? AND line < ? GROUP BY line

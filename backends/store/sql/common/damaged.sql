@@ -9,7 +9,7 @@ UPDATE callboard_packs SET id = ?, name = ?, options = ? WHERE pack = ?
 
 -- It is taken like the others then, and goes to the failed list; by its id it would not be found.
 -- name: not_alone
-UPDATE callboard_waits SET line = ?1 WHERE pack = ?2 AND line = ?3
+UPDATE callboard_waits {by callboard_waits_pack} SET line = ?1 WHERE pack = ?2 AND till = ?4 AND line = ?3
 
 -- A note of expiry whose job does not wait; one that was written anew since has another version.
 -- name: drop_expiry

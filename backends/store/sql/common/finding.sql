@@ -1,58 +1,76 @@
--- A job is locked by its row in waits, hands or ends, and read by a later statement: see finding.py.
+-- A job is locked by its run in waits, hands or ends, and read by a later statement: see finding.py.
 -- name: lock_waits
-SELECT pack FROM callboard_waits {by callboard_waits_pack} WHERE pack {ints ?} {lock pack}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_waits r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_waits}
 
 -- name: lock_hands
-SELECT pack FROM callboard_hands {by callboard_hands_pack} WHERE pack {ints ?} {lock pack}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_hands r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_hands}
 
 -- name: lock_ends
-SELECT pack FROM callboard_ends WHERE pack {ints ?} {lock pack}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_ends r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_ends}
 
 -- name: lock_waits_by_id
-SELECT pack FROM callboard_waits {by callboard_waits_pack} WHERE {part named} {lock pack}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_ids} {within callboard_waits r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_waits}
 
 -- name: lock_hands_by_id
-SELECT pack FROM callboard_hands {by callboard_hands_pack} WHERE {part named} {lock pack}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_ids} {within callboard_hands r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_hands}
 
 -- name: lock_ends_by_id
-SELECT pack FROM callboard_ends WHERE {part named} {lock pack}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_ids} {within callboard_ends r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_ends}
 
 -- These leave out what others hold: who holds rows already does not wait for more of them.
 -- name: try_waits
-SELECT pack FROM callboard_waits {by callboard_waits_pack} WHERE pack {ints ?} {lock skip}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_waits r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_waits skip}
 
 -- name: try_hands
-SELECT pack FROM callboard_hands {by callboard_hands_pack} WHERE pack {ints ?} {lock skip}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_hands r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_hands skip}
 
 -- name: try_ends
-SELECT pack FROM callboard_ends WHERE pack {ints ?} {lock skip}
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_ends r j.pack} ORDER BY 1, 2) AS k
+{locking callboard_ends skip}
 
--- `pack + 0` leads to no index: that of the session is the way.
 -- name: lock_hands_of
-SELECT pack FROM callboard_hands {by callboard_hands_session} WHERE session = ? ORDER BY pack + 0 {lock}
+SELECT x.pack, x.till FROM (
+    SELECT pack, till FROM callboard_hands {by callboard_hands_session} WHERE session = ? ORDER BY pack + 0, till) AS k
+{locking callboard_hands}
 
 -- name: rows
-SELECT {part job} FROM callboard_packs p {part joins} WHERE p.pack {ints ?}
+SELECT {part job} FROM {part by_refs} {part joins} WHERE p.pack IS NOT NULL
 
 -- name: rows_by_id
-SELECT {part job} FROM callboard_packs p {part joins} WHERE p.id {texts ?}
+SELECT {part job} FROM {part by_ids} {part joins}
 
+-- The first job of each run.
 -- name: rows_of
-SELECT {part job} FROM callboard_packs p {part joins}
-WHERE p.pack {among SELECT pack FROM callboard_hands {by callboard_hands_session} WHERE session = ?}
+SELECT {part job}
+FROM (SELECT pack, first AS place FROM callboard_hands {by callboard_hands_session} WHERE session = ?) AS j {part joins}
 
--- Hands in short, all locked: whether each runs in the session, and is plain. Nothing here comes from lives.
+-- What a session runs of some packs, in short, all locked. Nothing here comes from lives. What stands in brackets leads
+-- to no index.
 -- name: hands
-SELECT h.pack, p.id, h.epoch, h.hand, h.queue, p.options, h.session = ?2 AND h.taken_ms IS NOT NULL, h.plain
-FROM (
-    SELECT pack, epoch, hand, queue, session, taken_ms, plain FROM callboard_hands {by callboard_hands_pack}
-    WHERE pack {ints ?1} {lock pack}) AS h
+SELECT {part hand} FROM (
+    SELECT pack, first, till, epoch, hand, queue, plain FROM callboard_hands {by callboard_hands_pack}
+    WHERE pack {ints ?1} AND (session = ?2 AND taken_ms IS NOT NULL) IS TRUE ORDER BY pack, till {lock}) AS h
 {beside callboard_packs p pack = h.pack}
 
 -- name: states
-SELECT p.id, w.line, CASE WHEN h.hand IS NULL THEN e.state WHEN h.taken_ms IS NULL THEN 2 ELSE 3 END
-FROM callboard_packs p
-{beside callboard_waits w pack = p.pack}
-{beside callboard_hands h pack = p.pack}
-{beside callboard_ends e pack = p.pack}
-WHERE p.id {texts ?}
+SELECT p.id, p.jobs, j.place, w.line, {part stored}, e.freed, p.pack FROM {part by_ids} {part runs_of}
+
+-- name: bodies
+SELECT pack, bodies FROM callboard_packs WHERE pack {ints ?}

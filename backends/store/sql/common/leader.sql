@@ -14,13 +14,15 @@ SELECT h.session, h.queue, h.held
 FROM callboard_sessions s JOIN callboard_held h ON h.session = s.session
 WHERE s.ended_ms IS NULL AND h.held > 0
 
+-- Of each queue that has ready jobs, how many by the counters: runs can't be read up to a number of jobs.
 -- name: ready
-SELECT q.queue, (SELECT count(*) FROM (SELECT 1 FROM callboard_waits WHERE line = q.queue LIMIT ?1) AS front)
-FROM callboard_queues q WHERE q.paused = 0
+SELECT q.queue, {part ready_count} - (
+    SELECT count(*) FROM callboard_waits w {by callboard_waits_line} WHERE w.line = {part alone_line})
+FROM callboard_queues q WHERE q.paused = 0 AND {part has_ready}
 
 -- name: isolated
-SELECT w.pack, p.id, p.queue FROM (
-    SELECT pack, row_number() OVER (PARTITION BY line ORDER BY place, pack) AS turn
+SELECT w.pack, w.first, p.id, p.jobs, p.queue FROM (
+    SELECT pack, first, row_number() OVER (PARTITION BY line ORDER BY place, pack, till) AS turn
     FROM callboard_waits WHERE line >= '/alone ' AND line < '/alone!') AS w
 {beside callboard_packs p pack = w.pack}
 WHERE w.turn <= 4 AND (SELECT paused FROM callboard_queues q WHERE q.queue = p.queue) = 0
@@ -49,28 +51,31 @@ SELECT session FROM callboard_sessions WHERE session {ints ?} ORDER BY session {
 SELECT queue FROM callboard_queues WHERE queue {texts ?} ORDER BY queue {lock key}
 
 -- name: idle_queues
-SELECT q.queue, q.idle, (SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
-FROM callboard_queues q WHERE q.paused = 0
+SELECT q.queue, q.idle, {part has_ready} FROM callboard_queues q WHERE q.paused = 0
 
 -- name: set_idle
 UPDATE callboard_queues SET idle = ? WHERE queue = ?
 
 -- name: due
 {part due} FROM (
-    SELECT line, place, pack FROM callboard_waits WHERE line = '/later' AND place <= ?
-    ORDER BY place, pack LIMIT ? {lock skip}) AS w
+    SELECT line, place, pack, first, till FROM callboard_waits {by callboard_waits_line}
+    WHERE line = '/later' AND place <= ? ORDER BY place, pack, till LIMIT ? {lock skip}) AS w
 {part due_joins}
-ORDER BY w.place, w.pack
+ORDER BY w.place, w.pack, w.till
 
 -- In whichever line they are by now.
 -- name: due_among
 {part due} FROM (
-    SELECT line, place, pack FROM callboard_waits {by callboard_waits_pack} WHERE pack {ints ?} {lock skip}) AS w
+    SELECT line, place, pack, first, till FROM callboard_waits {by callboard_waits_pack}
+    WHERE {part runs} {lock skip}) AS w
 {part due_joins}
 
+-- Each with the ref of its last job.
 -- name: due_before
-SELECT w.place, w.pack, p.queue FROM callboard_waits w {beside callboard_packs p pack = w.pack}
-WHERE w.line = '/later' AND (w.place, w.pack) < (?1, ?2) ORDER BY w.place DESC, w.pack DESC LIMIT ?3
+SELECT w.place, w.pack * 4096 + w.till - 1, p.queue FROM callboard_waits w {by callboard_waits_line}
+{beside callboard_packs p pack = w.pack}
+WHERE w.line = '/later' AND {beyond < w.place ?1 w.pack ?2 w.till ?3}
+ORDER BY w.place DESC, w.pack DESC, w.till DESC LIMIT ?4
 
 -- name: next_due
 SELECT min(place) FROM callboard_waits WHERE line = '/later'
@@ -89,28 +94,37 @@ WHERE w.jobs > 0
 -- name: known
 SELECT session, known FROM callboard_sessions WHERE ended_ms IS NULL ORDER BY session
 
--- The first of a line, locked until the commit, which gives them away.
+-- The first runs of a line, locked until the commit, which gives them away.
 -- name: choose
-SELECT {part chosen}, {part next_hand} FROM (
-    SELECT place, pack FROM callboard_waits w WHERE line = ?1 AND {part alive}
-    ORDER BY place, pack LIMIT ?2 {lock skip}) AS w
+SELECT {part chosen} FROM (
+    SELECT place, pack, first, till FROM callboard_waits w WHERE line = ?1 AND {part alive}
+    ORDER BY place, pack, till LIMIT ?2 {lock skip}) AS w
 {beside callboard_packs p pack = w.pack}
-ORDER BY w.place, w.pack
+ORDER BY w.place, w.pack, w.till
 
 -- name: choose_alone
-SELECT {part chosen}, {part next_hand} FROM (
-    SELECT pack FROM callboard_waits w {by callboard_waits_pack}
-    WHERE pack = ?2 AND line = ?1 AND {part alive} {lock skip}) AS w
+SELECT {part chosen} FROM (
+    SELECT pack, first, till FROM callboard_waits w {by callboard_waits_pack}
+    WHERE pack = ?2 AND till = ?5 AND line = ?1 AND {part alive} {lock skip}) AS w
 {beside callboard_packs p pack = w.pack}
-WHERE p.id = ?4
+WHERE p.id {texts ?4}
 
 -- name: given
-SELECT {part taken} FROM callboard_hands h {by callboard_hands_pack} {part taken_joins} WHERE h.pack {ints ?}
+SELECT {part taken} FROM callboard_hands h {by callboard_hands_pack} {part taken_joins}
+WHERE h.pack {ints ?1} AND h.till {ints ?2}
 
 -- Who is on a shelf has been to a node, and so has a row there.
 -- name: unshelve
-UPDATE callboard_lives SET due_ms = ? WHERE pack {ints ?}
+UPDATE callboard_lives {by callboard_lives_pack} SET due_ms = ?3 WHERE pack {ints ?1} AND place {ints ?2}
 
 -- name: due_after
-SELECT w.place, w.pack, p.queue FROM callboard_waits w {beside callboard_packs p pack = w.pack}
-WHERE w.line = '/later' AND (w.place, w.pack) > (?1, ?2) ORDER BY w.place, w.pack LIMIT ?3
+SELECT w.place, w.pack * 4096 + w.till - 1, p.queue FROM callboard_waits w {by callboard_waits_line}
+{beside callboard_packs p pack = w.pack}
+WHERE w.line = '/later' AND {beyond > w.place ?1 w.pack ?2 w.till ?3} ORDER BY w.place, w.pack, w.till LIMIT ?4
+
+-- Which of them have several jobs, whoever has locked them.
+-- name: long_runs
+SELECT pack, till FROM (
+    SELECT place, pack, first, till FROM callboard_waits {by callboard_waits_line} WHERE line = ?
+    ORDER BY place, pack, till LIMIT ?) AS w
+WHERE till - first > 1 ORDER BY place, pack, till

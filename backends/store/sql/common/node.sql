@@ -47,33 +47,30 @@ WHERE kind = 'desired' AND id IN ('*', (SELECT node FROM callboard_sessions WHER
 SELECT 1 FROM callboard_notes WHERE kind = 'draining' AND id = (SELECT node FROM callboard_sessions WHERE session = ?)
 
 -- name: cancels
-SELECT p.id, h.epoch, h.hand FROM callboard_hands h {by callboard_hands_session} {part taken_joins}
+SELECT p.id, p.jobs, h.first, h.epoch, h.hand FROM callboard_hands h {by callboard_hands_session} {part taken_joins}
 WHERE h.session = ? AND h.plain = 0 AND (l.flags & 1) <> 0
 
 -- name: held_rows
-SELECT count(*) - count(taken_ms), count(taken_ms) FROM callboard_hands {by callboard_hands_session} WHERE session = ?
+SELECT coalesce(sum(CASE WHEN taken_ms IS NULL THEN till - first END), 0),
+    coalesce(sum(CASE WHEN taken_ms IS NOT NULL THEN till - first END), 0)
+FROM callboard_hands {by callboard_hands_session} WHERE session = ?
 
 -- Those with less than so many bytes ahead of them: the first one whatever its size. A hand that another act held
 -- meanwhile is looked at again once it is ours: so its state stands outside, too.
 -- name: assigned_jobs
-SELECT {part taken} FROM (
-    SELECT pack, queue, epoch, hand FROM callboard_hands WHERE taken_ms IS NULL AND hand {among
-        SELECT hand FROM (
-            SELECT m.hand, sum(length(b.bodies)) OVER (ORDER BY m.epoch, m.hand) - length(b.bodies) AS ahead
-            FROM callboard_hands m {by callboard_hands_session} {beside callboard_packs b pack = m.pack}
-            WHERE m.session = ?1 AND m.taken_ms IS NULL AND m.queue {texts ?2}) AS placed
-        WHERE ahead < ?3}
-    ORDER BY pack + 0 {lock}) AS h
+SELECT {part taken}, {part body_bytes} FROM (
+    SELECT pack, first, till, queue, epoch, hand FROM callboard_hands {by callboard_hands_session}
+    WHERE session = ?1 AND taken_ms IS NULL AND queue {texts ?2}
+        AND hand <= (SELECT max(hand) FROM {part placed} WHERE ahead < ?3)
+    ORDER BY pack + 0, till {lock}) AS h
 {part taken_joins}
 
 -- name: running_tokens
-SELECT queue, epoch, hand FROM callboard_hands {by callboard_hands_session} WHERE session = ? AND taken_ms IS NOT NULL
-
--- name: running_job
-SELECT {part taken} FROM callboard_hands h {part taken_joins} WHERE h.hand = ?
+SELECT queue, pack, first, till, epoch, hand FROM callboard_hands {by callboard_hands_session}
+WHERE session = ? AND taken_ms IS NOT NULL
 
 -- name: take
-UPDATE callboard_hands SET taken_ms = ? WHERE pack {ints ?}
+UPDATE callboard_hands {by callboard_hands_pack} SET taken_ms = ?3 WHERE {part runs}
 
 -- name: mark
-UPDATE callboard_hands SET started_ms = ? WHERE pack {ints ?} AND started_ms IS NULL
+UPDATE callboard_hands {by callboard_hands_pack} SET started_ms = ?3 WHERE {part runs} AND started_ms IS NULL

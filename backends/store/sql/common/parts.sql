@@ -1,17 +1,37 @@
 -- Pieces that several statements share, as {part NAME}.
 
--- Where a pack p's job is, and what it has lived through. One statement sees it in exactly one of the three tables.
+-- Jobs j, each a pack and a place: by their refs in ?1.
+-- name: by_refs
+(SELECT t.value >> 12 AS pack, t.value & 4095 AS place FROM {each ints ?1}) AS j
+
+-- The same by what `finding.names_of` makes of their ids.
+-- name: by_ids
+(SELECT p.pack, CAST(substr(t.value, 1, 4) AS integer) AS place
+    FROM {each texts ?1} {beside callboard_packs p id = substr(t.value, 5)}
+    WHERE CAST(substr(t.value, 1, 4) AS integer) < coalesce(p.jobs, 0)) AS j
+
+-- Runs by their keys: see `cuts.grids`.
+-- name: runs
+pack {ints ?1} AND till {ints ?2}
+
+-- Where a job j is. One statement sees it in exactly one of the three tables.
+-- name: runs_of
+{beside callboard_packs p pack = j.pack}
+{within callboard_waits w j.pack}
+{within callboard_hands h j.pack}
+{within callboard_ends e CASE WHEN w.pack IS NULL AND h.pack IS NULL THEN j.pack END}
+
+-- And what it has lived through.
 -- name: joins
-{beside callboard_waits w pack = p.pack}
-{beside callboard_hands h pack = p.pack}
-{beside callboard_ends e pack = p.pack}
-{beside callboard_lives l pack = p.pack}
+{part runs_of}
+{beside callboard_lives l pack = j.pack AND l.place = j.place}
 
 -- A JobRow, of those.
 -- name: job
-p.pack, p.id, p.name, coalesce(h.queue, p.queue), p.priority, p.pushed_ms, p.due_ms, p.expires_ms, p.unique_key,
+p.pack, p.id, p.jobs, j.place, coalesce(w.first, h.first, e.first), coalesce(w.till, h.till, e.till),
+p.name, coalesce(h.queue, p.queue), p.priority, p.pushed_ms, p.due_ms, p.expires_ms, p.unique_key,
 p.gate IS NOT NULL, p.options, (SELECT aging_ms FROM callboard_queues q WHERE q.queue = p.queue), w.line, w.place,
-CASE WHEN h.hand IS NULL THEN e.state WHEN h.taken_ms IS NULL THEN 2 ELSE 3 END, h.session, e.finished_ms,
+{part stored}, h.session, e.finished_ms,
 l.pack IS NOT NULL, coalesce(l.attempts, CASE WHEN e.state = 4 AND e.hand IS NOT NULL THEN 1 ELSE 0 END),
 coalesce(l.losses, 0), coalesce(l.doubts, 0), coalesce(l.step, 0), coalesce(l.flags, 0), coalesce(l.due_ms, p.due_ms),
 l.error, l.history,
@@ -23,14 +43,15 @@ coalesce(h.assigned_ms, e.assigned_ms, l.assigned_ms),
 CASE WHEN h.hand IS NOT NULL THEN h.taken_ms WHEN e.pack IS NULL THEN l.taken_ms ELSE e.taken_ms END,
 CASE WHEN h.hand IS NOT NULL THEN h.started_ms WHEN e.pack IS NULL THEN l.started_ms ELSE e.started_ms END
 
--- What `record_of` takes, of the same.
+-- What `records_of` takes, of the same. What jobs share comes with the first one that is asked for.
 -- name: record
-{part job}, p.bodies, e.results, e.results_until_ms,
+{part job}, CASE WHEN j.former IS NULL THEN p.bodies END, CASE WHEN coalesce(j.former, -1) < e.first THEN e.results END,
+e.results_first, e.results_till, e.results_until_ms,
 CASE WHEN (l.flags & 4) <> 0 THEN (SELECT n.data FROM {part progress}) END,
 CASE WHEN (l.flags & 4) <> 0 THEN (SELECT n.place FROM {part progress}) END
 
 -- name: progress
-callboard_notes n WHERE n.id = p.id AND n.kind = 'progress'
+callboard_notes n WHERE n.id = CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END AND n.kind = 'progress'
 
 -- Of a hand h.
 -- name: node
@@ -38,12 +59,13 @@ callboard_notes n WHERE n.id = p.id AND n.kind = 'progress'
 
 -- TakenColumns, of a hand h and the joins that follow.
 -- name: taken
-h.pack, p.id, p.name, h.queue, p.bodies, p.options, p.pushed_ms, p.unique_key, coalesce(l.attempts, 0),
-coalesce(l.losses, 0), coalesce(l.doubts, 0), coalesce(l.step, 0), coalesce(l.due_ms, p.due_ms), l.error, h.epoch, h.hand
+h.pack, p.id, p.name, h.queue, CASE WHEN p.jobs = 1 THEN p.bodies END, p.options, p.pushed_ms, p.unique_key,
+coalesce(l.attempts, 0), coalesce(l.losses, 0), coalesce(l.doubts, 0), coalesce(l.step, 0), coalesce(l.due_ms, p.due_ms),
+l.error, p.jobs, h.epoch, h.hand, h.first, h.till
 
 -- name: taken_joins
 {beside callboard_packs p pack = h.pack}
-{beside callboard_lives l pack = h.pack}
+{beside callboard_lives l pack = h.pack AND l.place = h.first}
 
 -- Of hands: all of them, which are no more than the pools' capacities.
 -- name: held
@@ -57,39 +79,36 @@ pack {among SELECT p.pack FROM callboard_packs p WHERE p.id {texts ?1}}
 -- name: alive
 (?3 = 0 OR (
     SELECT 1 FROM callboard_packs p WHERE p.pack = w.pack AND p.expires_ms <= ?3
-        AND (SELECT 1 FROM callboard_lives l WHERE l.pack = p.pack AND (l.step = 1 OR (l.flags & 8) <> 0)) IS NULL) IS NULL)
+        AND (SELECT 1 FROM callboard_lives l WHERE l.pack = p.pack AND l.place = w.first
+            AND (l.step = 1 OR (l.flags & 8) <> 0)) IS NULL) IS NULL)
 
--- A `Chosen` of a pack p, but for its last column.
+-- A `Chosen`, of a run w of a pack p.
 -- name: chosen
-p.pack, length(p.bodies), p.unique_key, CASE WHEN p.unique_key IS NOT NULL THEN p.id END,
+p.pack, w.first, w.till, p.jobs, {part body_bytes}, p.unique_key, CASE WHEN p.unique_key IS NOT NULL THEN p.id END,
 CASE WHEN p.unique_key IS NOT NULL THEN p.options END, p.expires_ms IS NOT NULL, p.gate IS NOT NULL
 
--- The number of the hand that a chosen job gets, where a dialect draws it with the choice.
--- name: next_hand
-0
-
--- What gives a job that is due in w its place among the ready ones.
+-- A `Due`: what gives a run that is due in w its place among the ready ones.
 -- name: due
-SELECT w.pack, p.queue, p.priority, w.place, coalesce(l.losses, 0),
-    (SELECT aging_ms FROM callboard_queues q WHERE q.queue = p.queue), w.line
+SELECT w.pack, w.first, w.till, p.queue, p.priority, w.place, coalesce(l.losses, 0),
+    (SELECT aging_ms FROM callboard_queues q WHERE q.queue = p.queue), w.line, p.expires_ms
 
 -- name: due_joins
 {beside callboard_packs p pack = w.pack}
-{beside callboard_lives l pack = w.pack}
+{beside callboard_lives l pack = w.pack AND l.place = w.first}
 
--- What prune needs of an end e: with its id where it has notes.
+-- What prune needs of an end e.
 -- name: old
-SELECT e.pack, p.queue, e.finished_ms, CASE WHEN (l.flags & 4) <> 0 THEN p.id END
+SELECT e.finished_ms, e.pack, e.first, e.till, p.id, p.jobs, p.queue, l.flags
 
 -- name: old_joins
 {beside callboard_packs p pack = e.pack}
-{beside callboard_lives l pack = e.pack}
+{beside callboard_lives l pack = e.pack AND l.place = e.first}
 
--- The hands h of jobs that completed at ?1, as ends; results and their time follow.
+-- A hand h as an end that completed; its places, when, and its results follow.
 -- name: completed
-INSERT INTO callboard_ends (pack, first, jobs, state, finished_ms, epoch, hand, hand_place, outcome, node, assigned_ms,
-    taken_ms, started_ms, results_until_ms, results)
-SELECT h.pack, 0, 1, 4, ?1, h.epoch, h.hand, 0, 0, {part node}, h.assigned_ms, h.taken_ms, h.started_ms
+INSERT INTO callboard_ends (pack, state, epoch, hand, hand_place, outcome, node, assigned_ms, taken_ms, started_ms,
+    first, till, finished_ms, results_until_ms, results_first, results_till, results)
+SELECT h.pack, 4, h.epoch, h.hand, 0, 0, {part node}, h.assigned_ms, h.taken_ms, h.started_ms
 
 -- name: live_again
 ON CONFLICT (pack, place) DO UPDATE SET
@@ -102,3 +121,44 @@ ON CONFLICT (pack, place) DO UPDATE SET
 -- The job of a row x is of the queue ?1, or that is null.
 -- name: of_queue
 {any (SELECT p.queue FROM callboard_packs p WHERE p.pack = x.pack) ?1}
+
+-- A job's state, unless it stands in a line.
+-- name: stored
+CASE WHEN h.hand IS NULL THEN e.state WHEN h.taken_ms IS NULL THEN 2 ELSE 3 END
+
+-- Jobs j, each with the place of the one before it in its pack.
+-- name: in_turn
+j.pack, j.place, lag(j.place) OVER (PARTITION BY j.pack ORDER BY j.place) AS former
+
+-- The id of a job j of a pack p of many.
+-- name: counted_id
+substr(p.id, 1, 28) || printf('%04x', j.place)
+
+-- Of each job of a pack p, on average.
+-- name: body_bytes
+CASE WHEN p.jobs > 1 THEN length(p.bodies) / p.jobs - 2 ELSE length(p.bodies) END
+
+-- A `HandRow`, of a hand h of a pack p.
+-- name: hand
+h.pack, h.first, h.till, p.id, p.jobs, h.epoch, h.hand, h.queue, p.options, h.plain
+
+-- What the session ?1 is assigned of the queues ?2, each run with the bytes of those before it.
+-- name: placed
+(SELECT m.pack, m.till, m.hand, sum((m.till - m.first) * {part body_bytes}) OVER (ORDER BY m.epoch, m.hand, m.till)
+        - (m.till - m.first) * {part body_bytes} AS ahead
+    FROM callboard_hands m {by callboard_hands_session} {beside callboard_packs p pack = m.pack}
+    WHERE m.session = ?1 AND m.taken_ms IS NULL AND m.queue {texts ?2}) AS placed
+
+-- A run begins before the ref ?2. This leads to no index.
+-- name: older
+pack * 4096 + first < ?2
+
+-- Of a queue q.
+-- name: has_ready
+(SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
+
+-- name: ready_count
+q.ready
+
+-- name: alone_line
+'/alone ' || q.queue

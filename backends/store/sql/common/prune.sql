@@ -1,27 +1,27 @@
 -- name: oldest
 {part old} FROM (
-    SELECT pack, finished_ms FROM callboard_ends {by callboard_ends_over}
-    WHERE state = ? ORDER BY finished_ms, pack LIMIT ? {lock skip}) AS e
+    SELECT pack, first, till, finished_ms FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ? ORDER BY finished_ms, pack, till LIMIT ? {lock skip}) AS e
 {part old_joins}
 
 -- name: older
 {part old} FROM (
-    SELECT pack, finished_ms FROM callboard_ends {by callboard_ends_over}
-    WHERE state = ? AND finished_ms < ? ORDER BY finished_ms, pack LIMIT ? {lock skip}) AS e
+    SELECT pack, first, till, finished_ms FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ? AND finished_ms < ? ORDER BY finished_ms, pack, till LIMIT ? {lock skip}) AS e
 {part old_joins}
 
 -- name: totals
 SELECT coalesce(sum(finished), 0), coalesce(sum(failed), 0) FROM callboard_queues
 
 -- name: forget
-UPDATE callboard_ends
+UPDATE callboard_ends {by callboard_ends_pack}
 SET state = 7, epoch = NULL, hand = NULL, hand_place = NULL, outcome = NULL, node = NULL, assigned_ms = NULL,
     taken_ms = NULL, started_ms = NULL, results_until_ms = NULL, results = NULL
-WHERE pack {ints ?}
+WHERE {part runs}
 
 -- name: drop_results
-UPDATE callboard_ends SET results_until_ms = NULL, results = NULL WHERE pack {among
-    SELECT pack FROM callboard_ends {by callboard_ends_results} WHERE results_until_ms <= ? LIMIT ? {lock skip}}
+UPDATE callboard_ends SET results_until_ms = NULL, results = NULL WHERE (pack, till) IN (
+    SELECT pack, till FROM callboard_ends {by callboard_ends_results} WHERE results_until_ms <= ? LIMIT ?)
 
 -- name: drop_keys
 DELETE FROM callboard_keys WHERE unique_key IN (
@@ -33,7 +33,7 @@ DELETE FROM callboard_sessions WHERE session IN (
 
 -- name: held_drift
 SELECT session, queue, sum(jobs) FROM (
-    SELECT session, queue, has AS jobs FROM callboard_hands {by callboard_hands_session} WHERE {part held}
+    SELECT session, queue, till - first AS jobs FROM callboard_hands {by callboard_hands_session} WHERE {part held}
     UNION ALL
     SELECT session, queue, -held FROM callboard_held WHERE held <> 0) AS both_ways
 GROUP BY session, queue HAVING sum(jobs) <> 0
@@ -53,19 +53,27 @@ SELECT coalesce(
         WHERE state = 6 ORDER BY finished_ms DESC, pack DESC LIMIT 1),
     0)
 
--- How many of these completed or were cancelled, and what they carry. `nullif` leads to no other index.
+-- The jobs of those of these packs of which some completed or were cancelled, and what they carry. `nullif` leads to no
+-- other index.
 -- name: sample
-SELECT count(*), coalesce(sum(length(p.bodies)), 0) FROM callboard_ends e {beside callboard_packs p pack = e.pack}
-WHERE e.pack {ints ?} AND nullif(e.state, 0) IN (4, 6)
+SELECT coalesce(sum(p.jobs), 0), coalesce(sum(length(p.bodies)), 0) FROM callboard_packs p
+WHERE p.pack {ints ?} AND (
+    SELECT 1 FROM callboard_ends e WHERE e.pack = p.pack AND nullif(e.state, 0) IN (4, 6) LIMIT 1) IS NOT NULL
 
 -- Behind a place in their order.
 -- name: carrying
-SELECT e.pack, e.finished_ms, length(p.bodies) FROM (
-    SELECT pack, finished_ms FROM callboard_ends {by callboard_ends_over}
-    WHERE state = ?1 AND finished_ms >= ?2 AND (finished_ms > ?2 OR pack > ?3)
-    ORDER BY finished_ms, pack LIMIT ?4 {lock skip}) AS e
+SELECT e.finished_ms, e.pack, e.till, e.first, p.jobs, length(p.bodies) FROM (
+    SELECT pack, first, till, finished_ms FROM callboard_ends {by callboard_ends_over}
+    WHERE state = ?1 AND {beyond > finished_ms ?2 pack ?3 till ?4}
+    ORDER BY finished_ms, pack, till LIMIT ?5 {lock skip}) AS e
 {beside callboard_packs p pack = e.pack}
 
--- name: forgotten
-SELECT pack FROM callboard_ends {by callboard_ends_over}
-WHERE state = 7 AND finished_ms < ? ORDER BY finished_ms LIMIT ? {lock skip}
+-- Who has locked a pack of many asks: whether it has a run left, and whether jobs with its head were pushed one by one.
+-- name: in_use
+SELECT (SELECT min(till) FROM callboard_waits {by callboard_waits_pack} WHERE pack = ?1) IS NOT NULL
+        OR (SELECT min(till) FROM callboard_hands WHERE pack = ?1) IS NOT NULL
+        OR (SELECT min(till) FROM callboard_ends WHERE pack = ?1) IS NOT NULL,
+    (SELECT min(id) FROM callboard_packs WHERE id >= ?2 AND id <= ?3) IS NOT NULL
+
+-- name: lock_packs
+SELECT pack FROM callboard_packs {by callboard_packs_pack} WHERE pack {ints ?} {lock pack}

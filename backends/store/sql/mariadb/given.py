@@ -7,7 +7,7 @@ import threading
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.store.sql.columns import taken
+from callboard.backends.store.sql.columns import HAND, taken
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class Given:
                 _LOG.debug("jobs that pushes gave to session %d were not read: %s", self._session, error)
                 return
             for row in given:
-                self._last = row[-1]
+                self._last = row[HAND]
                 self._callback(taken(row))
 
     def _last_hand(self) -> int:

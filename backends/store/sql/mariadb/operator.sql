@@ -18,9 +18,3 @@ SELECT coalesce(sum(`delayed`), 0), coalesce(sum(ready), 0), coalesce(sum(assign
 
 -- name: lock_node
 SELECT session FROM callboard_sessions WHERE live_node = ? FOR UPDATE
-
--- It finds no place in an index by a comparison of rows.
--- name: failed_after
-SELECT e.finished_ms, e.pack, p.queue FROM callboard_ends e {by callboard_ends_over}
-{beside callboard_packs p pack = e.pack}
-WHERE e.state = 5 AND (e.finished_ms > ?1 OR e.finished_ms = ?1 AND e.pack > ?2) ORDER BY e.finished_ms, e.pack LIMIT ?3

@@ -9,10 +9,18 @@ ON DUPLICATE KEY UPDATE
 -- name: has_ready
 (SELECT 1 FROM callboard_waits w {by callboard_waits_line} WHERE w.line = q.queue LIMIT 1) IS NOT NULL
 
--- The packs p of the ids in ?1. A derived table is not locked with what is joined to it.
--- name: packs_named
-(SELECT pack FROM callboard_packs {by callboard_packs_id} WHERE id {texts ?1}) AS p
-
 -- Without a limit the order of a derived table counts for nothing.
 -- name: all
 LIMIT 18446744073709551615
+
+-- name: counted_id
+concat(substr(p.id, 1, 28), lpad(lower(hex(j.place)), 4, '0'))
+
+-- name: body_bytes
+CASE WHEN p.jobs > 1 THEN length(p.bodies) DIV p.jobs - 2 ELSE length(p.bodies) END
+
+-- name: ready_count
+coalesce((SELECT sum(c.ready) FROM callboard_counts c WHERE c.queue = q.queue), 0)
+
+-- name: alone_line
+concat('/alone ', q.queue)

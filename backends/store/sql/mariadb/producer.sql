@@ -13,8 +13,8 @@ SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY q
 
 -- What it would ignore besides ids that are taken, the caller has looked at.
 -- name: insert
-INSERT IGNORE INTO callboard_packs (at, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
-    unique_key, bodies)
+INSERT IGNORE INTO callboard_packs (at, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
+    unique_key, bodies, jobs)
 VALUES ?
 RETURNING id, pack
 

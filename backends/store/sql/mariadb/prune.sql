@@ -1,18 +1,12 @@
 -- name: totals
 SELECT coalesce(sum(finished), 0), coalesce(sum(failed), 0) FROM callboard_counts
 
--- name: forget
-UPDATE callboard_ends {by PRIMARY}
-SET state = 7, epoch = NULL, hand = NULL, hand_place = NULL, outcome = NULL, node = NULL, assigned_ms = NULL,
-    taken_ms = NULL, started_ms = NULL, results_until_ms = NULL, results = NULL
-WHERE pack {ints ?}
-
 -- What goes is chosen first, past rows that others have locked; then only that is touched.
 -- name: drop_results
 UPDATE (
-    SELECT pack, first FROM callboard_ends {by callboard_ends_results}
+    SELECT pack, till FROM callboard_ends {by callboard_ends_results}
     WHERE results_until_ms <= ? ORDER BY results_until_ms LIMIT ? {lock skip}) AS old
-STRAIGHT_JOIN callboard_ends e {by PRIMARY} ON e.pack = old.pack AND e.first = old.first
+STRAIGHT_JOIN callboard_ends e {by PRIMARY} ON e.pack = old.pack AND e.till = old.till
 SET e.results_until_ms = NULL, e.results = NULL
 
 -- name: drop_keys

@@ -36,9 +36,9 @@ WHERE p.session = ?1 AND p.pool = ?2
 -- The numbers of hands are drawn in the order of commits.
 -- name: give
 UPDATE callboard_tokens SET seq = last_insert_id(seq) + 1 WHERE one = 1;
-INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, jobs, has,
-    alone, given)
-VALUES (last_insert_id() + 1, ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 1, 0, 1)
+INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, till, alone,
+    given)
+VALUES (last_insert_id() + 1, ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 0, 1)
 
 -- name: given
 SELECT {part taken} FROM callboard_hands h {by callboard_hands_session} {part taken_joins}

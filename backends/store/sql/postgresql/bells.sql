@@ -22,20 +22,22 @@ RETURNING q.queue
 -- What the bells tell of, for who can't listen: to each topic, what is another thing whenever it would be rung.
 -- name: watch
 WITH held AS (
-    SELECT session, hand, pack, taken_ms,
-        coalesce(CASE WHEN plain = 0 THEN (SELECT l.flags & 1 FROM callboard_lives l WHERE l.pack = h.pack) END, 0) AS stops
-    FROM callboard_hands h WHERE session = ANY (?1::bigint[]))
+    SELECT session, hand, pack * 4096 + first AS ref, taken_ms,
+        coalesce(CASE WHEN plain = 0 THEN (
+            SELECT l.flags & 1 FROM callboard_lives l WHERE l.pack = h.pack AND l.place = h.first) END, 0) AS stops
+    FROM callboard_hands h WHERE session = ANY (?2::bigint[]))
 SELECT 'leader', concat_ws(' ', CASE WHEN b.waiting = 0 THEN b.xmin::text END,
     (SELECT min(place) FROM callboard_waits WHERE line = '/later'))
 FROM callboard_bell b WHERE b.one = 1
 UNION ALL SELECT 'nodes', concat_ws(' ',
     (SELECT sum(hashtext(queue)::bigint) FROM callboard_queues WHERE paused = 1),
     (SELECT sum(version) FROM callboard_notes WHERE kind IN ('desired', 'draining')),
-    (SELECT sum(pack) FROM held WHERE stops = 1))
-UNION ALL SELECT 'session-' || session, concat_ws(' ', max(hand), sum(stops)) FROM held
+    (SELECT sum(ref) FROM held WHERE stops = 1))
+UNION ALL SELECT 'session-' || session, concat_ws(' ', max(hand), sum(stops), count(*)) FROM held
     WHERE taken_ms IS NULL OR stops = 1 GROUP BY session
-UNION ALL SELECT 'job-' || p.id, 'over' FROM callboard_packs p {beside callboard_ends e pack = p.pack}
-    WHERE p.id = ANY (?2::text[]) AND e.pack IS NOT NULL
+UNION ALL SELECT 'job-' || CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END, max(p.pack)::text
+    FROM {part by_ids} {beside callboard_packs p pack = j.pack} {within callboard_ends e j.pack}
+    WHERE e.pack IS NOT NULL GROUP BY 1
 
 -- name: ring
 SELECT pg_notify(?1::text, t.topic) FROM unnest(?2::text[]) AS t (topic)

@@ -18,7 +18,7 @@ TEXT_MAX: Final = 7_500
 
 def pack_given(row: Alike) -> str:
     """All that is known before the row is written; ASCII."""
-    common, ((job_id, _, body),) = row.common, row.own
+    common, ((job_id, _, body, _),) = row.common, row.own
     about = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
              common.pushed_ms, common.due_ms)
     return json.dumps(about, separators=(",", ":"))
@@ -29,4 +29,4 @@ def unpack_given(text: str) -> TakenJob:
     pack, epoch, hand, about = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(about)
     return taken((int(pack), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,
-                  due_ms, None, int(epoch), int(hand)))
+                  due_ms, None, 1, int(epoch), int(hand), 0, 1))

@@ -1,7 +1,9 @@
 -- See notes.sql.
 -- name: progress
-callboard_notes n WHERE n.id = p.id AND n.kind || '' = 'progress'
+callboard_notes n WHERE n.id = CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END AND n.kind || '' = 'progress'
 
--- Drawn after the sort, so in the jobs' order. Numbers that are not given are never used.
--- name: next_hand
-nextval('callboard_hands_n')
+-- name: counted_id
+substr(p.id, 1, 28) || lpad(to_hex(j.place), 4, '0')
+
+-- name: ready_count
+coalesce((SELECT sum(c.ready)::bigint FROM callboard_counts c WHERE c.queue = q.queue), 0)

@@ -3,7 +3,7 @@ SELECT coalesce(sum(finished), 0)::bigint, coalesce(sum(failed), 0)::bigint FROM
 
 -- name: held_drift
 SELECT session, queue, sum(jobs)::bigint FROM (
-    SELECT session, queue, has AS jobs FROM callboard_hands WHERE {part held}
+    SELECT session, queue, till - first AS jobs FROM callboard_hands WHERE {part held}
     UNION ALL
     SELECT session, queue, -held FROM callboard_held) AS both_ways
 GROUP BY session, queue HAVING sum(jobs) <> 0
@@ -42,3 +42,7 @@ LEFT JOIN (
         AND xact_start < clock_timestamp() - make_interval(secs => ?1::double precision)
     ORDER BY xact_start LIMIT 1) AS old ON true
 LEFT JOIN pg_stat_user_tables t ON t.relid = to_regclass('callboard_waits')
+
+-- name: drop_results
+UPDATE callboard_ends SET results_until_ms = NULL, results = NULL WHERE ctid {among
+    SELECT ctid FROM callboard_ends WHERE results_until_ms <= ? LIMIT ? {lock skip}}

@@ -35,9 +35,8 @@ WHERE p.session = ?1::bigint AND p.pool = ?2::text
         WHERE w.line >= '/alone ' AND w.line < '/alone!' AND q.paused = 0)
 
 -- name: give
-INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, jobs, has,
-    alone)
-VALUES (nextval('callboard_hands_n'), ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 1, 0)
+INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, till, alone)
+VALUES (nextval('callboard_hands_n'), ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 0)
 
 -- Run after the commit: what a node hears is there.
 -- name: tell

@@ -32,10 +32,11 @@ CREATE TABLE IF NOT EXISTS callboard_bells (
 
 -- Jobs that were pushed together and are alike but for their ids and bodies; a job pushed alone is a pack of one. Each
 -- job is in exactly one of waits, hands and ends: that is its state.
---   pack     grows with each push                  id, at   what its jobs' ids begin with, and the place of the first;
---   due_ms   at the push; 0: at no time                     of a pack of one the job's whole id, and 0
+--   pack     grows with each push                  id       of a pack of one the job's, else its jobs' head and a `*`
+--   due_ms   at the push; 0: at no time            at       0
 --   gate     its keys and tenant, if it has some   options  see core/storing/options.py
---   bodies   of a pack of one the bare body; empty once it is forgotten, or its room was needed
+--   jobs     0: it only keeps a pack with its head out, for such jobs were pushed one by one
+--   bodies   see core/storing/packs.py; a job's is empty once it is forgotten, or its room was needed
 CREATE TABLE IF NOT EXISTS callboard_packs (
     pack BIGINT AUTO_INCREMENT PRIMARY KEY,
     due_ms BIGINT NOT NULL, pushed_ms BIGINT NOT NULL, expires_ms BIGINT,
@@ -46,8 +47,8 @@ CREATE TABLE IF NOT EXISTS callboard_packs (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
 -- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
--- says what place means in each. While a run that can expire stands here, its pack has a note of kind 'expires' (id:
--- the pack's number; line: ''; place: the instant).
+-- says what place means in each. While a run that can expire stands here, it has a note of kind 'expires' (id: the
+-- ref of its last job; line: ''; place: the instant).
 -- The primary key begins with the pack, here and in hands: who waits for a job's lock holds none in another index.
 CREATE TABLE IF NOT EXISTS callboard_waits (
     line VARCHAR(320) NOT NULL, place BIGINT NOT NULL, pack BIGINT NOT NULL, till INT NOT NULL, first INT NOT NULL,
@@ -55,45 +56,43 @@ CREATE TABLE IF NOT EXISTS callboard_waits (
     INDEX callboard_waits_line (line, place, pack, till)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
--- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
---   pack, first  its first run                     jobs, has   how many it had, and how many have not ended
---   taken_ms     NULL: assigned, else running      started_ms  the start mark
+-- Runs that a session was given. A job's token is (epoch, hand * 4096 + its place); a run that is cut keeps its hand.
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark, of a run of one
 --   plain        1: no job of it has a row in lives, a unique key or a gate
---   alone        1: its job must run alone         parts, over, begun  NULL in a hand of one
+--   alone        1: its job must run alone
 --   given        1: by its push, on a standing order
 CREATE TABLE IF NOT EXISTS callboard_hands (
     hand BIGINT NOT NULL,
     session BIGINT NOT NULL, epoch BIGINT NOT NULL, pack BIGINT NOT NULL,
     assigned_ms BIGINT NOT NULL, taken_ms BIGINT, started_ms BIGINT,
-    first INT NOT NULL, jobs INT NOT NULL, has INT NOT NULL,
+    first INT NOT NULL, till INT NOT NULL,
     plain TINYINT NOT NULL, alone TINYINT NOT NULL, given TINYINT NOT NULL DEFAULT 0,
     queue VARCHAR(255) NOT NULL, pool VARCHAR(255) NOT NULL,
-    parts LONGBLOB, `over` LONGBLOB, begun LONGBLOB,
-    PRIMARY KEY (pack, first),
-    INDEX callboard_hands_hand (hand),
+    PRIMARY KEY (pack, till),
     INDEX callboard_hands_session (session, alone)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
 -- Runs that ended alike. States: 4 completed, 5 failed, 6 cancelled, 7 forgotten (only the id is known).
 --   freed    1: forgotten by a purge or an operator, so a new job may have the id
---   epoch, hand, hand_place  the last token of its first job; NULL: it never had one
+--   epoch, hand, hand_place  the last token, NULL: none; a job's place is added to hand_place, which is 0 unless migrated
 --   outcome  what the node said of that run (OutcomeKind), which it may say once more; NULL: it said nothing
 --   node, assigned_ms, taken_ms, started_ms  of that run
---   results  of a run of one the bare result; NULL, and results_until_ms too, where there is none or it is over
+--   results  NULL, and results_until_ms too, where there are none or they are over
+--   results_first, results_till  the places that they are pieces of (core/storing/packs.py); NULL: one bare result
 CREATE TABLE IF NOT EXISTS callboard_ends (
     pack BIGINT NOT NULL, finished_ms BIGINT NOT NULL,
     epoch BIGINT, hand BIGINT, assigned_ms BIGINT, taken_ms BIGINT, started_ms BIGINT, results_until_ms BIGINT,
-    first INT NOT NULL, jobs INT NOT NULL,
+    first INT NOT NULL, till INT NOT NULL,
     state TINYINT NOT NULL CHECK (state BETWEEN 4 AND 7), freed TINYINT NOT NULL DEFAULT 0,
-    hand_place SMALLINT, outcome TINYINT,
+    hand_place SMALLINT, outcome TINYINT, results_first SMALLINT, results_till SMALLINT,
     node VARCHAR(255), results LONGBLOB,
-    PRIMARY KEY (pack, first),
-    INDEX callboard_ends_over (state, finished_ms, pack),
+    PRIMARY KEY (pack, till),
+    INDEX callboard_ends_over (state, finished_ms, pack, till),
     INDEX callboard_ends_results (results_until_ms)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
 -- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one
--- attempt in which it completed. Only who has locked the job's row in waits, hands or ends writes here.
+-- attempt in which it completed. A job with a row here is a run of one, and only who has locked that run writes here.
 --   step     0 its handle() is to run, 1 its failed()
 --   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/notes/runs.py), 8 it does not
 --            expire any more

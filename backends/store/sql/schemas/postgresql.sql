@@ -21,10 +21,11 @@ CREATE SEQUENCE callboard_hands_n;
 
 -- Jobs that were pushed together and are alike but for their ids and bodies; a job pushed alone is a pack of one. Each
 -- job is in exactly one of waits, hands and ends: that is its state.
---   pack     grows with each push                  id, at   what its jobs' ids begin with, and the place of the first;
---   due_ms   at the push; 0: at no time                     of a pack of one the job's whole id, and 0
+--   pack     grows with each push                  id       of a pack of one the job's, else its jobs' head and a `*`
+--   due_ms   at the push; 0: at no time            at       0
 --   gate     its keys and tenant, if it has some   options  see core/storing/options.py
---   bodies   of a pack of one the bare body; empty once it is forgotten, or its room was needed
+--   jobs     0: it only keeps a pack with its head out, for such jobs were pushed one by one
+--   bodies   see core/storing/packs.py; a job's is empty once it is forgotten, or its room was needed
 CREATE TABLE callboard_packs (
     pack bigint PRIMARY KEY,
     due_ms bigint NOT NULL, pushed_ms bigint NOT NULL, expires_ms bigint,
@@ -35,8 +36,8 @@ CREATE TABLE callboard_packs (
 CREATE UNIQUE INDEX callboard_packs_id ON callboard_packs (id, at);
 
 -- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
--- says what place means in each. While a run that can expire stands here, its pack has a note of kind 'expires' (id:
--- the pack's number; line: ''; place: the instant).
+-- says what place means in each. While a run that can expire stands here, it has a note of kind 'expires' (id: the
+-- ref of its last job; line: ''; place: the instant).
 CREATE TABLE callboard_waits (
     place bigint NOT NULL, pack bigint NOT NULL, till integer NOT NULL, first integer NOT NULL,
     line text COLLATE "C" NOT NULL,
@@ -48,51 +49,50 @@ CREATE TABLE callboard_waits (
 -- Its condition always holds. It keeps a plan that was made while the table was empty from looking for packs in here.
 CREATE INDEX callboard_waits_line ON callboard_waits (line, place, pack, till) WHERE line IS NOT NULL;
 
--- What a session was given. A job's token is (epoch, hand * 4096 + its place in the hand).
---   pack, first  its first run                     jobs, has   how many it had, and how many have not ended
---   taken_ms     NULL: assigned, else running      started_ms  the start mark
+-- Runs that a session was given. A job's token is (epoch, hand * 4096 + its place); a run that is cut keeps its hand.
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark, of a run of one
 --   plain        1: no job of it has a row in lives, a unique key or a gate
---   alone        1: its job must run alone         parts, over, begun  NULL in a hand of one
+--   alone        1: its job must run alone
 CREATE TABLE callboard_hands (
-    hand bigint PRIMARY KEY,
+    hand bigint NOT NULL,
     session bigint NOT NULL, epoch bigint NOT NULL, pack bigint NOT NULL,
     assigned_ms bigint NOT NULL, taken_ms bigint, started_ms bigint,
-    first integer NOT NULL, jobs integer NOT NULL, has integer NOT NULL,
+    first integer NOT NULL, till integer NOT NULL,
     plain smallint NOT NULL, alone smallint NOT NULL,
     queue text COLLATE "C" NOT NULL, pool text COLLATE "C" NOT NULL,
-    parts bytea, over bytea, begun bytea
+    PRIMARY KEY (pack, till)
 ) WITH (
     fillfactor = 50, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 500,
     autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
 );
 CREATE INDEX callboard_hands_session ON callboard_hands (session);
-CREATE UNIQUE INDEX callboard_hands_pack ON callboard_hands (pack, first);
 CREATE INDEX callboard_hands_alone ON callboard_hands (session) WHERE alone = 1;
 
 -- Runs that ended alike. States: 4 completed, 5 failed, 6 cancelled, 7 forgotten (only the id is known).
 --   freed    1: forgotten by a purge or an operator, so a new job may have the id
---   epoch, hand, hand_place  the last token of its first job; NULL: it never had one
+--   epoch, hand, hand_place  the last token, NULL: none; a job's place is added to hand_place, which is 0 unless migrated
 --   outcome  what the node said of that run (OutcomeKind), which it may say once more; NULL: it said nothing
 --   node, assigned_ms, taken_ms, started_ms  of that run
---   results  of a run of one the bare result; NULL, and results_until_ms too, where there is none or it is over
+--   results  NULL, and results_until_ms too, where there are none or they are over
+--   results_first, results_till  the places that they are pieces of (core/storing/packs.py); NULL: one bare result
 CREATE TABLE callboard_ends (
     pack bigint NOT NULL, finished_ms bigint NOT NULL,
     epoch bigint, hand bigint, assigned_ms bigint, taken_ms bigint, started_ms bigint, results_until_ms bigint,
-    first integer NOT NULL, jobs integer NOT NULL,
+    first integer NOT NULL, till integer NOT NULL,
     state smallint NOT NULL CHECK (state BETWEEN 4 AND 7), freed smallint NOT NULL DEFAULT 0,
-    hand_place smallint, outcome smallint,
+    hand_place smallint, outcome smallint, results_first smallint, results_till smallint,
     node text COLLATE "C", results bytea,
-    PRIMARY KEY (pack, first)
+    PRIMARY KEY (pack, till)
 ) WITH (
     fillfactor = 100, autovacuum_vacuum_scale_factor = 0.02, autovacuum_vacuum_threshold = 5000,
     autovacuum_vacuum_cost_delay = 0, autovacuum_analyze_scale_factor = 0.05, autovacuum_analyze_threshold = 5000
 );
 -- A condition as for waits.
-CREATE INDEX callboard_ends_over ON callboard_ends (state, finished_ms, pack) WHERE state IS NOT NULL;
+CREATE INDEX callboard_ends_over ON callboard_ends (state, finished_ms, pack, till) WHERE state IS NOT NULL;
 CREATE INDEX callboard_ends_results ON callboard_ends (results_until_ms) WHERE results_until_ms IS NOT NULL;
 
 -- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one
--- attempt in which it completed. Only who has locked the job's row in waits, hands or ends writes here.
+-- attempt in which it completed. A job with a row here is a run of one, and only who has locked that run writes here.
 --   step     0 its handle() is to run, 1 its failed()
 --   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/notes/runs.py), 8 it does not
 --            expire any more

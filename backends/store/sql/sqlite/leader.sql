@@ -1,11 +1,11 @@
 -- name: draw_hands
 UPDATE callboard_store SET seq = seq + ? WHERE one = 1 RETURNING seq
 
--- All at once, for a statement for each takes half as long again. Their numbers follow ?8 in the order of the list.
+-- The same places of many packs at once, for a statement for each takes half as long again. Their numbers follow ?8 in
+-- the order of the list.
 -- name: hold
-INSERT INTO callboard_hands (session, queue, pool, epoch, assigned_ms, taken_ms, alone, hand, pack, first, jobs, has,
-    plain)
-SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8 + chosen.key, chosen.value, 0, 1, 1,
+INSERT INTO callboard_hands (session, queue, pool, epoch, assigned_ms, taken_ms, alone, hand, pack, first, till, plain)
+SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8 + chosen.key, chosen.value, ?11, ?12,
     chosen.value NOT IN (SELECT value FROM json_each(?10))
-        AND NOT EXISTS (SELECT 1 FROM callboard_lives l WHERE l.pack = chosen.value)
+        AND NOT EXISTS (SELECT 1 FROM callboard_lives l WHERE l.pack = chosen.value AND l.place = ?11)
 FROM json_each(?9) AS chosen

@@ -1,7 +1,7 @@
--- The same as `insert` for many rows, whose columns are common but for the last three.
+-- The same as `insert` for many rows, whose columns are common but for the last four.
 -- name: insert_rows
-INSERT INTO callboard_packs (at, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
-    unique_key, bodies)
+INSERT INTO callboard_packs (at, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id, unique_key,
+    bodies, jobs)
 VALUES {rows 8}
 ON CONFLICT DO NOTHING
 

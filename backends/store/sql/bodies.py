@@ -1,0 +1,35 @@
+"""Taking the arguments of jobs out of their packs."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.storing.packs import without_pieces
+from callboard.core.storing.runs import rest_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from callboard.core.storing.runs import Run
+
+    from .tx import Tx
+
+
+def drop_bodies(tx: Tx, runs: Iterable[tuple[int, int, int, int]]) -> None:
+    """Of these runs, which are locked: pack, how many jobs that has, first, till.
+
+    A pack that keeps some is locked before it is read: who has locked another of its runs may do the same.
+    """
+    whole: list[int] = []
+    parts: dict[tuple[int, int], list[Run]] = {}
+    for pack, jobs, first, till in runs:
+        if till - first >= jobs:
+            whole.append(pack)
+        else:
+            parts.setdefault((pack, jobs), []).append((first, till))
+    some = {pack: gone for (pack, jobs), gone in parts.items() if rest_of((0, jobs), gone)}
+    whole += [pack for pack, _ in parts if pack not in some]
+    for pack, jobs, bodies in tx.run("changes.lock_bodies", tx.array(list(some))).fetchall() if some else ():
+        if (left := without_pieces(bodies, jobs, some[pack])) != bodies:
+            tx.do_for("changes.set_bodies", [pack], left)
+    tx.do_for("changes.set_bodies", whole, b"")
