@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sized
 from dataclasses import replace
-from itertools import groupby, islice
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.body import body_packer
@@ -137,15 +137,15 @@ class Batches:
             self._passed_s = (self._now_ms() - self._began_ms) / 1000
 
     def _check(self, jobs: list[object]) -> tuple[list[JobTemplate], list[bytes]]:
-        templates: list[JobTemplate] = []
-        bodies: list[bytes] = []
+        if not jobs:
+            return [], []
         bound = [job if isinstance(job, BoundJob) else self._bound(job) for job in jobs]
-        for _, group in groupby(bound, lambda job: id(job.definition)):
-            alike = list(group)
-            template = self._template_of(alike[0].definition)
-            templates += [template] * len(alike)
-            bodies += template.bodies(alike, self._packer)
-        return templates, bodies
+        first, packer = bound[0].definition, self._packer
+        if not [job for job in bound if job.definition is not first]:
+            template = self._template_of(first)
+            return [template] * len(bound), template.bodies(bound, packer)
+        templates = [self._template_of(job.definition) for job in bound]
+        return templates, [template.body(job, packer) for template, job in zip(templates, bound, strict=True)]
 
     def _template_of(self, definition: JobDefinition) -> JobTemplate:
         found = self._templates.get(id(definition))

@@ -6,13 +6,13 @@ from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
-from callboard.core.body import carried, encode_alike, encode_body, encode_instance, read_body
+from callboard.core.body import body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
 from callboard.core.defining.namedarguments import named_arguments
 from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
-from callboard.core.storing.packs import packable
+from callboard.core.storing.packs import SHARES_MAX_BYTES, packable
 from callboard.pushes.ids import new_job_id
 
 if TYPE_CHECKING:
@@ -68,6 +68,8 @@ class JobsTogether(Protocol):
 
 
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
+_spare_packers: Final[list[Packer]] = []
+"""To make one takes longer than to pack a job."""
 
 
 class JobTemplate:
@@ -112,11 +114,12 @@ class JobTemplate:
     def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
         """The `body` of each. Raises InvalidArgument."""
         bodies = [self.body(jobs[0], packer)]  # which shows what arguments of its kind need
-        if len(jobs) == 1:
-            return bodies
-        plain = [job.arguments for job in jobs[1:] if not job.by_place and job.first is None]
-        quickly = encode_alike(plain, self._carried, self._annotations, packer) if len(plain) == len(jobs) - 1 else None
-        return bodies + (quickly or [self.body(job, packer) for job in jobs[1:]])
+        others = jobs[1:]
+        if others and len(bodies[0]) <= SHARES_MAX_BYTES:  # the quick way copies each body twice
+            plain = [job.arguments for job in others if not job.by_place and job.first is None]
+            if len(plain) == len(others) and (quickly := encode_alike(plain, self._carried, self._annotations, packer)):
+                return bodies + quickly
+        return bodies + [self.body(job, packer) for job in others]
 
     def body(self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = _NOTHING) -> bytes:
         """The body of one job, and what `also` stands in it; see `encode_body`. Raises InvalidArgument."""
@@ -124,6 +127,17 @@ class JobTemplate:
         if job.first is None or self._annotations is None:
             return encode_body(self._name, job.arguments, more, self._annotations, packer)
         return encode_instance(self._name, job.arguments, job.first, more, self._annotations, packer)
+
+    def lone(self, job: BoundJob, job_id: str) -> NewJob:
+        """A job that is pushed by itself. Raises InvalidArgument."""
+        try:
+            packer = _spare_packers.pop()
+        except IndexError:  # others have them just now
+            packer = body_packer()
+        body = self.body(job, packer)
+        if len(body) <= SHARES_MAX_BYTES:  # a packer keeps the room that it has needed
+            _spare_packers.append(packer)
+        return NewJob(job_id, self._name, self._queue, body, *self._rest)
 
     def job(self, job_id: str, body: bytes) -> NewJob:
         """A job for the store."""

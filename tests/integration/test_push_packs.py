@@ -22,6 +22,7 @@ from callboard.core.records import NewPack, PushReceipt
 from callboard.core.storing.ids import ids_from, split_id
 from callboard.core.storing.packs import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
 from callboard.core.storing.payloadkeys import PayloadKeys
+from callboard.pushes import pushing
 from callboard.pushes.ids import new_job_id, new_job_ids, new_pack_ids
 from callboard.pushes.inbatches import BATCH
 
@@ -237,6 +238,29 @@ def test_a_single_push_has_its_own_options_whatever_the_last_one_had(queue):
     assert [job.priority for job in jobs] == [0, 1, 2, 2, 2, 0, 0, 0]
     assert [job.id == "x" for job in jobs] == [at == 3 for at in range(8)]
     assert jobs[-1].body != jobs[-2].body
+
+
+def test_single_pushes_hand_their_packer_on_but_not_the_room_of_a_large_job(queue, monkeypatch):
+    monkeypatch.setattr(pushing, "_spare_packers", spare := [])
+    kept = []
+    for value in (1, 2, "x" * SHARES_MAX_BYTES, 3):
+        queue.push(packed.bind(value))
+        kept.append(len(spare))
+    assert kept == [1, 1, 0, 1]
+
+
+def test_jobs_that_are_alike_are_not_looked_at_one_by_one(queue, monkeypatch):
+    looked_at, encode_body = [], pushing.encode_body
+    monkeypatch.setattr(pushing, "encode_body", lambda *given: looked_at.append(given[1]) or encode_body(*given))
+    queue.push_many(some(BATCH + 2))
+    assert looked_at == [{"value": 0}, {"value": BATCH}]
+
+
+def test_arguments_are_in_the_order_of_the_function_however_they_are_given():
+    for job in (packed.bind(1, 2), packed.bind(value=1, other=2), packed.bind(other=2, value=1)):
+        assert list(job.arguments.items()) == [("value", 1), ("other", 2)]
+    with pytest.raises(InvalidArgument, match="multiple values"):
+        packed.bind(1, value=1, other=2)
 
 
 @pytest.mark.parametrize(("good", "bad"), [({"max_attempts": 1}, {"max_attempts": True}), ({"id": "a"}, {"id": "a b"})])
