@@ -195,9 +195,10 @@ def test_bodies_are_those_of_single_pushes(queue, jobs, options):
     (packed_number.bind("3", "c"), InvalidArgument), (packed_number.bind(1 << 70, "c"), Unserialisable),
     (packed_number.bind(3, "\udc80"), Unserialisable), (packed_number.bind(3, "c" * (1 << 20)), PayloadTooLarge)],
     ids=["type", "number", "text", "size"])
-def test_a_bad_job_among_good_ones_is_refused(queue, bad, raised):
+@pytest.mark.parametrize("good", [1, 2])
+def test_a_bad_job_behind_good_ones_is_refused(queue, good, bad, raised):
     with pytest.raises(raised):
-        queue.push_many([packed_number.bind(1, "a"), packed_number.bind(2, "b"), bad])
+        queue.push_many([*[packed_number.bind(1, "a")] * good, bad])
     assert queue.store.pushes == []
 
 
