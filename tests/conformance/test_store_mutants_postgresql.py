@@ -90,7 +90,8 @@ def queues_not_locked(patch: Patch) -> None:
 
 def token_reused(patch: Patch) -> None:
     """A job that was handed back gets its old token again."""
-    edited("leader.hold", "t.hand,", "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), t.hand),",
+    edited("leader.hold", "nextval('callboard_hands_n')",
+           "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), nextval('callboard_hands_n'))",
            patch)
 
 

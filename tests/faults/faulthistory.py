@@ -95,7 +95,8 @@ class StoreFile:
 
     def unfinished(self):
         """Jobs that have not ended."""
-        sql = "SELECT (SELECT count(*) FROM callboard_packs) - (SELECT count(*) FROM callboard_ends)"
+        sql = ("SELECT (SELECT coalesce(sum(till - first), 0) FROM callboard_waits) "
+               "+ (SELECT coalesce(sum(till - first), 0) FROM callboard_hands)")
         return self._db.execute(sql).fetchone()[0]
 
     def states(self):

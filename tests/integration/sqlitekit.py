@@ -131,4 +131,4 @@ def check_counters(path: Path | str) -> None:
         held = {(session, queue): count for session, queue, count in connection.execute(
             "SELECT session, queue, held FROM callboard_held WHERE held <> 0")}
         assert held == {(session, queue): count for session, queue, count in connection.execute(
-            "SELECT session, queue, count(*) FROM callboard_hands GROUP BY session, queue")}
+            "SELECT session, queue, sum(till - first) FROM callboard_hands GROUP BY session, queue")}

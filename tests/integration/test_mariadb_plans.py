@@ -25,15 +25,16 @@ WALKS = {"operator.scan_waits", "operator.scan_ends", "aging.ready_after"}
 OWN_VALUES = {
     "bells.ring": [Listed([Many(["leader", 7, "me", 7])])],
     "bells.wait": [Many(["leader"]), Many([7]), "me", 1, 0, 7, 1],
-    "changes.end": [JOBS + 1, 4, *[0] * 12],
-    "changes.live": [JOBS + 1, *[0] * 16],
-    "changes.wait": ["q1", 7, JOBS + 1],
-    "changes.complete": [7, 7, b"", 0],
-    "changes.complete_all": [7, Many([0, -1])],
+    "changes.end": [JOBS + 1, 0, 1, 4, *[0] * 12],
+    "changes.live": [JOBS + 1, *[0] * 17],
+    "changes.wait": ["q1", 7, JOBS + 1, 0, 1],
+    "changes.move": ["q1", 7, JOBS + 1, 0, 1],
+    "changes.complete": [0, 1, 0, 1, 7, 7, 0, 1, b""],
+    "changes.complete_all": [Many([0, -1]), Many([1]), 7],
     "damaged.mend": ["mended", "app.work", b"", 0],
     "news.tell": ["j7", 4, None],
-    "leader.hold": [1, "q1", "pool", 1, 7, None, 0, 2, Listed([Many([1, JOBS + 1, 1]), Many([2, JOBS + 2, 1])])],
-    "producer.insert": [Listed([Many([0, 1, "q1", "app.work", 0, 7, 7, None, None, b"", "new", None, b""])])],
+    "leader.hold": [1, "q1", "pool", 1, 7, None, 0, 2, Listed([Many([n, JOBS + n, 0, 1, 1]) for n in (1, 2)])],
+    "producer.insert": [Listed([Many([0, "q1", "app.work", 0, 7, 7, None, None, b"", "new", None, b"", 1])])],
     "standing.give": [1, "q1", "pool", 1, 7, JOBS + 1, 1],
 }
 """Of statements whose values can't be told by what stands before them."""
@@ -43,14 +44,14 @@ TEXTS = {"id": "j7", "queue": "q1", "line": "q1", "live_node": "n1", "unique_key
 FILL = (
     """INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name, options, bodies)
     SELECT seq, seq, seq, 0, 1, 0, concat('j', seq), 'q1', 'app.work', x'90', x'81a16180' FROM seq_1_to_{jobs}""",
-    """INSERT INTO callboard_hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, jobs, has, plain, alone,
+    """INSERT INTO callboard_hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, till, plain, alone,
         queue, pool)
-    SELECT seq, seq % 2 + 6, 1, seq, 1, IF(seq % 4 < 2, 1, NULL), 0, 1, 1, 1, 0, 'q1', 'pool' FROM seq_1_to_{jobs}
+    SELECT seq, seq % 2 + 6, 1, seq, 1, IF(seq % 4 < 2, 1, NULL), 0, 1, 1, 0, 'q1', 'pool' FROM seq_1_to_{jobs}
     WHERE seq % 300 = 1""",
     """INSERT INTO callboard_waits (line, place, pack, till, first)
     SELECT elt(seq DIV 2 % 4 + 1, 'q1', '/later', '/wait job step q1', 'q2'), seq, seq, 1, 0 FROM seq_1_to_{jobs}
     WHERE seq % 2 = 0""",
-    """INSERT INTO callboard_ends (pack, finished_ms, first, jobs, state, results_until_ms, results)
+    """INSERT INTO callboard_ends (pack, finished_ms, first, till, state, results_until_ms, results)
     SELECT seq, seq, 0, 1, seq DIV 2 % 4 + 4, seq, x'01' FROM seq_1_to_{jobs} WHERE seq % 2 = 1 AND seq % 300 <> 1""",
     "INSERT INTO callboard_lives (pack, due_ms, place) SELECT seq, seq, 0 FROM seq_1_to_{jobs} WHERE seq % 3 = 0",
     """INSERT INTO callboard_notes (kind, id, version, line, place, data)
@@ -85,10 +86,14 @@ def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[
     values: dict[int, object] = {}
     for place, (limit, column, how, numbered) in enumerate(PLACE.findall(text), 1):
         value = 7 if limit or column in {"state", "session", "idle", "paused"} else texts.get(column, number)
+        if column in {"till", "first"} and how in {"=", "IN"} and "copy" not in name:
+            value = int(column == "till")
         if how == "<" and column == "line":
             value = "q3"
         if column or int(numbered or place) not in values:
             values[int(numbered or place)] = Many([value, value]) if how == "IN" else value
+    if "JSON_TABLE" in text:  # of jobs by their ids, or by their refs
+        values[1] = Many([f"0000{texts['id']}", f"0000{texts['id']}0"] if "VARCHAR" in text else [number * 4096])
     whole = Statement(text).filled(
         OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)])
     return [whole] if text.startswith("BEGIN") else whole.split(";")
@@ -122,9 +127,9 @@ def test_the_server_accepts_it_and_reads_few_rows(cursor, name: str):
 
 @pytest.mark.parametrize("name", sorted(WALKS))
 def test_a_walk_ends_when_it_has_enough(cursor, name: str):
-    values = {"operator.scan_waits": ["q1", JOBS // 2, 7, "q1", "q1 ", "/alone q1", "/alone q1 "],
-              "operator.scan_ends": ["q1", JOBS // 2, 7, 4],
-              "aging.ready_after": [JOBS // 2, JOBS, "q1", "/alone q1", 7]}[name]
+    values = {"operator.scan_waits": ["q1", JOBS // 2 * 4096, 7, "q1", "q1 ", "/alone q1", "/alone q1 "],
+              "operator.scan_ends": ["q1", JOBS // 2 * 4096, 7, 4],
+              "aging.ready_after": [JOBS // 2, JOBS, "q1", "/alone q1", 7, 1]}[name]
     assert run(cursor, [Statement(STATEMENTS[name]).filled(values)]) <= FEW
 
 
@@ -132,8 +137,8 @@ def test_a_walk_ends_when_it_has_enough(cursor, name: str):
 def test_jobs_are_locked_in_the_order_of_their_packs(cursor, name: str):
     """What is sorted behind a join goes through a temporary table, and was locked as it came."""
     (part,) = parts_of(name)
-    cursor.execute("EXPLAIN " + part.replace("('j7','j7')", "('j9','j10')"))
-    assert not [row for row in cursor.fetchall() if "temporary" in row[-1]]
+    cursor.execute("EXPLAIN " + part)
+    assert not [row for row in cursor.fetchall() if row[1] == "PRIMARY" and "temporary" in row[-1]]
 
 
 @pytest.mark.parametrize("jobs", [4, 40])

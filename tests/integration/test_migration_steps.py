@@ -448,13 +448,14 @@ def test_another_applications_keys_are_neither_taken_over_nor_removed(empty):
 
 @pytest.mark.parametrize("kind", STORES)
 @pytest.mark.parametrize("begun", [False, True])
-def test_a_format_that_was_never_released_is_refused_by_name(kind, url, begun):
-    version = 2 if kind == "redis" else 11
+@pytest.mark.parametrize("later", [0, 1])
+def test_a_format_that_was_never_released_is_refused_by_name(kind, url, begun, later):
+    version = (2 if kind == "redis" else 11) + later
     if kind == "redis":
         with server(url) as admin:
             admin.hset("{callboard}:store", "schema", version + 1_000 * begun)
     else:
-        execute(url, "UPDATE callboard_schema SET version_num = '0011'")
+        execute(url, f"UPDATE callboard_schema SET version_num = '{version:04}'")  # noqa: S608 - a number
         execute(url, f"UPDATE callboard_store SET schema_version = {version + 1_000 * begun}")  # noqa: S608 - a number
     for act in (migrate, opens):
         with pytest.raises(StoreError, match=f"schema version {version}, which was never released"):

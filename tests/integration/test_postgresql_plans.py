@@ -29,6 +29,7 @@ STATEMENTS = {name: text for name, text in postgresql_dialect().statements.items
 LARGE = {f"callboard_{table}" for table in ("packs", "waits", "hands", "ends", "lives")}
 AT_ITS_END = {"operator.last_pack", "sequences.behind"}
 """Read the last entry of an index."""
+NO_SEARCH = {"ModifyTable", "Tid Scan"}
 
 
 @pytest.fixture(scope="module", params=["new", "empty", "small"])
@@ -79,7 +80,7 @@ def first_columns(connection: PostgresqlConnection) -> dict[str, str]:
 def test_no_statement_reads_a_whole_table(connection):
     first, wrong = first_columns(connection), set()
     for name, node in [(name, node) for name, text in STATEMENTS.items() for node in nodes(plan(connection, text))]:
-        if node.get("Relation Name") not in LARGE or node["Node Type"] == "ModifyTable" or name in AT_ITS_END:
+        if node.get("Relation Name") not in LARGE or node["Node Type"] in NO_SEARCH or name in AT_ITS_END:
             continue
         index = node.get("Index Name")
         if index is None or not re.search(rf"\b{first[index]}\b", node.get("Index Cond", "")):
@@ -88,13 +89,14 @@ def test_no_statement_reads_a_whole_table(connection):
 
 
 @pytest.mark.parametrize(("name", "index"), [
-    ("leader.choose", "waits_line"), ("leader.given", "hands_pack"), ("leader.due", "waits_line"),
+    ("leader.choose", "waits_line"), ("leader.given", "hands_pkey"), ("leader.due", "waits_line"),
     ("leader.next_expiry", "notes_line"), ("leader.idle_queues", "waits_line"), ("node.assigned_jobs", "hands_session"),
     ("finding.lock_hands_of", "hands_session"), ("operator.assigned_of_queue", "hands_session"),
     ("leader.sessions", "hands_alone"), ("leader.session_for", "hands_alone"), ("prune.older", "ends_over"),
     ("prune.carrying", "ends_over"), ("prune.sample", "ends_pkey"), ("prune.drop_results", "ends_results"),
     ("leader.ready", "waits_line"), ("bells.missed", "waits_line"), ("producer.known_ids", "packs_id"),
-    ("changes.leave_waits", "waits_pkey"), ("changes.complete_held", "hands_pack"), ("board.ended_flows", "ends_pkey"),
+    ("cuts.leave_waits", "waits_pkey"), ("changes.complete_held", "hands_pkey"), ("board.ended_flows", "ends_pkey"),
+    ("finding.hands", "hands_pkey"), ("leader.long_runs", "waits_line"), ("finding.rows_by_id", "packs_id"),
 ])
 def test_each_hot_statement_goes_by_its_index(connection, name, index):
     used = {node.get("Index Name") for node in nodes(plan(connection, STATEMENTS[name]))}
@@ -103,7 +105,7 @@ def test_each_hot_statement_goes_by_its_index(connection, name, index):
 
 def test_a_page_of_few_jobs_passes_by_all_others_that_came_later():
     with shared.database("postgresql", prepare) as url:
-        edit(url, """INSERT INTO callboard_ends (pack, first, jobs, state, finished_ms)
+        edit(url, """INSERT INTO callboard_ends (pack, first, till, state, finished_ms)
                   SELECT n, 0, 1, CASE WHEN n <= 1000 THEN 5 ELSE 4 END, n FROM generate_series(1, 20000) n""",
              """INSERT INTO callboard_waits (pack, first, till, line, place)
              SELECT n, 0, 1, CASE WHEN n <= 1000 THEN '/later' ELSE 'q' END, n FROM generate_series(1, 20000) n""",
@@ -127,7 +129,7 @@ def test_to_drop_a_queues_jobs_reads_those_of_others_once_however_many_batches_i
                         for queue, jobs, delay_s in (("a", 1_000, 60), ("b", 100, 6_000)) for n in range(jobs)])
             if "failed" in request.node.name:
                 edit(url, """WITH gone AS (DELETE FROM callboard_waits RETURNING pack, place)
-                     INSERT INTO callboard_ends (pack, first, jobs, state, finished_ms)
+                     INSERT INTO callboard_ends (pack, first, till, state, finished_ms)
                      SELECT pack, 0, 1, 5, place - 100000000 FROM gone""")
             assert drop(store) == 100
         ours = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'callboard'"

@@ -212,7 +212,7 @@ def test_programs_see_the_other_jobs_beside_one_with_an_absurd_time_or_result(tm
         queue.store.push([NewJob(one, "n", "q", b"\x80") for one in ids])
         with closing(sqlite3.connect(tmp_path / "jobs.db")) as db:
             db.execute("DELETE FROM callboard_waits WHERE pack < 4")
-            db.executemany("INSERT INTO callboard_ends (pack, first, jobs, state, finished_ms) VALUES (?, 0, 1, ?, ?)",
+            db.executemany("INSERT INTO callboard_ends (pack, first, till, state, finished_ms) VALUES (?, 0, 1, ?, ?)",
                            [(1, FAILED, LARGE), (2, FAILED, LARGE), (3, COMPLETED, 1)])
             spoil(db, "c", "ends.results", "x'c1', results_until_ms = ?", LARGE)
             spoil(db, "d", "packs.pushed_ms", "?", -LARGE)

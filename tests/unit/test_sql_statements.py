@@ -5,6 +5,7 @@ from importlib.resources import files
 
 import pytest
 
+from callboard.backends.store.sql.cuts import Table
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
@@ -38,6 +39,8 @@ def texts():
 
 
 NAMED = {name for text in texts().values() for name in re.findall(r'"([a-z]+\.[a-z_]+)"', text)} - {"callboard.stores"}
+NAMED |= {f"{start}{table.value}{end}" for text in texts().values() for table in Table
+          for start, end in re.findall(r'f"([a-z]+\.[a-z_]+)\{table\.value\}([a-z_]*)"', text)}
 
 
 @pytest.mark.parametrize("dialect", DIALECTS)
