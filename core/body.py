@@ -45,6 +45,9 @@ _ALIKE_MAX: Final = 256
 _NO_LIMIT: Final = 1 << 40  # of a part; the whole has one
 _CANT: Final = (TypeError, ValueError, OverflowError)
 """What is raised for values that can't be packed."""
+_PLAIN: Final = b"\x81\xa1a"
+"""How a body begins whose only key is `a`."""
+_SHORT_BYTES: Final = 1_000  # too few to be nested deeper than msgpack reads
 _NOTHING: Final[dict[str, Any]] = {}
 _NO_INPUTS: Final[dict[str, Input]] = {}
 
@@ -231,6 +234,21 @@ def _unsendable(value: object, *, exact: bool) -> Exception | None:
     except CodecError as error:  # it was packed, and can't be read back
         return TypeError("the keys of a dict must be strings") if "map key" in error.message else error
     return None
+
+
+def plain_arguments(body: bytes) -> dict[str, Any] | None:
+    """What `read_body` finds in a short body that has nothing but arguments, in a third of the time; else None."""
+    if len(body) > _SHORT_BYTES or body[:3] != _PLAIN:
+        return None
+    try:  # no length in it may exceed its own, which is within all limits
+        found: Any = msgpack.unpackb(body[3:], timestamp=3, ext_hook=_no_extension)
+    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException):
+        return None  # read_body says why
+    return found if type(found) is dict else None  # pyright: ignore[reportUnknownVariableType]  # by name
+
+
+def _no_extension(code: int, _data: bytes) -> object:
+    raise ValueError(code)
 
 
 def read_body(body: bytes) -> Body:

@@ -138,7 +138,7 @@ class _Manager:
             return
         name = name_of_hook(self._function)
         raised.add_note(f"raised by the around_job hook {name}")
-        self._run.note("job.hook_failed", self._run.context.token, {"hook": name, "error": in_a_line(raised)})
+        self._run.note("job.hook_failed", {"hook": name, "error": in_a_line(raised)})
 
 
 class _Blocking:

@@ -11,17 +11,18 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from callboard.core.running.placement import UNKNOWN, Need
+from callboard.core.running.prefetch import HELD_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from callboard.core.records import TakenJob, Token
+    from callboard.core.records import Hand, TakenJob, Token
 
 SUSPECT_S: Final = 0.2
 """A suspect that has run for so long is none any more: what kills at once has done it by then."""
 
-Waiting: TypeAlias = "tuple[TakenJob, float, float]"
-"""A job for a child, with what it is expected to take and its time limit, in seconds. Made once a job."""
+Waiting: TypeAlias = "tuple[Hand, float, float]"
+"""Jobs for a child, with what each is expected to take and its time limit, in seconds."""
 
 
 class Kept(dict["Token", Waiting]):
@@ -40,7 +41,7 @@ class Kept(dict["Token", Waiting]):
 
     def keep(self, waiting: Waiting) -> None:
         """Keep a slot free for it."""
-        job = waiting[0]
+        job = waiting[0].job
         self[job.token] = waiting
         if job.suspect:
             self.suspect = job.token
@@ -63,65 +64,82 @@ class Kept(dict["Token", Waiting]):
 
 
 class Line:
-    """What waits: suspects apart, as they take turns."""
+    """The hands that wait: suspects apart, as they take turns."""
 
     def __init__(self) -> None:
         """Nobody waits."""
-        self._plain: deque[TakenJob] = deque()
-        self._suspects: deque[TakenJob] = deque()
+        self._plain: deque[Hand] = deque()
+        self._suspects: deque[Hand] = deque()
 
-    def __len__(self) -> int:
-        """How many wait."""
-        return len(self._plain) + len(self._suspects)
+    def __bool__(self) -> bool:
+        """Whether one waits."""
+        return bool(self._plain or self._suspects)
 
-    def add(self, job: TakenJob) -> None:
+    def add(self, hand: Hand) -> None:
         """At the end."""
-        (self._suspects if job.suspect else self._plain).append(job)
+        (self._suspects if hand.job.suspect else self._plain).append(hand)
 
-    def add_first(self, jobs: Sequence[TakenJob]) -> None:
+    def add_first(self, hands: Sequence[Hand]) -> None:
         """At the head, in their order."""
-        for job in reversed(jobs):
-            (self._suspects if job.suspect else self._plain).appendleft(job)
+        for hand in reversed(hands):
+            (self._suspects if hand.job.suspect else self._plain).appendleft(hand)
 
     def ready(self, *, suspect: bool) -> bool:
         """Whether one may go; while there is a suspect, no other suspect may."""
         return bool(self._plain or (self._suspects and not suspect))
 
-    def look(
-        self, expected: Callable[[str], float | None], seen: list[tuple[TakenJob, float, Need]], *, suspect: bool,
-    ) -> Iterator[tuple[float, Need]]:
-        """What may go, in order, for `placement.place`, which looks no further than it has to; `seen` gets it."""
+    def look(self, expected: Callable[[str], float | None], *, suspect: bool) -> Iterator[tuple[float, Need, int]]:
+        """What may go, in order, for `placement.place`, which looks no further than it has to."""
         if self._suspects and not suspect:
-            job = self._suspects[0]
-            seen.append((job, expected(job.name) or UNKNOWN, need := Need.CHILD if job.losses else Need.SLOT))
-            yield seen[0][1], need
-        for job in self._plain:
-            need = Need.SLOT if job.careful else Need.ROOM
-            expected_s = expected(job.name) or UNKNOWN
-            seen.append((job, expected_s, need))
-            yield expected_s, need
+            job = self._suspects[0].job
+            yield expected(job.name) or UNKNOWN, Need.CHILD if job.losses else Need.SLOT, 1
+        name, jobs, most = "", 0, 2  # hands of one name go together: ever more, as long as there is room
+        for job, bodies in self._plain:
+            if jobs and (jobs >= most or job.name != name or job.at_most_once):
+                yield expected(name) or UNKNOWN, Need.ROOM, jobs
+                jobs, most = 0, min(2 * most, HELD_MAX)
+            if job.at_most_once:
+                yield expected(job.name) or UNKNOWN, Need.SLOT, 1
+            else:
+                name, jobs = job.name, jobs + len(bodies)
+        if jobs:
+            yield expected(name) or UNKNOWN, Need.ROOM, jobs
 
-    def went(self, job: TakenJob) -> None:
-        """The first of its kind has been placed."""
-        (self._suspects if job.suspect else self._plain).popleft()
+    def take(self, jobs: int, *, suspect: bool) -> list[Hand]:
+        """The next so many that `look` has shown, which are of one group."""
+        if self._suspects and not suspect:
+            return [self._suspects.popleft()]
+        plain, hands = self._plain, list["Hand"]()
+        while jobs > 0:
+            hands.append(hand := plain.popleft())
+            jobs -= len(hand.bodies)
+        if jobs:
+            size = len(hands[-1].bodies)
+            plain.appendleft(hands[-1].part(size + jobs, size))
+            hands[-1] = hands[-1].part(0, size + jobs)
+        return hands
 
     def remove(self, token: Token) -> bool:
         """Take a job out; whether it was there."""
-        for jobs in (self._plain, self._suspects):
-            for job in jobs:
-                if job.token == token:
-                    jobs.remove(job)
+        for hands in (self._plain, self._suspects):
+            for at, hand in enumerate(hands):
+                offset, jobs = token.seq - hand.job.token.seq, len(hand.bodies)
+                if token.epoch == hand.job.token.epoch and 0 <= offset < jobs:
+                    del hands[at]
+                    for start, stop in ((offset + 1, jobs), (0, offset)):
+                        if start < stop:
+                            hands.insert(at, hand.part(start, stop))
                     return True
         return False
 
-    def recall(self) -> list[TakenJob]:
+    def recall(self) -> list[Hand]:
         """Take out those that are no suspects."""
-        jobs = list(self._plain)
+        hands = list(self._plain)
         self._plain.clear()
-        return jobs
+        return hands
 
-    def clear(self) -> list[TakenJob]:
+    def clear(self) -> list[Hand]:
         """Take all out."""
-        jobs = [*self._suspects, *self.recall()]
+        hands = [*self._suspects, *self.recall()]
         self._suspects.clear()
-        return jobs
+        return hands

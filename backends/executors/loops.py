@@ -8,6 +8,19 @@ from typing import Any
 from callboard.backends.executors.imported import imported
 
 
+def any_left() -> bool:
+    """Whether there may be something to forget in the calling thread; quick, as it is asked after each job."""
+    events: Any = sys.modules.get("asyncio.events")
+    if events is None:
+        return False
+    try:
+        policy = events._event_loop_policy  # noqa: SLF001 - see below
+        return events._get_running_loop() is not None or (  # noqa: SLF001 - see below
+            policy is not None and (policy._local._loop is not None or policy._local._set_called))  # noqa: SLF001 - see below
+    except AttributeError:  # it is being imported, or the policy is of another make: look closely
+        return True
+
+
 def forget_running() -> bool:
     """Take back that a loop runs in the calling thread. Returns True if one was left so: part of it may still be there.
 

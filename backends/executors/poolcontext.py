@@ -8,7 +8,6 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.executors.pooljobs import PoolJobs
-from callboard.core.records import TokenRun
 from callboard.core.running.runs import ChildNote
 
 if TYPE_CHECKING:
@@ -22,7 +21,10 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _log = logging.getLogger("callboard.executors")
-_SOON_S: Final = 0.005
+_SOON_S: Final = 0.008
+"""Between two looks. A child that was filled has work for 10 ms at least: half of AHEAD_MAX_S, or one whole job."""
+_OFTEN_S: Final = 0.005
+"""Where ends follow each other within this, looks cost less than their frames."""
 _SHORT_S: Final = 1.0
 
 
@@ -142,10 +144,10 @@ class PoolContext:
         if link.held <= link.slots:
             return False
         pause_s = self.jobs.expectations.pause_s(len(self.links) * link.slots)
-        return pause_s is not None and pause_s < _SOON_S
+        return pause_s is not None and pause_s < _OFTEN_S
 
     def look_soon(self, link: ChildLink) -> None:
-        """Look within 5 ms, if this child has something to do."""
+        """Look within 8 ms, if this child has something to do."""
         if self.hurries(link):
             link.rely(on_looks=True)
         if link.held and not link.look_soon:
@@ -209,7 +211,7 @@ class PoolContext:
             if self.events is not None and notes:  # first: what a job said comes before its end
                 self.events.on_notes(notes)
             if self.events is not None and (completed or others):
-                self.events.on_ends(list(map(TokenRun, completed)), others)
+                self.events.on_ends(completed, others)
             if self.events is not None and poised:
                 self.events.on_poised(poised)
         except Exception:  # noqa: BLE001 - the actor may have crashed: that must not end the thread of all pools

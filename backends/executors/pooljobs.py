@@ -2,28 +2,33 @@
 
 from __future__ import annotations
 
+import math
 import signal
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.executors.line import Line
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.errorrecord import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
+from callboard.core.records import Hand, Token, TokenRun
 from callboard.core.running.childdeath import fates, may_be_a_stop
-from callboard.core.running.placement import place
+from callboard.core.running.placement import UNKNOWN, place
 from callboard.core.running.prefetch import Expectations
 from callboard.core.running.result import RESULT_MAX_BYTES
 from callboard.core.running.runs import EndKind, RunEnd
+from callboard.core.storing.hands import hands_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from callboard.backends.executors.given import Span
     from callboard.backends.executors.line import Waiting
-    from callboard.backends.executors.link import ChildLink, Entry
-    from callboard.core.records import ErrorRecord, TakenJob, Token
-    from callboard.core.running.placement import Need
+    from callboard.backends.executors.link import ChildLink
+    from callboard.core.records import ErrorRecord, TakenJob
 
 _NS: Final = 1e9
+_LIMIT: Final = itemgetter(2)
 OUTGROWN: Final = "it took more memory than"
 """How the reason begins for which a child is killed where the system limits no memory."""
 _CRASH_CODES: Final = 0xC000_0000
@@ -45,7 +50,7 @@ class PoolJobs:
         """`timeout_s`: of jobs that name none."""
         self.timeout_s = timeout_s
         self.holding = False
-        self.completed: list[Token] = []
+        self.completed: list[TokenRun] = []
         self.others: list[RunEnd] = []
         self.poised: list[Token] = []
         self.doubted: dict[Token, RunEnd] = {}
@@ -53,21 +58,25 @@ class PoolJobs:
         self._line = Line()
         self._withheld: list[Token] = []
 
-    def __len__(self) -> int:
-        """Jobs that wait outside of the children."""
-        return len(self._line)
-
-    def accept(self, jobs: Sequence[TakenJob]) -> None:
-        """Take jobs into the line."""
+    def accept(self, hands: Sequence[Hand]) -> None:
+        """Take hands into the line."""
         if self.holding:
-            self._not_started(jobs)
+            self._not_started(hands)
             return
-        self.expectations.weigh(len(jobs), sum(len(job.body) for job in jobs))
-        for job in jobs:
-            if len(job.body) > FRAME_MAX_BYTES or len(job.error or b"") > RECORD_MAX_BYTES:
-                self._unfit(job)
+        jobs = all_bytes = 0
+        for hand in hands:
+            job, bodies = hand
+            size = len(job.body) if len(bodies) == 1 else sum(map(len, bodies))
+            jobs += len(bodies)
+            all_bytes += size
+            large = size > FRAME_MAX_BYTES and max(map(len, bodies)) > FRAME_MAX_BYTES
+            if not large and (job.error is None or len(job.error) <= RECORD_MAX_BYTES):
+                self._line.add(hand)
+            elif len(bodies) == 1:
+                self._unfit([hand])
             else:
-                self._line.add(job)
+                self.accept(list(map(Hand.of, hand.each())))
+        self.expectations.weigh(jobs, all_bytes)
 
     def place(self, links: Sequence[ChildLink]) -> list[tuple[ChildLink, float]]:
         """Give what waits to children; which of them got something, and the shortest time limit of what each got.
@@ -84,22 +93,22 @@ class PoolJobs:
         open_links = [link for link in links if link.takes] if self._line.ready(suspect=suspect) else []
         if not open_links:
             return []
-        seen: list[tuple[TakenJob, float, Need]] = []
         batches: dict[int, list[Waiting]] = {}
-        line = self._line.look(self.expectations.of, seen, suspect=suspect)
-        placed = place(line, [link.load() for link in open_links])
-        for position, (job, expected_s, need) in zip(placed, seen, strict=False):
-            self._line.went(job)
-            if need:
-                open_links[position].keep((job, expected_s, job.timeout_s or self.timeout_s))
+        expected = self.expectations.of
+        for position, jobs in place(self._line.look(expected, suspect=suspect), [link.load() for link in open_links]):
+            hands = self._line.take(jobs, suspect=suspect)
+            job = hands[0].job
+            expected_s = expected(job.name) or UNKNOWN
+            waiting = [(hand, expected_s, hand.job.timeout_s or self.timeout_s) for hand in hands]
+            if job.careful:
+                open_links[position].keep(waiting[0])
                 suspect = suspect or job.suspect
                 (self._withheld if suspect and not job.suspect else self.poised).append(job.token)
             else:
-                batches.setdefault(position, []).append((job, expected_s, job.timeout_s or self.timeout_s))
+                batches.setdefault(position, []).extend(waiting)
         for position, batch in batches.items():
-            for job in open_links[position].give(batch, self.timeout_s):
-                self._unfit(job)
-        return [(open_links[position], min(limit_s for _, _, limit_s in batch)) for position, batch in batches.items()]
+            self._unfit(open_links[position].give(batch, self.timeout_s))
+        return [(open_links[position], min(map(_LIMIT, batch))) for position, batch in batches.items()]
 
     def admit(
         self, tokens: Iterable[Token], refused: Iterable[Token], links: Iterable[ChildLink],
@@ -111,14 +120,38 @@ class PoolJobs:
             link = keepers.get(token)
             if link is not None:
                 given.append((link, link.kept[token][2]))
-                for job in link.admit(token, self.timeout_s):
-                    self._unfit(job)
+                self._unfit(link.admit(token, self.timeout_s))
         self._not_started(keepers[token].unkeep(token) for token in refused if token in keepers)
         return given
 
     def collect(self, link: ChildLink) -> None:
-        """Note what has completed in a child."""
-        self.completed += [job.token for job in link.collect()]
+        """Note what a child has said in its ring."""
+        completed, returned, passed = link.collect()
+        self.completed += completed
+        for span in returned:
+            if not span.piece.taken_back:
+                link.ended += span.jobs
+                self._returned(link, span)
+            link.forget(span)
+        if passed:
+            self._passed(link, passed)
+
+    def _returned(self, link: ChildLink, span: Span) -> None:
+        (epoch, seq), completed, cancelled = span.token, EndKind.COMPLETED, link.cancelled
+        for offset, (said_s, result) in enumerate(link.memory.results(span.number, span.jobs)):
+            token, duration_s = Token(epoch, seq + offset), said_s if 0.0 <= said_s < math.inf else 0.0
+            self.others.append(RunEnd(token, EndKind.CANCELLED, duration_s=duration_s)
+                               if span.number + offset in cancelled
+                               else RunEnd(token, completed, duration_s=duration_s, result=result))
+
+    def _passed(self, link: ChildLink, passed: Sequence[Span]) -> None:
+        """The child has not started these, as they were to be taken back; mostly that was done long ago."""
+        held = [span for span in passed if not span.piece.taken_back]
+        cancelled = [entry.token for index in link.cancelled for span in held
+                     if 0 <= index - span.number < span.jobs and (entry := link.entry(index)) is not None]
+        for span in passed:
+            link.forget(span)
+        self.accept_again([span.hand for span in held], cancelled)
 
     def learn(self, stats: object) -> None:
         """Take in what a child says of durations. Raises CodecError."""
@@ -143,44 +176,25 @@ class PoolJobs:
                 link.ended += 1
                 cancelled = index in link.cancelled
                 link.forget(entry)
-                if entry.job is None:
+                if entry.piece.taken_back:
                     return None
                 if cancelled:
-                    end = RunEnd(entry.job.token, EndKind.CANCELLED, duration_s=duration_s)
+                    end = RunEnd(entry.token, EndKind.CANCELLED, duration_s=duration_s)
                 else:
-                    end = RunEnd(entry.job.token, EndKind(kind), _record(error), permanent, _seconds(retry_after_s),
+                    end = RunEnd(entry.token, EndKind(kind), _record(error), permanent, _seconds(retry_after_s),
                                  _seconds(snooze_s), duration_s, _result(result))
                 self.others.append(end)
                 return end.kind
             case _:
                 raise CodecError("not an end")
 
-    def skipped(self, link: ChildLink, message: list[Any]) -> None:
-        """Note that a child passed over a job that was to be taken back. Raises CodecError."""
-        match message:
-            case [int(index)]:
-                if index >= link.revoked:
-                    raise CodecError("a job was passed over that was not to be taken back")
-                entry = link.entry(index)
-                if entry is None:
-                    return
-                cancelled = index in link.cancelled
-                link.forget(entry)
-                if entry.job is None:
-                    return
-                if cancelled:
-                    self.others.append(RunEnd(entry.job.token, EndKind.CANCELLED))
-                else:
-                    self.accept_again([entry.job])
-            case _:
-                raise CodecError("not a number of a job")
-
-    def accept_again(self, jobs: Sequence[TakenJob]) -> None:
-        """Put jobs that never started back to the head of the line."""
+    def accept_again(self, hands: Sequence[Hand], cancelled: Iterable[Token] = ()) -> None:
+        """Put jobs that never started back to the head of the line; but these among them are cancelled."""
+        self._line.add_first(hands)
+        for token in cancelled:
+            self.cancel_waiting(token)
         if self.holding:
-            self._not_started(jobs)
-        else:
-            self._line.add_first(jobs)
+            self._not_started(self._line.clear())
 
     def died(self, link: ChildLink, status: int | None, now_s: float) -> None:
         """Deal with all that a dead child had.
@@ -188,6 +202,7 @@ class PoolJobs:
         A signal to all processes of a service strikes the children before the node has begun to stop, or behind that.
         """
         maybe_stop = not link.killed_for and may_be_a_stop(status)
+        self.collect(link)
         entries = {entry.number: entry for entry in link.entries()}
         starts = {entry.number: start_s for entry, start_s in link.runs()}
         verdict = fates(
@@ -195,40 +210,29 @@ class PoolJobs:
             interrupted=link.killed_for == "stop" or (maybe_stop and self.holding),
             displaced=link.killed_for == "cancel",
         )
-        for index in verdict.completed:
-            job = entries[index].job
-            if job is not None:
-                link.ended += 1
-                self.completed.append(job.token)
-        waiting: list[TakenJob] = []
-        for index in verdict.waiting:
-            job = entries[index].job
-            if job is not None and index in link.cancelled:
-                self.others.append(RunEnd(job.token, EndKind.CANCELLED))
-            elif job is not None:
-                waiting.append(job)
-        waiting += link.take_kept()
+        self.completed += [entries[index].tokens for index in verdict.completed]
+        waiting = hands_of(entries[index].job for index in verdict.waiting) + link.take_kept()
+        cancelled = [entries[index].token for index in verdict.waiting if index in link.cancelled]
         how = f"was killed: {link.killed_for}" if link.killed_for.startswith(OUTGROWN) else how_it_ended(status)
         for index, kind in verdict.ended:
             link.ended += 1
             duration_s = max(now_s - starts.get(index, now_s), 0.0)
             self._died_under(entries[index], kind, how, duration_s, doubted=maybe_stop)
-        self.accept_again(waiting)
+        self.accept_again(waiting, cancelled)
         for entry in entries.values():
             link.forget(entry)
 
-    def _died_under(self, entry: Entry, kind: EndKind, how: str, duration_s: float, *, doubted: bool) -> None:
-        if entry.job is None:
-            return
+    def _died_under(self, entry: Span, kind: EndKind, how: str, duration_s: float, *, doubted: bool) -> None:
+        limit_s = entry.piece.timeout_s
         error = {
             EndKind.TIMED_OUT: error_record(
-                "Timeout", f"the job ran longer than its timeout of {entry.timeout_s:g} s and its process was killed"),
+                "Timeout", f"the job ran longer than its timeout of {limit_s:g} s and its process was killed"),
             EndKind.CHILD_DIED: error_record("ChildDied", f"the job's process {how}"),
             EndKind.NEIGHBOUR_DIED: error_record("ChildDied", f"the process that it shared with other jobs {how}"),
             EndKind.DISPLACED: error_record("ChildDied", "its process was killed for the sake of another job"),
             EndKind.INTERRUPTED: _INTERRUPTED,
         }.get(kind)
-        end = RunEnd(entry.job.token, kind, error, duration_s=duration_s)
+        end = RunEnd(entry.token, kind, error, duration_s=duration_s)
         if doubted and kind is EndKind.CHILD_DIED:
             self.doubted[end.token] = end
         else:
@@ -262,14 +266,18 @@ class PoolJobs:
         """Forget the line, and whose end is in doubt; how many."""
         doubted = len(self.doubted)
         self.doubted.clear()
-        return doubted + len(self._line.clear())
+        return doubted + sum(len(hand.bodies) for hand in self._line.clear())
 
-    def _not_started(self, jobs: Iterable[TakenJob]) -> None:
-        self.others += [RunEnd(job.token, EndKind.NOT_STARTED) for job in jobs]
+    def _not_started(self, hands: Iterable[Hand]) -> None:
+        self.others += [RunEnd(token, EndKind.NOT_STARTED) for hand in hands for token in hand.tokens.each()]
 
-    def _unfit(self, job: TakenJob) -> None:
-        error = error_record("CodecError", f"job {job.id!r} can't be handed to a child: it is too large or malformed")
-        self.others.append(RunEnd(job.token, EndKind.RAISED, error, permanent=True))
+    def _unfit(self, hands: Iterable[Hand]) -> None:
+        for hand in hands:
+            self.others += [RunEnd(job.token, EndKind.RAISED, _no_frame(job), permanent=True) for job in hand.each()]
+
+
+def _no_frame(job: TakenJob) -> ErrorRecord:
+    return error_record("CodecError", f"job {job.id!r} can't be handed to a child: it is too large or malformed")
 
 
 def how_it_ended(status: int | None) -> str:

@@ -105,7 +105,7 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
         innermost = next((one for one in stack if one.f_code in calls), None)  # a pool's thread began with another job
         if innermost is not None:
             about = innermost.f_locals[calls[innermost.f_code]]
-            if getattr(about, "context", about).token == token:
+            if about.token == token:
                 found[ident] = stack
     return found
 

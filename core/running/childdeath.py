@@ -21,8 +21,10 @@ class SlotState(IntEnum):
     QUEUED = 0
     STARTED = 1
     COMPLETED = 2  # it simply completed: nothing more is to be said of it
-    REPORTED = 3  # its end was sent before this was written
+    REPORTED = 3  # its end is sent as a frame
     COLLECTED = 4
+    RETURNED = 5  # it completed, and its result stands in the shared memory
+    PASSED = 6  # it was to be taken back, and the child has passed over it
 
 
 class Fates(NamedTuple):

@@ -126,7 +126,8 @@ def test_it_is_not_poised_behind_another_job(rig, tmp_path):
 
 def test_one_that_is_queued_behind_others_is_caught(rig, tmp_path, monkeypatch):
     real = pooljobs.place
-    monkeypatch.setattr(pooljobs, "place", lambda line, loads: real([(time_s, Need.ROOM) for time_s, _ in line], loads))
+    monkeypatch.setattr(pooljobs, "place",
+                        lambda line, loads: real([(time_s, Need.ROOM, jobs) for time_s, _, jobs in line], loads))
     rig.pool.jobs.expectations.add("gate", 1, 0.0001)  # known to be short: others may wait behind it
     with pytest.raises(AssertionError):
         check_not_poised_behind_another(rig, tmp_path)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from executor_kit import ODD_APP, lines, running
+from executor_kit import ODD_APP, id_of, lines, running
 
 from callboard.core.errorrecord import encode_error
 from callboard.core.records import ErrorRecord, Step
@@ -34,7 +34,7 @@ def test_the_context_tells_a_job_who_it_is(rig, tmp_path):
     path = tmp_path / "context"
     token = rig.start("context", path=str(path), timeout_s=12.0, attempt=3, headers={"h": "v"})
     rig.end(token)
-    assert lines(path)[0].split()[:8] == [f"job-{token.seq}", "7", str(token.seq), "3", "0", "12", "q", "v"]
+    assert lines(path)[0].split()[:8] == [id_of(token), "7", str(token.seq), "3", "0", "12", "q", "v"]
 
 
 def test_context_variables_do_not_leak_from_job_to_job(rig, tmp_path):

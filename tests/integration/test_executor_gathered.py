@@ -9,10 +9,11 @@ import pytest
 from executor_kit import lasting_hosts, pids
 from kit import eventually
 
-from callboard.backends.executors.childbase import WAKE_RUNS, Account
+from callboard.backends.executors import childbase
+from callboard.backends.executors.childbase import NEWS_NS, WAKE_RUNS, Account
 from callboard.backends.executors.children import Children
 from callboard.backends.executors.shared import LOOK
-from callboard.backends.executors.wire import FromChild
+from callboard.backends.executors.wire import FromChild, frame
 from callboard.core.running.runs import EndKind
 
 hosts = lasting_hosts()
@@ -76,30 +77,42 @@ def sent():
 
 
 @pytest.fixture
-def account(sent):
+def account(sent, monkeypatch):
+    monkeypatch.setattr(childbase, "boot_ns", lambda: 0)
     memory = SimpleNamespace(words=[0] * 8)
     made = Account(SimpleNamespace(send=sent.append), memory)
-    made.add("a", 0, 1)
-    made.say_if_due()
+    completes(made)
     sent.clear()
     memory.words[LOOK] = 1
     return made, memory.words
 
 
+def completes(account, now_ns=1):
+    """As a slot does it."""
+    spent_ns = account.of("a")
+    spent_ns.append(3)
+    if account.due(spent_ns, now_ns):
+        account.say()
+
+
 def test_a_child_leaves_completions_to_a_look_that_is_to_come(account, sent):
     made, words = account
-    made.add("a", 0, 1)
-    made.say_if_due()
-    assert (made.unsaid, sent) == (1, [])
+    completes(made)
+    assert sent == []
     words[LOOK] = 0
-    made.say_if_due()
-    assert made.unsaid == 0
-    assert len(sent) == 1
+    completes(made)
+    made.say()  # there is no more to be said
+    assert sent == [frame(FromChild.WAKE, [("a", 2, 6)])]
 
 
 def test_a_child_tells_of_many_completions_in_any_case(account, sent):
     made, _ = account
     for _ in range(WAKE_RUNS):
-        made.add("a", 0, 1)
-        made.say_if_due()
+        completes(made)
+    assert len(sent) == 1
+
+
+def test_a_child_tells_now_and_then_how_long_its_jobs_take(account, sent):
+    made, _ = account
+    completes(made, NEWS_NS + 1)
     assert len(sent) == 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from executor_kit import lasting_hosts
+from executor_kit import id_of, lasting_hosts
 
 from callboard.core.running.result import decode_result
 from callboard.core.running.runs import EndKind
@@ -25,5 +25,5 @@ def test_a_thread_knows_the_job_that_it_works_for(hosts, kind, job, arguments):
             end = rig.end(token)
             assert end.kind == EndKind.COMPLETED, end.error
             seen = decode_result(end.result)
-            assert seen == [[f"job-{token.seq}", attempt]] * len(seen)
+            assert seen == [[id_of(token), attempt]] * len(seen)
             assert seen

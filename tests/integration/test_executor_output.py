@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from executor_kit import ODD_APP, lasting_hosts, lines
+from executor_kit import ODD_APP, id_of, lasting_hosts, lines
 from kit import eventually
 
 from callboard.core.running.result import decode_result
@@ -154,7 +154,7 @@ def test_threads_of_a_job_work_for_it_until_it_has_ended(rig, tmp_path):
     go = tmp_path / "go"
     for _ in range(2):  # the app's pool keeps its thread
         token = rig.start("in_threads", go=str(go))
-        assert decode_result(rig.end(token).result) == [f"job-{token.seq}"] * 2
+        assert decode_result(rig.end(token).result) == [id_of(token)] * 2
         assert lines_of(rig, token, 2) == ["from a thread"] * 2
     go.touch()
     eventually(lambda: len(lines(go)) == 2, 10, "those that outlived the jobs")

@@ -229,7 +229,7 @@ def test_hold_takes_back_what_waits_inside_of_children(rig, gates):
     behind = rig.submit(*(rig.job("usually_fast") for _ in range(50)))
     rig.pool.hold()
     # What a child has passed over by itself, its slots being free still, is on its way back.
-    left = [state for link in links for state in link.states().values() if state != SlotState.REPORTED]
+    left = [state for link in links for state in link.states().values() if state != SlotState.PASSED]
     assert len(left) <= 2
     assert SlotState.QUEUED not in left
     assert rig.kinds(behind) == [EndKind.NOT_STARTED] * 50  # while the slots are still taken

@@ -5,7 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.placement import UNKNOWN, ChildLoad, Need, place
+from callboard.core.running.placement import UNKNOWN, ChildLoad, Need
+from callboard.core.running.placement import place as place_groups
 from callboard.core.running.prefetch import AHEAD_MAX_S, HELD_MAX
 
 IDLE = ChildLoad(slots=1, held=0, work_s=0.0)
@@ -13,6 +14,13 @@ FAST = (1 / 1024, Need.ROOM)  # about a millisecond, and sums of it are exact
 NEW = (UNKNOWN, Need.ROOM)
 CAREFUL = (1 / 1024, Need.SLOT)
 LOST = (1 / 1024, Need.CHILD)
+
+
+def place(line, children):
+    """Of single jobs: the child of each."""
+    placed = place_groups([(*job, 1) for job in line], children)
+    assert all(jobs == 1 for _, jobs in placed)
+    return [position for position, _ in placed]
 
 
 def test_each_job_gets_a_free_slot_before_any_waits_behind_another():
@@ -128,3 +136,32 @@ def test_every_placement_keeps_the_rules(line, children):
         patient = line[len(placed)][1] is Need.ROOM
         for at, load in enumerate(children):
             assert at in closed or load.slots == 0 or (held[at] >= load.slots and not (soon(at) and patient))
+
+
+def test_a_group_is_shared_out_in_one_piece_for_each_child():
+    placed = place_groups([(0.000_01, Need.ROOM, 900)], [IDLE] * 3)
+    assert sorted(position for position, _ in placed) == [0, 1, 2]
+    assert all(298 <= jobs <= 302 for _, jobs in placed)
+    assert sum(jobs for _, jobs in placed) == 900
+
+
+def test_a_group_takes_all_free_slots_before_any_of_it_waits():
+    assert dict(place_groups([(*FAST, 4)], [ChildLoad(1, 1, 0.0), ChildLoad(3, 0, 0.0), IDLE])) == {1: 3, 2: 1}
+
+
+def test_what_is_left_of_a_group_holds_the_line():
+    assert place_groups([(*NEW, 3), (*FAST, 1)], [ChildLoad(2, 0, 0.0)]) == [(0, 2)]
+
+
+def test_a_group_fills_a_child_up_to_the_bound():
+    assert place_groups([(0.000_001, Need.ROOM, 4_096)], [ChildLoad(10, 7, 0.0)]) == [(0, HELD_MAX - 7)]
+
+
+@given(st.sampled_from([1 / 16_384, 1 / 1024, 1 / 64, 5.0, UNKNOWN]), st.integers(1, 400), loads)
+def test_as_many_of_a_group_go_as_would_one_by_one_and_no_child_gets_more_than_it_has_room_for(seconds, jobs, children):
+    job = seconds, Need.ROOM
+    placed = place_groups([(*job, jobs)], children)
+    assert len(dict(placed)) == len(placed)
+    assert sum(count for _, count in placed) == len(place([job] * jobs, children))
+    for position, count in placed:
+        assert 0 < count <= len(place([job] * jobs, [children[position]]))

@@ -1,0 +1,128 @@
+"""A slot that is a thread: it runs the jobs that wait in its child, one after the other.
+
+Each call and each object on a job's usual way costs a few per cent of an empty job.
+"""
+
+from __future__ import annotations
+
+from contextvars import copy_context
+from typing import TYPE_CHECKING
+
+from callboard.backends.executors.childbase import COMPLETED, STARTED
+from callboard.backends.executors.loops import any_left
+from callboard.backends.executors.runjob import Ending, unjudged
+from callboard.backends.executors.shared import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
+from callboard.backends.executors.statements import limit_behind
+from callboard.backends.executors.thread_interrupt import Target
+from callboard.backends.system import boot_ns, fence
+from callboard.core.job import enter_job
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.backends.executors.aio import AsyncRunner
+    from callboard.backends.executors.childbase import ChildBase
+    from callboard.backends.executors.runjob import Batch, Run
+
+
+class Slot:
+    """Of a process child or a thread child.
+
+    Attributes:
+        at: where its words are in the shared memory.
+        run: the job that it runs now.
+        target: armed around user code.
+        pauses: it is to take no further job for now.
+    """
+
+    def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
+        """`tidy` undoes what a job has left behind, beside event loops."""
+        self.number = number
+        self.at = FIRST_SLOT + SLOT_WORDS * number
+        self.aio = aio
+        self.target = Target()
+        self.run: Run | None = None
+        self.pauses = False
+        self._child = child
+        self._tidy = tidy
+
+    def work(self, took: Callable[[], None] | None = None) -> bool:
+        """Run jobs until none waits, or it pauses. Returns True if `took` was called: once it had the first one."""
+        child = self._child
+        words, ring, take, due = child.memory.words, child.memory.ring, child.waiting.popleft, child.account.due
+        start_at, index_at = self.at + START, self.at + INDEX
+        now_ns = boot_ns()
+        while not self.pauses:
+            try:
+                batch, index, data = take()
+            except IndexError:
+                break
+            if took is not None:
+                took()
+                took, now_ns = None, boot_ns()
+            words[start_at] = now_ns
+            words[index_at] = index
+            ring[index & MASK] = STARTED
+            if fence is not None:
+                fence()
+            if index < words[REVOKED] or now_ns > words[LEASE]:
+                words[index_at] = 0
+                child.pass_over(index)
+                now_ns = boot_ns()
+                continue
+            ending = self._one(batch, index, data, now_ns)
+            end_ns = boot_ns()  # and the next one's start, unless something is sent
+            spent_ns = end_ns - now_ns
+            if ending is None:
+                ring[index & MASK] = COMPLETED
+            else:
+                child.report(index, ending, spent_ns)
+                words[index_at] = 0
+                end_ns = boot_ns()
+            batch.spent_ns.append(spent_ns)
+            if due(batch.spent_ns, end_ns):
+                child.account.say()
+                end_ns = boot_ns()
+            now_ns = end_ns
+        return took is None
+
+    def _one(self, batch: Batch, index: int, data: bytes, now_ns: int) -> Ending | bytes | None:
+        run = batch.begin(index, data, now_ns)
+        if isinstance(run, Ending):
+            return run
+        self.run = run
+        target, raised = self.target, None
+        try:
+            try:
+                target.armed = index
+                copy_context().run(self._user_code, run)
+            except BaseException as error:  # noqa: BLE001 - whatever user code raises is an end of the job
+                self._child.leave_if_forked(error)
+                raised = self._child.runs.judge(run, limit_behind(error))
+            finally:
+                target.armed = 0
+                if target.asked:
+                    target.disarm()
+        except BaseException as error:  # noqa: BLE001 - the limit may strike while an exception is judged
+            target.disarm()
+            raised = unjudged(error)
+        if any_left():
+            self._child.tidy_loops(run.token)
+        self._tidy(run)
+        self.run = None
+        if raised is None and run.made is None and not run.said:
+            return run.result
+        return self._child.finish(run, raised)
+
+    def _user_code(self, run: Run) -> None:
+        child = self._child
+        enter_job(run)
+        child.memory.begin(self.at)
+        if child.around is not None:
+            run.returned(child.around[run.definition.is_async].call(run, self.aio.run))
+            return
+        result = run.call()
+        if result is not None:
+            run.returned(self.aio.run(result) if hasattr(result, "__await__") else result)
+        if child.forked:
+            child.leave_fork(None)
