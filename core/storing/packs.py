@@ -83,7 +83,7 @@ def split_pieces(data: bytes, pieces: int, first: int = 0, till: int | None = No
         return None
     ends = struct.unpack_from(f"<{till - first + 1}H", data, 2 * first - 2) if first else (
         0, *struct.unpack_from(f"<{till}H", data))
-    if list(ends) != sorted(ends):
+    if list(ends) != sorted(ends) or head + ends[-1] > len(data):
         return None
     rest = data[head:]
     return tuple([rest[start:end] for start, end in pairwise(ends)])

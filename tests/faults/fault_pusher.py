@@ -1,8 +1,8 @@
 """A program that pushes, killed by its test at any moment and started again.
 
 Usage: fault_pusher.py URL FOLDER JOBS SELF_KILLS [PLANT ...]. Each id whose push has returned becomes a line of
-FOLDER/acknowledged.txt; what is not there is pushed (again) under the same id, singly and in batches by turns. While
-the store is away it tries again; unknown.txt and refused.txt have a line for each try that failed.
+FOLDER/acknowledged.txt; what is not there is pushed (again) under the same id: singly, in batches and as packs by
+turns. While the store is away it tries again; unknown.txt and refused.txt have a line for each try that failed.
 """
 
 import os
@@ -15,14 +15,23 @@ import faultjobs
 
 import callboard
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
+from callboard.pushes import inbatches
 
 BATCH = 20
+TURNS = ("pack", "singly", "batch", "singly")
 PAUSE_S = 0.002
 """Between pushes, so that there is time to kill and to start again."""
 
 
+def turn_of(number):
+    """How a job is pushed."""
+    return TURNS[number // BATCH % len(TURNS)]
+
+
 def name_of(number):
     """The id of a job."""
+    if turn_of(number) == "pack":
+        return f"{number // BATCH:012x}f{0:015x}{number % BATCH:04x}"
     return f"job-{number:06}"
 
 
@@ -33,8 +42,8 @@ class Pusher:
         self.queue = callboard.connect(url)
         self.folder = folder
         self.jobs = jobs
-        places = [jobs * (number + 1) // (self_kills + 1) // BATCH * BATCH for number in range(self_kills)]
-        self.kill_at = {name_of(place) for place in places}
+        rounds = [jobs * (number + 1) // (self_kills + 1) // BATCH // len(TURNS) for number in range(self_kills)]
+        self.kill_at = {name_of((at * len(TURNS) + turn) * BATCH) for turn, at in enumerate(rounds)}
         self.acknowledged = set(self.lines("acknowledged.txt"))
 
     def lines(self, name):
@@ -51,32 +60,42 @@ class Pusher:
         for start in range(0, self.jobs, BATCH):
             ids = [name_of(number) for number in range(start, min(start + BATCH, self.jobs))]
             ids = [one for one in ids if one not in self.acknowledged]
-            for group in [ids] if start // BATCH % 2 else [[one] for one in ids]:
+            for group in [[one] for one in ids] if turn_of(start) == "singly" else [ids]:
                 if group:
-                    self.push(group)
+                    self.push(group, packed=turn_of(start) == "pack")
                     time.sleep(PAUSE_S)
 
-    def push(self, ids):
+    def push(self, ids, *, packed):
         """One push; now and then this process dies before it can note the answer: an unknown outcome."""
-        receipt = self.written([self.queue.prepare(faultjobs.noop.bind(), {"id": one}) for one in ids])
-        if ids[0] in self.kill_at and ids[0] not in self.lines("lost.txt"):
+        lost = ids[0] in self.kill_at and ids[0] in self.lines("lost.txt")
+        new = self.written(ids, packed=packed and not lost)
+        if ids[0] in self.kill_at and not lost:
             self.note("lost.txt", ids[:1])
             os.kill(os.getpid(), signal.SIGKILL)
-        if receipt.new < len(ids):
+        if new < len(ids):
             self.note("repeated.txt", ids)
         self.note("acknowledged.txt", ids)
 
-
-    def written(self, jobs):
-        """Push until it is acknowledged: while the store is away, again and again under the same ids."""
+    def written(self, ids, *, packed):
+        """Push until it is acknowledged: while the store is away, again and again by the ids. How many were new."""
+        jobs = [self.queue.prepare(faultjobs.noop.bind(), {"id": one}) for one in ids]
         while True:
             try:
-                return self.queue.store.push(jobs)
-            except PushOutcomeUnknown:
-                self.note("unknown.txt", [jobs[0].id])
+                return self.as_pack(ids) if packed else self.queue.store.push(jobs).new
+            except PushOutcomeUnknown as error:
+                if list(error.job_ids) != ids:
+                    raise
+                self.note("unknown.txt", ids[:1])
+                packed = False
             except StoreUnavailable:
-                self.note("refused.txt", [jobs[0].id])
+                self.note("refused.txt", ids[:1])
             time.sleep(PAUSE_S)
+
+    def as_pack(self, ids):
+        """A push_many whose new ids are these: whoever is started after a kill must know them."""
+        inbatches.new_pack_ids = lambda _count: ids[:1]
+        assert list(self.queue.push_many([faultjobs.noop.bind() for _ in ids])) == ids
+        return len(ids)
 
 
 if __name__ == "__main__":

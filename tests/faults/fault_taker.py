@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 from callboard.backends.clock import SystemClock
-from callboard.core.records import Held, NodeInfo, Outcome, OutcomeKind, PoolReport, QueueShare
+from callboard.core.records import Completed, NodeInfo, PoolReport, QueueShare
 from callboard.stores import open_store
 
 TTL_S = 60.0
@@ -35,8 +35,7 @@ def main():
                 bell.clear()
                 continue
             file.writelines(f"{job.id} {job.token.epoch} {job.token.seq}\n" for job in jobs)
-            receipt = store.finish(session, [
-                Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in jobs])
+            receipt = store.finish(session, [Completed(hand.held(0), len(hand.bodies)) for hand in jobs.hands])
             assert receipt.applied == len(jobs), receipt
     listening.close()
     store.close_session(session)

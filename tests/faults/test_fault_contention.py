@@ -6,6 +6,7 @@ Nothing but the store is under test: no actor, no child. Its rates are told, nev
 import threading
 import time
 from collections import Counter
+from dataclasses import replace
 
 import pytest
 from faulthistory import bit, hold
@@ -15,7 +16,7 @@ from kit import eventually
 
 from callboard.backends.clock import SystemClock
 from callboard.core.errors import StaleEpoch
-from callboard.core.records import Assignment, JobState, NewJob, Plan, TermClaim
+from callboard.core.records import Assignment, JobState, NewJob, NewJobs, NewPack, Plan, TermClaim
 from callboard.stores import open_store
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
@@ -69,7 +70,7 @@ class Leaders:
 
 
 class Feeder(threading.Thread):
-    """Keeps some thousand jobs ready."""
+    """Keeps some thousand jobs ready: a pack and single ones by turns."""
 
     def __init__(self, url) -> None:
         super().__init__(name="feeder")
@@ -84,7 +85,8 @@ class Feeder(threading.Thread):
                 self.done.wait(0.01)
                 continue
             jobs = [NewJob(f"j{self.pushed + n:08}", "work", "q", b"\x81\xa1a\x80") for n in range(BATCH)]
-            self.store.push(jobs)
+            first = replace(jobs[0], id=f"{self.pushed:012x}f{0:019x}")
+            self.store.push(jobs if self.pushed // BATCH % 2 else NewJobs([NewPack(first, [first.body] * BATCH)]))
             self.pushed += BATCH
 
 

@@ -34,6 +34,8 @@ ON_SERVERS = NODES if FULL else Load(200, 0.1, 3, 1, 3, 1.5)
 SHARE = 4
 """One kill of so many must strike a node that holds something; on a durable server half of its time goes to waiting."""
 CHILDREN = (Load(10_000, 0.05, 2, 4, 5, 8.0, 1.0) if FULL else Load(900, 0.05, 2, 4, 3, 1.5, 0.6))
+TOGETHER = 50
+"""Jobs of one push."""
 STARTING = 0.1
 RECENT_BYTES = 4_000
 """Of a node's evidence: what its children do now is in its last lines."""
@@ -100,7 +102,11 @@ def run_under_kills(fleet, load):
     """Push everything, kill, wait for the end; the history."""
     names = [f"n{number}" for number in range(load.nodes)]
     fleet.start_all(*names)
-    ids = fleet.queue.push_many(faultjobs.work.bind(load.seconds) for _ in range(load.jobs))
+    ids = []
+    for start in range(0, load.jobs, TOGETHER):  # two packs, then jobs with ids of their own, which make none
+        own = [f"own-{number}" for number in range(start, min(start + TOGETHER, load.jobs))]
+        ids += fleet.queue.push_many((faultjobs.work.bind(load.seconds) for _ in own),
+                                     ids=own if start // TOGETHER % 3 == 2 else None)
     killer = Killer(fleet, load)
     eventually(killer.done, load.kills * load.every_s + 10, "all was killed")
     for death in fleet.deaths:
