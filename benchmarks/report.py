@@ -41,8 +41,8 @@ _CPU_NOTE = """\
 What the workers, with all their processes, use of the CPU for one job, the job's own work included."""
 _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_NOTE = """\
-By how much an empty store grows for each no-op job of a bulk push, once it has grown by 4 MiB: on Redis the memory
-without buffers, elsewhere the pages of all tables and indexes. A job that callboard is given alone takes more."""
+By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
+pages of all tables and indexes. A job that callboard is given alone takes more."""
 _PARTS_HEAD = ["begun, UTC", "commit", "seed", "load", "command"]
 _PARTS_NOTE = """\
 These results were measured in parts, one after the other on this machine. Where a later part measured somebody again,

@@ -29,6 +29,8 @@ BARE_PROBE = 20_000
 JOBS_MIN, JOBS_MAX = 100, 1_000_000
 ROOM_BYTES, ROOM_JOBS = 4 << 20, 500
 """Jobs are weighed when they have taken so much room, for stores grow in steps; so many are pushed at first."""
+ROOM_S, ROOM_MIN_BYTES = 3.0, 256 << 10
+"""After so long, less room will do: some queues push a few hundred jobs a second."""
 WARM_SHARE = 0.1
 """Of the jobs: CPU is counted after them, when workers have started whole."""
 LATER_S = 3_600.0
@@ -141,7 +143,8 @@ class Trial:
         self._bulk(NOOP, ROOM_JOBS)
         before_bytes = self._places.used_bytes(self._contender.place, url)
         jobs = grown_bytes = 0
-        while grown_bytes < ROOM_BYTES and jobs < JOBS_MAX:
+        end_s = time.monotonic() + ROOM_S
+        while grown_bytes < (ROOM_BYTES if time.monotonic() < end_s else ROOM_MIN_BYTES) and jobs < JOBS_MAX:
             more = max(ROOM_JOBS, jobs)
             self._bulk(NOOP, more)
             jobs += more
