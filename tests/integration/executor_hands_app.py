@@ -1,0 +1,25 @@
+"""One job that does what it is told, so that jobs of one hand can end in different ways."""
+
+from __future__ import annotations
+
+import os
+
+from executor_app import KILL, gate, note
+
+from callboard import current_job, job
+
+
+@job
+def acts(log=None, how="", value=None):
+    if log:
+        run = current_job()
+        note(log, f"{run.token.seq} {run.job_id} {value}")
+    if how == "raises":
+        raise ValueError(value)
+    if how == "waits":
+        gate(f"{log}.go", f"{log}.started")
+    if how == "dies":
+        os.kill(os.getpid(), KILL)
+    if how == "prints":
+        print(value)  # noqa: T201 - it is what is tested
+    return value if how in {"returns", "prints"} else None
