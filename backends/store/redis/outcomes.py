@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.notes.runs import put_progress
-from callboard.core.records import OutcomeKind, outcomes_in
+from callboard.core.records import Outcome, OutcomeKind, outcomes_in
+from callboard.core.storing.ids import COUNTS
 from callboard.core.storing.packs import join_pieces
 from callboard.core.storing.runs import gather
 
@@ -14,7 +15,7 @@ from .values import hand_of, in_many, run_of
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.records import Completed, Held, Outcome
+    from callboard.core.records import Completed, Held
     from callboard.core.storing.runs import EndedRun
 
 
@@ -25,7 +26,8 @@ class Outcomes:
         """Of these."""
         self._ends = ends
         self._runs: list[EndedRun] = []
-        runs, self._singles = gather(ends)
+        singles = [end for end in ends if isinstance(end, Outcome) and end.held.id[12:13] != COUNTS]
+        runs, self._singles = ([], singles) if len(singles) == len(ends) else gather(ends)
         self._reordered = bool(runs)
         for run in runs:
             if in_many(run.held.ref, run.held.id):
@@ -40,11 +42,12 @@ class Outcomes:
         hands: list[str] = []
         more: dict[int, list[object]] = {}
         for held, _, delay_s, error, result, progress, shelf in self._singles:
-            runs.append(run_of(held.ref, held.id))
-            epochs.append(held.token.epoch)
+            ref, job_id, token = held
+            runs.append(run_of(ref, job_id))
+            epochs.append(token[0])
             hands.append(hand_of(held))
             if delay_s or error is not None or result is not None or progress is not None or shelf:
-                said = b"" if progress is None else put_progress(held.id, held.token, *progress).data
+                said = b"" if progress is None else put_progress(job_id, token, *progress).data
                 more[len(runs)] = [round(delay_s * 1000), error or b"", result or b"", said, shelf]
         several: list[int] = []
         for held, jobs, results in self._runs:

@@ -23,6 +23,12 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _TEXT_MAX: Final = 255
+_PACK_PARTS: Final = 14
+_NO_PACK: Final[Any] = (None,) * _PACK_PARTS
+_BODIES: Final = (bytes, int)
+_HANDLE: Final = Step.HANDLE
+_make: Final = tuple.__new__
+"""A NamedTuple of all its values, in a third of the time."""
 
 
 def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: int | None = None) -> TakenJob:
@@ -31,34 +37,32 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
     Raises:
         CodecError: Raised when the bytes are none of ours.
     """
-    match _unpack(pack):
-        case [int() as number, _, _, bytes() as queue, bytes() as name, _, int() as due_ms, int() as pushed_ms, _, _, _,
-              bytes() as packed, _, bytes() | int() as body, *_]:
-            options = unpack_options(packed)
-        case _:
-            raise CodecError("its pack can't be read")
-    if options is None:
-        raise CodecError("its pack or its options can't be read")
+    found = _unpack(pack)
+    found = found[:_PACK_PARTS] if type(found) is list and len(found) >= _PACK_PARTS else _NO_PACK
+    number, _, _, queue, name, _, due_ms, pushed_ms, _, _, _, packed, _, body = found
+    if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
+            and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
+        raise CodecError("its pack can't be read")
+    try:
+        named, queue_name, options = _shared(name, queue, packed)
+        job_id = (run[ID_AT:] if place is None else run[ID_AT:-1] + run[14:18]).decode()
+    except UnicodeDecodeError as problem:
+        raise CodecError("its id, name or queue is not UTF-8", cause=problem) from problem
     life, error, apart = more or (False, b"", b"")
-    job_id = run[ID_AT:]
     if place is not None:
-        job_id, body = job_id[:-1] + run[14:18], b""
+        body = b""
     elif isinstance(body, int):
         if len(apart) != body:
             raise CodecError("its arguments are missing, or cut")
         body = apart
-    attempt, losses, doubts, step = 1, 0, 0, Step.HANDLE
+    attempt, losses, doubts, step, place = 1, 0, 0, _HANDLE, place or 0
     if isinstance(life, bytes):
         attempt, losses, doubts, step, due_ms = _life(life)
-    try:
-        shown_id, named, queue_name = job_id.decode(), _name(name), _name(queue)
-    except UnicodeDecodeError as problem:
-        raise CodecError("its id, name or queue is not UTF-8", cause=problem) from problem
-    return TakenJob(
-        number * HAND_PLACES + (place or 0), shown_id, Token(epoch, hand * HAND_PLACES + (place or 0)), named,
-        queue_name, body, attempt, losses, step,
-        options.max_attempts, options.timeout_s, options.backoff, error or None, options.has_failed_hook, pushed_ms,
-        doubts, options.at_most_once, options.result_ttl_ms > 0, due_ms, options.sealed_name or named)
+    attempts_max, timeout_s, backoff, has_hook, once, result_ttl_ms, _, sealed_name = options
+    return _make(TakenJob, (
+        number * HAND_PLACES + place, job_id, _make(Token, (epoch, hand * HAND_PLACES + place)), named, queue_name,
+        body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
+        result_ttl_ms > 0, due_ms, sealed_name or named))
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
@@ -112,9 +116,12 @@ def given_job(said: bytes) -> TakenJob | None:
 
 
 @lru_cache(maxsize=4096)
-def _name(data: bytes) -> str:
-    """Of a queue or a job; few occur."""
-    return data.decode()
+def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, PackOptions]:
+    """What many packs have in common; few occur."""
+    options = unpack_options(packed)
+    if options is None:
+        raise CodecError("its pack or its options can't be read")
+    return name.decode(), queue.decode(), options
 
 
 def id_in(run: bytes) -> str:

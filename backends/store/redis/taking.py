@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errorrecord import encode_error
@@ -16,7 +17,7 @@ from .values import singles_of, span_of
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.records import SessionId, Token
+    from callboard.core.records import SessionId
 
 _LOG: Final = logging.getLogger(__name__)
 
@@ -32,7 +33,8 @@ class TakingPart(Part):
             span = span_of(run) if more and isinstance(more[2], list) else None
             if span is None:
                 try:
-                    hands.append(Hand.of(taken_job(run, epoch, hand, pack, more)))
+                    job = taken_job(run, epoch, hand, pack, more)
+                    hands.append(tuple.__new__(Hand, (job, (job.body,))))
                 except CodecError as error:
                     damaged.append((run, epoch, hand, error.message))
                 continue
@@ -43,7 +45,7 @@ class TakingPart(Part):
                     damaged += [(one, epoch, hand, error.message) for one in singles_of(part)]
         if damaged:
             self._fail(session, damaged)
-        hands.sort(key=_by_token)
+        hands.sort(key=attrgetter("job.token"))
         return TakenJobs(hands)
 
     def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
@@ -55,7 +57,3 @@ class TakingPart(Part):
                 for place, why in enumerate(reasons, 1)}
         kinds = [int(OutcomeKind.FAILED)] * len(runs)
         self._call("finish", session, runs, epochs, list(map(str, hands)), kinds, more, ())
-
-
-def _by_token(hand: Hand) -> Token:
-    return hand.job.token

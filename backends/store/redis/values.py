@@ -10,7 +10,7 @@ from callboard.core.records import NewPack, UniqueUntil
 from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.ids import COUNTS, HEAD, MEMBER, split_id
 from callboard.core.storing.options import options_of, pack_options, shared_of
-from callboard.core.storing.packs import join_pieces, place_of
+from callboard.core.storing.packs import join_pieces
 from callboard.core.storing.placing import pushed_spot
 
 if TYPE_CHECKING:
@@ -78,10 +78,10 @@ def in_many(ref: int, job_id: str) -> bool:
 
 def run_of(ref: int, job_id: str, jobs: int = 1) -> str | bytes:
     """The name of the run from this job on, which may be a part of a stored one; several must be `in_many`."""
-    pack, place = place_of(ref)
+    pack, place = divmod(ref, HAND_PLACES)
     if job_id[12:13] == COUNTS and in_many(ref, job_id):
         return f"{pack:014d}{place:04x}{place + jobs:04x}{job_id[:-4]}{HEAD}"
-    return stored_id(f"{pack:014d}{'ffff' if place else '0000'}0001{job_id}")  # no run begins at ffff
+    return stored_id(str(pack).zfill(14) + ("ffff0001" if place else "00000001") + job_id)  # no run begins at ffff
 
 
 def span_of(run: bytes) -> tuple[int, int] | None:

@@ -1,10 +1,21 @@
--- needs: changing, handing
+-- needs: placing, queues, handing
 -- A: {epoch, owner, isolated: {session, pool, run, queue}, assignments: {session, pool, queue, count}, the session that
 -- takes its jobs at once or 0, error of what expired, from shelves: {session, pool, queue, line, count}, orders to be
 -- left: {session, pool, queue, most}}.
 if not leads(A[1], A[2]) then return stale() end
 local EPOCH, TAKE_FOR, HAND = A[1], A[5], tonumber(STORE[6]) or 0
 local rooms, given = {}, {}
+
+-- Few acts expire a job, or take one from a shelf.
+local function mover()
+  -- with: lifecycle, change
+  return move
+end
+
+local function move(...)
+  move = mover()
+  return move(...)
+end
 
 -- What a session may still take; false for one that has ended or is draining.
 local function room_of(session)
@@ -88,7 +99,7 @@ local function hand_out_all(runs, n, session, pool, queue)
       heads[size] = heads[size] or head .. cut(cmsgpack.pack(run), 1, -size - 1)
       tails[keep] = tails[keep] or cmsgpack.pack(keep)
       HAND, plain, h, m = HAND + 1, plain + 1, h + 2, m + 2
-      hands[h - 1], hands[h] = exactly(HAND), heads[size] .. run .. tails[keep]
+      hands[h - 1], hands[h] = format(WHOLE_NUMBER, HAND), heads[size] .. run .. tails[keep]
       moves[m - 1], moves[m] = cut(run, 1, 18), where .. packed_number(HAND)
       if takes then
         start(pack)

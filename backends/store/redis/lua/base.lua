@@ -49,8 +49,12 @@ local function stale()
   return refuse('stale epoch', tonumber(STORE[3]) or 0, STORE[4] or '')
 end
 
+-- '%d' takes a quarter of the time, but has only 32 bits on some servers.
+local format = string.format
+local WHOLE_NUMBER = format('%d', 2 ^ 40) == '1099511627776' and '%d' or '%.0f'
+
 local function exactly(number)
-  return string.format('%.0f', number)
+  return format(number < 2 ^ 62 and number > -2 ^ 62 and number % 1 == 0 and WHOLE_NUMBER or '%.0f', number)
 end
 
 -- Lua passes some thousands of arguments at most.

@@ -17,7 +17,7 @@ local function show(run, epoch, hand, data, pack, life)
   local n, size, more = #OUT, pack[14], false
   if life or type(size) == 'number' then
     local key, apart, first, till = cut(run, 1, 18), '', span_of(run)
-    life = till - first == 1 and life
+    life = till - first == 1 and life or false
     if pack[3] > 1 then
       apart, size = slices_of(pack, first, till), bytes_of(pack, first, till)
     elseif type(size) == 'number' then

@@ -156,12 +156,12 @@ do
   function read_runs(runs, packs)
     local ids, keys = {}, {}
     for i, run in ipairs(runs) do ids[i], keys[i] = cut(run, 23), cut(run, 1, 18) end
-    return packs or fields(P .. 'packs', ids), fields(P .. 'ends', keys), fields(P .. 'moved', keys),
-      fields(P .. 'lives', keys)
+    return packs or fields(P .. 'packs', ids), fields(P .. 'ends', keys), fields(P .. 'moved', keys), lives_of(keys)
   end
 
   -- For each name of a stored run that run, also one that is forgotten, or false.
   function jobs_of(runs, queue, line)
+    if not runs[1] then return {} end
     local unread, seen, jobs = {}, {}, {}
     for _, run in ipairs(runs) do
       if not (LOADED[run] or seen[run]) then unread[#unread + 1], seen[run] = run, true end

@@ -1,4 +1,4 @@
--- needs only: quick, lines, standing
+-- needs only: quick
 -- One new job that may run at once, with no key, no id that counts and nothing else that others have to know. It writes what `push` would,
 -- byte for byte, for half the work. What is more than that, `push` does: this returns 0, and has written nothing.
 -- A: {store id, most jobs of a queue that may wait or run, aging in ms, queue, priority, name, options, how long its
@@ -8,14 +8,18 @@ local NAME, ID, BODY = A[4], ARGV[4], ARGV[5]
 local q = CALL('HMGET', P .. 'q:' .. NAME, 'aging', 'depth', 'idle', 'paused', 'order')
 local line = P .. 'waits:' .. NAME
 if CALL('ZCARD', line) == 0 and CALL('SISMEMBER', P .. 'queues', NAME) == 0 then return 0 end
-if q[2] or CALL('HLEN', P .. 'packs') + (tonumber(STORE[8] or '') or 0) >= A[2] then  -- no queue has more than all
-  local waiting, held = jobs_in(NAME, READY, DELAYED, WAITING), CALL('HMGET', P .. 'q:' .. NAME, 'assigned', 'running')
-  if waiting + (tonumber(held[1]) or 0) + (tonumber(held[2]) or 0) >= A[2] then return 0 end
-  if q[2] and waiting >= (tonumber(q[2]) or 0) then return 0 end
-end
-
+local counts = q[2] or CALL('HLEN', P .. 'packs') + (tonumber(STORE[8] or '') or 0) >= A[2]  -- no queue has more than all
 local rings = STORE[5] == '1' and q[3] ~= '0' and q[4] ~= '1'  -- the leader waits, and saw the queue empty
-local to = rings and q[5] and standing(NAME, q[5])
+local to, give_away
+if counts or (rings and q[5]) then
+  -- with: lines, standing
+  if counts then
+    local waiting, held = jobs_in(NAME, READY, DELAYED, WAITING), CALL('HMGET', P .. 'q:' .. NAME, 'assigned', 'running')
+    if waiting + (tonumber(held[1]) or 0) + (tonumber(held[2]) or 0) >= A[2] then return 0 end
+    if q[2] and waiting >= (tonumber(q[2]) or 0) then return 0 end
+  end
+  to, give_away = rings and q[5] and standing(NAME, q[5]), give
+end
 
 local format = string.format  -- Redis takes longer over numbers
 local pack, rank, apart = (tonumber(STORE[4] or '') or 0) + 1, NOW, #BODY > INLINE_MAX
@@ -30,10 +34,10 @@ if apart then
   CALL('HSET', P .. 'bodies', number .. '0000', BODY)
 end
 if CALL('HSETNX', P .. 'packs', ID, data) == 0 then return 0 end
-CALL('HSET', KEYS[1], 'writes', format('%.0f', WRITES + 1), 'ref', format('%.0f', pack))
+CALL('HSET', KEYS[1], 'writes', format('%.0f', WRITES + 1), 'ref', format('%d', pack))
 if to then
   CALL('HSET', KEYS[1], 'hand', format('%.0f', to.hand))
-  local told = give(CALL, to, NAME, run, data, BODY, A[8])
+  local told = give_away(CALL, to, NAME, run, data, BODY, A[8])
   if STORE[7] then redis.pcall('ZADD', P .. 'changed', WRITES + 1, to.session) end  -- as `note` in `pools`
   CALL('PUBLISH', to.bell, told)
   return WRITES + 1

@@ -22,7 +22,7 @@ end
 local function each_with_pack(list, with)
   local ids, keys = {}, {}
   for i, one in ipairs(list) do ids[i], keys[i] = cut(one[1], 23), cut(one[1], 1, 18) end
-  local packs, lives = fields(P .. 'packs', ids), fields(P .. 'lives', keys)
+  local packs, lives = fields(P .. 'packs', ids), lives_of(keys)
   for i, one in ipairs(list) do
     if LEFT <= 0 then return end
     local run, data = one[1], packs[i]

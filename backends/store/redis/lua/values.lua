@@ -152,6 +152,11 @@ do
   end
 end
 
+-- Most stores have no life at all, most of the time.
+local function lives_of(keys)
+  return keys[8] and CALL('HLEN', P .. 'lives') == 0 and {} or fields(P .. 'lives', keys)
+end
+
 local function hands_key(session, state)
   return P .. 'hands:' .. session .. (state == ASSIGNED and ':new' or '')
 end

@@ -119,6 +119,9 @@ do
         if n ~= 0 then CALL('HINCRBY', key, field, n) end
       end
     end
+    for key in pairs(POPPED) do
+      if not MORE[key] and CALL('EXISTS', key) == 0 then redis.pcall('HDEL', P .. 'more', cut(key, #P + 1)) end
+    end
     for key, n in pairs(MORE) do write_more(key, n) end
     for key, one in pairs(NAMED) do
       if CALL('EXISTS', key) == 1 then CALL('ZADD', one[1], 0, one[2]) else CALL('ZREM', one[1], one[2]) end

@@ -1,0 +1,50 @@
+"""What is asked of a connection's own socket, where redis-py takes several times as long."""
+
+from __future__ import annotations
+
+import socket
+from typing import Final
+
+from callboard.backends.system import readable
+
+_HEAD_BYTES: Final = 24
+"""Enough for any number, and for the line that says how long a string is."""
+_QUICK_MAX_BYTES: Final = 1 << 16
+
+
+def plain_socket(connection: object) -> socket.socket | None:
+    """None where it has TLS, which may have read more than it has shown: then redis-py does all."""
+    sock = getattr(connection, "_sock", None)  # it has no public name
+    return sock if type(sock) is socket.socket else None
+
+
+def is_silent(connection: object) -> bool:
+    """Whether nothing came, and no end. redis-py finds that out by an error."""
+    sock = plain_socket(connection)
+    return sock is not None and not readable(0.0, sock.fileno())
+
+
+def quick_answer(sock: socket.socket) -> int | bytes | None:
+    """Wait for the answer, and read it if it is a number or a short string; None: all of it is left for redis-py.
+
+    Raises:
+        OSError: Raised when none comes in the socket's time, or it breaks off.
+    """
+    line, end, _ = sock.recv(_HEAD_BYTES, socket.MSG_PEEK).partition(b"\r\n")
+    kind, digits = line[:1], line[1:]
+    if end and kind == b":" and digits.removeprefix(b"-").isdigit():
+        _exactly(sock, len(line) + 2)
+        return int(digits)
+    if end and kind == b"$" and digits.isdigit() and int(digits) <= _QUICK_MAX_BYTES:
+        return _exactly(sock, len(line) + int(digits) + 4)[len(line) + 2 : -2]
+    return None
+
+
+def _exactly(sock: socket.socket, size_bytes: int) -> bytes:
+    data = sock.recv(size_bytes)
+    while len(data) < size_bytes:
+        more = sock.recv(size_bytes - len(data))
+        if not more:
+            raise ConnectionError("the server has closed the connection within its answer")
+        data += more
+    return data

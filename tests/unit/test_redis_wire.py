@@ -1,0 +1,45 @@
+"""Answers that are read from the socket itself, and those that are left to redis-py."""
+
+from __future__ import annotations
+
+import socket
+from typing import TYPE_CHECKING
+
+import pytest
+
+from callboard.backends.store.redis.wire import quick_answer
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+Pair = tuple[socket.socket, socket.socket]
+
+
+@pytest.fixture
+def pair() -> Iterator[Pair]:
+    """The server's end, and ours."""
+    server, ours = socket.socketpair()
+    with server, ours:
+        ours.settimeout(20.0)
+        yield server, ours
+
+
+@pytest.mark.parametrize(("sent", "meant"), [
+    (b":0\r\n", 0), (b":-12\r\n", -12), (b"$0\r\n\r\n", b""), (b"$40\r\n" + b"\r\n" * 21, b"\r\n" * 20)], ids=range(4))
+def test_a_number_or_a_string_is_read_and_nothing_behind_it(pair: Pair, sent: bytes, meant: object):
+    pair[0].sendall(sent + b"next")
+    assert (quick_answer(pair[1]), pair[1].recv(100)) == (meant, b"next")
+
+
+@pytest.mark.parametrize("sent", [b"-ERR no\r\n", b"+OK\r\n", b"$-1\r\n", b"*0\r\n", b":12", b":\r\n", b":--1\r\n",
+                                  b"$99999999\r\n", b"HTTP/1.1 400 Bad Request\r\n"], ids=range(9))
+def test_all_else_is_left_as_it_came(pair: Pair, sent: bytes):
+    pair[0].sendall(sent)
+    assert (quick_answer(pair[1]), pair[1].recv(100)) == (None, sent)
+
+
+def test_a_string_that_breaks_off_is_no_answer(pair: Pair):
+    pair[0].sendall(b"$9\r\nhalf")
+    pair[0].close()
+    with pytest.raises(ConnectionError, match="within its answer"):
+        quick_answer(pair[1])
