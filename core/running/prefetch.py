@@ -18,7 +18,7 @@ AHEAD_MAX_S: Final = 0.020
 """Expected work that may wait in a child before one more job is put behind it, in seconds."""
 SUPPLY_MAX_S: Final = 1.0
 """Limit of what waits in a pool, in seconds of work: a more urgent job comes behind it."""
-HELD_MAX: Final = 1_000
+HELD_MAX: Final = 2_000
 """Limit of jobs in one child, running and waiting."""
 PREFETCH_MAX: Final = 2_000
 """Limit of jobs of one pool that wait in its children: what a node's death would charge a loss for in vain."""

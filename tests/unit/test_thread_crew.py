@@ -1,0 +1,62 @@
+"""Which threads of a thread child are woken, and when one only stands by."""
+
+from __future__ import annotations
+
+import threading
+from types import SimpleNamespace
+
+import pytest
+from kit import eventually
+
+from callboard.backends.executors import crew as module
+from callboard.backends.executors.crew import QUICK_JOBS_MIN, QUICK_NS, Crew, silent_bell
+
+
+@pytest.fixture
+def child(monkeypatch):
+    """Three threads, of which two rest; `looks` are the next indices that are seen, and the last one stays."""
+    made = SimpleNamespace(looks=[0], now_ns=0, step_ns=0, awake=[])
+
+    def now_ns():
+        made.now_ns += made.step_ns
+        return made.now_ns
+
+    def rests(number):
+        made.crew.rest(silent_bell())
+        made.awake.append(number)
+
+    monkeypatch.setattr(module, "boot_ns", now_ns)
+    made.crew = Crew(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
+    made.crew.size = 3
+    threads = [threading.Thread(target=rests, args=(number,), daemon=True) for number in range(2)]
+    for number, thread in enumerate(threads):
+        thread.start()
+        eventually(lambda number=number: len(made.crew._resting) > number, 10, "it rests")
+    yield made
+    made.looks = [1]
+    for thread in reversed(threads):
+        made.crew.came()
+        thread.join(10)
+
+
+def test_one_is_called_at_a_time_and_the_last_to_rest_is_the_first(child):
+    child.crew.call()
+    assert len(child.crew._resting) == 2, "nothing waits"
+    child.looks = [1]
+    child.crew.call()
+    child.crew.call()
+    eventually(lambda: child.awake == [1], 10, "one comes")
+    assert len(child.crew._resting) == 1
+    child.crew.came()
+    eventually(lambda: child.awake == [1, 0], 10, "it has called the next")
+
+
+@pytest.mark.parametrize(("jobs", "step_ns", "size", "stands_by"), [
+    (100, 100 * QUICK_NS - 1, 3, True), (100, 100 * QUICK_NS, 3, False), (QUICK_JOBS_MIN - 1, 1, 3, False),
+    (100, 1, 2, False),
+])
+def test_who_is_called_stands_by_while_others_get_on_quickly(child, jobs, step_ns, size, stands_by):
+    child.looks, child.step_ns, child.crew.size = [1 + jobs * look for look in range(5)], step_ns, size
+    child.crew.call()
+    eventually(lambda: child.awake, 10, "it comes in the end")
+    assert len(child.looks) == (1 if stands_by else 3)
