@@ -80,6 +80,7 @@ class Place:
         shared: two store objects on the same data are two clients.
         close: takes the data away, once all clients are closed.
         own_clock: its time is a server's, which no wall clock of a node's machine moves.
+        address: of a store on SQL, for a program's own connection.
     """
 
     name: str
@@ -87,6 +88,7 @@ class Place:
     shared: bool
     close: Callable[[], None] = lambda: None
     own_clock: bool = False
+    address: str = ""
 
 
 @dataclass

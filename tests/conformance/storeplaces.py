@@ -38,7 +38,8 @@ def sqlite_place(settings: Settings, clock: FakeClock, folder: Path) -> Place:
     """A store in a SQLite file: a second client has connections of its own."""
     path = folder / f"jobs-{len(list(folder.iterdir()))}.db"
     path.write_bytes(_sqlite_tables())
-    return Place("sqlite", lambda: open_sqlite(str(path), clock=clock, options=sql_options(settings)), shared=True)
+    return Place("sqlite", lambda: open_sqlite(str(path), clock=clock, options=sql_options(settings)), shared=True,
+                 address=str(path))
 
 
 @cache
@@ -69,7 +70,7 @@ def _server_place(kind: str, settings: Settings, clock: FakeClock, _folder: Path
             return _SERVERS[kind](url, options=sql_options(settings),
                                   time_ms=lambda _server_ms: round((start + clock.boot) * 1000))
 
-    return Place(kind, open_store, shared=True, own_clock=True,
+    return Place(kind, open_store, shared=True, own_clock=True, address=url,
                  close=lambda: database.__exit__(None, None, None) or None)
 
 

@@ -1,0 +1,107 @@
+"""No job twice where packs and their single jobs are pushed in a caller's transaction."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import ExitStack, closing
+from typing import TYPE_CHECKING, Any
+from urllib.parse import unquote, urlsplit
+
+import psycopg
+import pymysql
+import pytest
+from packkit import drain, names, pack, push, states
+from storekit import WAIT_S, Rig, ids
+from storeplaces import PLACES, rigs
+from test_store_concurrent import Act
+
+from callboard.core.records import NewJobs
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+PACK = pack(1, 5)
+WAYS = {"pack": NewJobs([PACK]), "some": PACK.each()[1:3], "all": PACK.each()}
+PAIRS = [("pack", "pack"), ("pack", "some"), ("some", "pack"), ("some", "all")]
+
+
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb"])
+def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
+    """A rig on each SQL store."""
+    with ExitStack() as cleanup:
+        yield rigs(PLACES[request.param], tmp_path, cleanup)
+
+
+@pytest.fixture
+def caller(rig: Rig) -> Iterator[Any]:
+    """A program's own connection to the store's database."""
+    assert rig.store
+    address = rig.place.address
+    if rig.place.name == "sqlite":
+        connection = sqlite3.connect(address)
+    elif rig.place.name == "postgresql":
+        connection = psycopg.connect(address)
+    else:
+        at = urlsplit(address)
+        connection = pymysql.connect(host=at.hostname, port=at.port, user=unquote(at.username),
+                                     password=unquote(at.password), database=at.path[1:])
+    with closing(connection):
+        yield connection
+
+
+def begin(rig: Rig, caller: Any) -> None:
+    """A transaction; on MariaDB it sees the store as it is now, whatever comes later."""
+    with closing(caller.cursor()) as cursor:
+        cursor.execute("BEGIN" if rig.place.name == "sqlite" else "SELECT count(*) FROM callboard_packs")
+
+
+def check_each_is_there_once(rig: Rig, *news: int) -> None:
+    assert (sum(news), rig.counts().ready) == (5, 5)
+    assert sorted((one.id, one.body) for one in drain(rig)) == [(one.id, one.body) for one in PACK.each()]
+
+
+@pytest.mark.parametrize("way", ["pack", "some"])
+def test_what_is_rolled_back_never_was(rig: Rig, caller: Any, way: str):
+    begin(rig, caller)
+    assert rig.store.push_within(WAYS[way], caller)[:2] == (tuple(ids(WAYS[way])), len(WAYS[way]))
+    caller.rollback()
+    assert states(rig, names(PACK)) == "-----"
+    check_each_is_there_once(rig, push(rig, PACK).new)
+
+
+@pytest.mark.parametrize(("first", "then"), PAIRS)
+def test_one_transaction_pushes_jobs_twice(rig: Rig, caller: Any, first: str, then: str):
+    begin(rig, caller)
+    news = [rig.store.push_within(WAYS[way], caller).new for way in (first, then, first, then)]
+    caller.commit()
+    check_each_is_there_once(rig, *news)
+
+
+@pytest.mark.parametrize(("first", "then"), PAIRS)
+def test_jobs_that_came_since_the_transaction_began_are_known(rig: Rig, caller: Any, first: str, then: str):
+    begin(rig, caller)
+    news = rig.store.push(WAYS[first]).new, rig.store.push_within(WAYS[then], caller).new
+    caller.commit()
+    check_each_is_there_once(rig, *news)
+
+
+@pytest.mark.parametrize(("first", "then"), PAIRS)
+def test_jobs_that_were_purged_since_the_transaction_began_are_new(rig: Rig, caller: Any, first: str, then: str):
+    rig.store.push(WAYS[first])
+    begin(rig, caller)
+    rig.store.purge("q")
+    assert [rig.store.push_within(WAYS[then], caller).new for _ in range(2)] == [len(WAYS[then]), 0]
+    caller.commit()
+    check_each_is_there_once(rig, len(WAYS[then]), push(rig, PACK).new)
+
+
+@pytest.mark.parametrize(("first", "then"), PAIRS)
+def test_another_push_meets_a_transaction_that_is_open(rig: Rig, caller: Any, first: str, then: str):
+    begin(rig, caller)
+    new = rig.store.push_within(WAYS[first], caller).new
+    other = Act(lambda: rig.store.push(WAYS[then]))
+    other.is_done()
+    caller.commit()
+    assert other.is_done(WAIT_S)
+    check_each_is_there_once(rig, new, other.result.new)
