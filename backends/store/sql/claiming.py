@@ -5,6 +5,7 @@ Where a server is asked, the choice comes with what opens the transaction, and t
 
 from __future__ import annotations
 
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from .changes import free_keys
@@ -25,6 +26,9 @@ if TYPE_CHECKING:
 Chosen = tuple[int, int, int, int, int, str | None, str, bytes, int, int]
 """A run: pack, first, till; the pack's jobs, the bytes of each, its unique key, and with one its id and options;
 whether it expires, and has a gate."""
+_KEY: Final = itemgetter(0, 2)
+_PACK_JOBS: Final = itemgetter(3)
+_EACH_BYTES: Final = itemgetter(4)
 _ANY_BYTES: Final = 1 << 62
 _LONG_ROWS: Final = 32
 """Among so many first runs of a line, one of several jobs is waited for."""
@@ -74,7 +78,10 @@ class Choice:
         rows, whole = self._chosen(), 0
         front: list[Chosen] = []
         left_bytes = _ANY_BYTES if handful is None else handful.left_bytes
-        for row in rows:
+        lone = rows[: max(0, count)]
+        if sum(map(_PACK_JOBS, lone)) == len(lone) and (size := sum(map(_EACH_BYTES, lone))) < left_bytes:
+            whole, count, left_bytes = len(lone), count - len(lone), left_bytes - size  # as below, but quicker
+        for row in rows[whole:]:
             if count <= 0 or left_bytes <= 0:
                 break
             jobs = row[2] - row[1]
@@ -107,7 +114,7 @@ def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
 
 def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
     """Whole runs leave their line."""
-    do_at(tx, "cuts.leave_waits", [(run[0], run[2]) for run in runs])
+    do_at(tx, "cuts.leave_waits", [*map(_KEY, runs)])
     drop_expiries(tx, [(run[0], run[2]) for run in runs if run[8]])
 
 
@@ -131,4 +138,4 @@ def may_be_plain(run: Chosen) -> bool:
 def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
     """Runs whose hands are written run at once; what a node needs of them, once the transaction is committed."""
     free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
-    return [tx.ask(*call) for call in grids(tx, "leader.given", [(run[0], run[2]) for run in chosen])]
+    return [tx.ask(*call) for call in grids(tx, "leader.given", [*map(_KEY, chosen)])]

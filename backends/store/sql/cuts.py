@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from collections import Counter
 from enum import Enum
-from typing import TYPE_CHECKING, NamedTuple
+from operator import itemgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.storing.runs import rest_of
 
@@ -23,6 +24,8 @@ if TYPE_CHECKING:
 
 Key = tuple[int, int]
 """A pack, and a run's `till` or a job's place."""
+_PACK: Final = itemgetter(0)
+_PLACE: Final = itemgetter(1)
 
 
 class Table(Enum):
@@ -40,7 +43,7 @@ def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]
     """
     if not keys:
         return []
-    packs, places = zip(*keys, strict=True)
+    packs, places = [*map(_PACK, keys)], [*map(_PLACE, keys)]
     if places.count(places[0]) == len(places):
         return [(name, tx.array(packs), tx.array(places[:1]), *values)]
     rows = Counter(packs)

@@ -49,7 +49,7 @@ def _hand(row: TakenColumns, shared: Mapping[int, bytes]) -> Hand | None:
         return None
     job = taken(row)
     if row[JOBS] == 1:
-        return Hand(job, (job.body,))
+        return Hand(job, (row[4],))
     bodies = split_pieces(shared.get(row[0], b""), row[JOBS], *row[-2:])
     return None if bodies is None or split_id(job.id) is None else Hand(job._replace(body=bodies[0]), bodies)
 

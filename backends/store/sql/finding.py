@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.records import JobState
-from callboard.core.storing.ids import HEAD, split_id
+from callboard.core.storing.ids import HEAD, PACK_PLACES, split_id
 from callboard.core.storing.packs import ref_of
 
 from .columns import id_in
@@ -21,6 +21,8 @@ from .jobrow import job_row, state_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
+
+    from callboard.core.records import Held
 
     from .jobrow import JobRow
     from .tx import Call, Tx
@@ -138,6 +140,15 @@ class Finding(NamedTuple):
 def by_ref(refs: object, *tables: Table) -> Finding:
     """Jobs by an array of their refs, none of which is there twice."""
     return Finding(tables, [(f"finding.lock_{table.value}", refs) for table in tables], ("finding.rows", refs))
+
+
+def as_held(array: Callable[[Sequence[object]], object], jobs: Sequence[Held]) -> Finding:
+    """Jobs that a node says it holds."""
+    refs = {one.ref for one in jobs}
+    if any(one.ref % PACK_PLACES or split_id(one.id) for one in jobs):
+        return by_ref(array(list(refs)), Table.HANDS)
+    packs = array([ref // PACK_PLACES for ref in refs])
+    return Finding((Table.HANDS,), [("finding.lock_lone", packs)], ("finding.rows_lone", packs))
 
 
 def by_id(array: Callable[[Sequence[object]], object], ids: Iterable[str], *tables: Table) -> Finding:

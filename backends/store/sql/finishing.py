@@ -104,13 +104,19 @@ class Completing:
         lone = self._running.lone
         others: list[Outcome] = []
         queues: list[str] = []
+        empty: list[Key] = []
         for outcome in outcomes:
             row = lone.pop(outcome.held, None)  # a second outcome of the same run comes after the first
             if row is None or not row[-1] or not is_plain_end(outcome):
                 others.append(outcome)
+                continue
+            queues.append(row[7])
+            if outcome.result is None:
+                empty.append((row[0], 1))
             else:
                 self._end(row, 0, 1, outcome.result)
-                queues.append(row[7])
+        self._whole += empty
+        self._empty += empty
         self._jobs.update(queues)
         return others
 

@@ -66,18 +66,21 @@ def pack_id(pack: NewPack) -> str:
 
 def rows_of(parts: Sequence[NewJob | NewPack], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
     """The jobs as rows, in their order; aging_s: by queue."""
-    if len(parts) == 1 and not isinstance(lone := parts[0], NewPack):
-        return [_group(lone, [(lone.id, lone.unique, lone.body, 1)], now_ms, aging_s)]
     groups: list[Alike] = []
     for kind, following in groupby(parts, type):
         some: list[Any] = list(following)
         if kind is NewPack:
             groups += [_group(pack.job, [(pack_id(pack), None, join_pieces(pack.bodies), len(pack.bodies))], now_ms,
-                              aging_s) for pack in some]
+                              aging_s[pack.job.queue]) for pack in some]
         else:
-            groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms, aging_s)
-                       for jobs in _alike(some)]
+            groups += [_group(jobs[0], [(job.id, job.unique, job.body, 1) for job in jobs], now_ms,
+                              aging_s[jobs[0].queue]) for jobs in _alike(some)]
     return groups
+
+
+def lone_row(job: NewJob, now_ms: int, aging_s: float) -> Alike:
+    """The same of one job."""
+    return _group(job, ((job.id, job.unique, job.body, 1),), now_ms, aging_s)
 
 
 def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
@@ -87,8 +90,8 @@ def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
         yield from [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
 
 
-def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: Mapping[str, float]) -> Alike:
+def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> Alike:
     expires_ms = None if first.expires_s is None else now_ms + round(first.expires_s * 1000)
     common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
                     first.gate, pack_options(options_of(first)))
-    return Alike(pushed_spot(first, now_ms, aging_s[first.queue]), common, own)
+    return Alike(pushed_spot(first, now_ms, aging_s), common, own)

@@ -74,3 +74,10 @@ SELECT p.id, p.jobs, j.place, w.line, {part stored}, e.freed, p.pack FROM {part 
 
 -- name: bodies
 SELECT pack, bodies FROM callboard_packs WHERE pack {ints ?}
+
+-- The same as `lock_hands` and `rows` of the first jobs of packs: shorter ways for packs of one.
+-- name: lock_lone
+SELECT pack, till FROM callboard_hands {by callboard_hands_pack} WHERE pack {ints ?} ORDER BY pack, till {lock}
+
+-- name: rows_lone
+SELECT {part job} FROM (SELECT pack, 0 AS place FROM callboard_packs WHERE pack {ints ?}) AS j {part joins}

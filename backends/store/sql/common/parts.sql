@@ -162,3 +162,7 @@ q.ready
 
 -- name: alone_line
 '/alone ' || q.queue
+
+-- What a push reads of a queue. The last column is its standing order, where a leader waits that left one.
+-- name: queue
+queue, aging_ms, max_depth, NULL FROM callboard_queues

@@ -24,3 +24,8 @@ coalesce((SELECT sum(c.ready) FROM callboard_counts c WHERE c.queue = q.queue), 
 
 -- name: alone_line
 concat('/alone ', q.queue)
+
+-- name: queue
+queue, aging_ms, max_depth,
+    CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
+FROM callboard_queues q

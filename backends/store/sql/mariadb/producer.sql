@@ -1,8 +1,3 @@
--- name: queues_of
-SELECT queue, aging_ms, max_depth,
-    CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
-FROM callboard_queues q WHERE queue {texts ?}
-
 -- name: live_jobs
 SELECT coalesce(sum(`delayed` + ready + assigned + running), 0), coalesce(sum(`delayed` + ready), 0),
     (SELECT max_depth FROM callboard_queues WHERE queue = ?1)

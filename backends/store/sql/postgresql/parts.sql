@@ -7,3 +7,8 @@ substr(p.id, 1, 28) || lpad(to_hex(j.place), 4, '0')
 
 -- name: ready_count
 coalesce((SELECT sum(c.ready)::bigint FROM callboard_counts c WHERE c.queue = q.queue), 0)
+
+-- name: queue
+queue, aging_ms, max_depth,
+    CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
+FROM callboard_queues q
