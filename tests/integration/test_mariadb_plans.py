@@ -30,7 +30,7 @@ OWN_VALUES = {
     "changes.wait": ["q1", 7, JOBS + 1, 0, 1],
     "changes.move": ["q1", 7, JOBS + 1, 0, 1],
     "changes.complete": [0, 1, 0, 1, 7, 7, 0, 1, b""],
-    "changes.complete_all": [Many([0, -1]), Many([1]), 7],
+    "changes.complete_all": [Many([0, -1]), Many([1]), 7, 7],
     "damaged.mend": ["mended", "app.work", b"", 0],
     "news.tell": ["j7", 4, None],
     "leader.hold": [1, "q1", "pool", 1, 7, None, 0, 2, Listed([Many([n, JOBS + n, 0, 1, 1]) for n in (1, 2)])],

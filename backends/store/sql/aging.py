@@ -47,7 +47,7 @@ class AgingPart(Part):
                 rows = tx.run("aging.ready_after", pack, last, queue, ALONE + queue, _BATCH_ROWS, till).fetchall()
                 tx.many("changes.move", [(line, storable(rank(priority, due_ms, tx.aging_s(queue))), *run)
                                          for *run, line, priority, due_ms in rows])
-            ranked += sum(row[2] - row[1] for row in rows)
+            ranked += int(sum(row[2] - row[1] for row in rows))
             if len(rows) < _BATCH_ROWS:
                 return ranked
             pack, _, till = rows[-1][:3]

@@ -65,8 +65,13 @@ class DamagedPart(Part):
 
     def _sound(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
         """The jobs without damaged ones, which go to the failed list: there each has an id that can be named."""
-        hands = [_hand(row, shared) for row in rows]
-        damaged = [row for row, hand in zip(rows, hands, strict=True) if hand is None]
+        hands: list[Hand] = []
+        damaged: list[TakenColumns] = []
+        for row in rows:
+            if (hand := _hand(row, shared)) is None:
+                damaged.append(row)
+            else:
+                hands.append(hand)
         if damaged:
             with self._act() as tx:
                 for row in damaged:
@@ -75,7 +80,7 @@ class DamagedPart(Part):
             jobs = [(taken(piece_of(row, at, at + 1)), _error(row)) for row in damaged for at in range(*row[-2:])]
             self.finish(session, [Outcome(Held(job.ref, str(job.id), job.token), OutcomeKind.FAILED, error=error)
                                   for job, error in jobs])
-        return TakenJobs([hand for hand in hands if hand is not None])
+        return TakenJobs(hands)
 
 
 def _without_hook(packed: bytes) -> bytes:

@@ -124,7 +124,7 @@ class Completing:
         """Write the ends, and what is left of the hands."""
         tx = self._tx
         tx.many("changes.complete", self._ends)
-        do_at(tx, "changes.complete_all", self._empty, tx.now_ms)
+        do_at(tx, "changes.complete_all", self._empty, tx.now_ms, self._session)
         do_at(tx, "cuts.leave_hands", self._whole)
         self._cuts.flush()
         count_completed(tx, self._session, self._jobs)

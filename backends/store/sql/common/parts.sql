@@ -104,11 +104,11 @@ SELECT e.finished_ms, e.pack, e.first, e.till, p.id, p.jobs, p.queue, l.flags
 {beside callboard_packs p pack = e.pack}
 {beside callboard_lives l pack = e.pack AND l.place = e.first}
 
--- A hand h as an end that completed; its places, when, and its results follow.
+-- A hand h as an end that completed; its node, its places, when, and its results follow.
 -- name: completed
-INSERT INTO callboard_ends (pack, state, epoch, hand, hand_place, outcome, node, assigned_ms, taken_ms, started_ms,
-    first, till, finished_ms, results_until_ms, results_first, results_till, results)
-SELECT h.pack, 4, h.epoch, h.hand, 0, 0, {part node}, h.assigned_ms, h.taken_ms, h.started_ms
+INSERT INTO callboard_ends (pack, state, epoch, hand, hand_place, outcome, assigned_ms, taken_ms, started_ms,
+    node, first, till, finished_ms, results_until_ms, results_first, results_till, results)
+SELECT h.pack, 4, h.epoch, h.hand, 0, 0, h.assigned_ms, h.taken_ms, h.started_ms
 
 -- name: live_again
 ON CONFLICT (pack, place) DO UPDATE SET
