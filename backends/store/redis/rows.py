@@ -52,7 +52,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
     if place is not None:
         body = b""
     elif isinstance(body, int):
-        if len(apart) != body:
+        if not isinstance(apart, bytes) or len(apart) != body:
             raise CodecError("its arguments are missing, or cut")
         body = apart
     attempt, losses, doubts, step, place = 1, 0, 0, _HANDLE, place or 0
