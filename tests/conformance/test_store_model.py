@@ -90,7 +90,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
             self.open_as(node)
         self.push_all([job(f"j{number}", QUEUES[number % 2], has_failed_hook=number < 2) for number in range(3)])
         self.push_all([job("j6", at_most_once=True), job("j7", "r", expires_s=20.0)])
-        self.push_all(NewJobs([pack(11, 4), pack(12, 5, "r")]))
+        self.push_all(NewJobs([pack(11, 4), pack(12, 5, "r", expires_s=4.0)]))
 
     def teardown(self) -> None:
         self.cleanup.close()
