@@ -109,7 +109,8 @@ class Line:
         """The next so many that `look` has shown, which are of one group."""
         if self._suspects and not suspect:
             return [self._suspects.popleft()]
-        plain, hands = self._plain, list["Hand"]()
+        plain = self._plain
+        hands: list[Hand] = []
         while jobs > 0:
             hands.append(hand := plain.popleft())
             jobs -= len(hand.bodies)
