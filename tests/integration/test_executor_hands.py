@@ -9,6 +9,7 @@ from executor_kit import CLOCK, id_of, lasting_hosts, lines, pids
 from kit import eventually
 
 from callboard.backends.executors import link, watch
+from callboard.backends.executors.children import Children
 from callboard.backends.executors.poolcontext import PoolContext
 from callboard.backends.executors.pooljobs import PoolJobs
 from callboard.backends.executors.shared import CELL_MAX_BYTES, RING
@@ -139,6 +140,8 @@ def test_its_rest_does_not_start_when_the_lease_has_passed(rig, log):
 def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
     monkeypatch.setattr(PoolContext, "hurries", lambda _, child: child.held > child.slots)
     monkeypatch.setattr(PoolContext, "_plan_look", lambda *_: None)  # results are left to a look that never comes
+    (dying,), heard = rig.pool.children.links, Children._heard
+    monkeypatch.setattr(Children, "_heard", lambda children, child: child is dying or heard(children, child))
     tokens = hand(rig, ["waits"] + ["returns", ""] * 5 + ["dies"] + [""] * 5, log)
     Path(f"{log}.go").touch()
     assert rig.kinds(tokens) == DONE * 11 + [EndKind.CHILD_DIED] + DONE * 5
