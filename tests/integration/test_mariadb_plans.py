@@ -92,7 +92,10 @@ def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[
             value = "q3"
         if column or int(numbered or place) not in values:
             values[int(numbered or place)] = Many([value, value]) if how == "IN" else value
-    if "JSON_TABLE" in text:  # of jobs by their ids, or by their refs
+    if text.startswith("DELETE") and "JSON_TABLE" in text:  # of packs, and places in them
+        values = {1: Many([number, number]), 2: Many([int("lives" not in text)])}
+        values = values if "?2" in text else {1: values[1]}
+    elif "JSON_TABLE" in text:  # of jobs by their ids, or by their refs
         values[1] = Many([f"0000{texts['id']}", f"0000{texts['id']}0"] if "VARCHAR" in text else [number * 4096])
     whole = Statement(text).filled(
         OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)])
@@ -152,6 +155,32 @@ def test_no_statement_waits_for_jobs_that_it_does_not_name(jobs: int):
         waiting = []
         for name in sorted(set(STATEMENTS) - WALKS):
             parts = [part.replace("session = 7", "session = 8") for part in parts_of(name, 99, TEXTS | {"id": "j99"})]
+            try:
+                run(cursor, parts)
+            except MySQLError as error:
+                waiting.append((name, error))
+        assert waiting == []
+
+
+@pytest.mark.parametrize("jobs", [4, 6, 12, 40])
+def test_no_statement_about_some_rows_of_a_small_table_waits_for_the_others(jobs: int):
+    """Where it names much of a table by whole keys, the server would rather read all, whichever index it is told."""
+    with filled(jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
+        for text in ("waits (line, place, pack, till, first) SELECT 'q1', seq, seq, 1, 0",
+                     "ends (pack, finished_ms, first, till, state) SELECT seq, seq, 0, 1, 4",
+                     "lives (pack, due_ms, place) SELECT seq, seq, 0",
+                     ("hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, till, plain, alone, queue, "
+                      "pool) SELECT seq, 7, 1, seq, 1, 1, 0, 1, 1, 0, 'q1', 'pool'")):
+            cursor.execute(f"REPLACE INTO callboard_{text} FROM seq_1_to_{jobs}")
+        holder.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        holder.execute("START TRANSACTION")
+        for table in OF_JOBS:
+            holder.execute(f"SELECT * FROM callboard_{table} WHERE pack = 1 FOR UPDATE")  # noqa: S608 - ours
+        cursor.execute("SET innodb_lock_wait_timeout = 0")
+        waiting = []
+        for name in sorted(name for name, text in STATEMENTS.items() if re.search(r"pack IN \?|JSON_TABLE", text)):
+            parts = [part.replace("place IN (3,3)", "place IN (0)").replace("(3,3)", "(3,4)")
+                     .replace("(12288)", "(12288,16384)") for part in parts_of(name, 3, TEXTS | {"id": "j3"})]
             try:
                 run(cursor, parts)
             except MySQLError as error:

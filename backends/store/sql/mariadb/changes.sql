@@ -1,9 +1,10 @@
--- Each names its index: see cuts.sql.
+-- See cuts.sql.
 -- name: drop_lives
-DELETE l FROM callboard_lives l {by PRIMARY} WHERE l.pack {ints ?1} AND l.place {ints ?2}
+DELETE x FROM {part grid} STRAIGHT_JOIN callboard_lives x {by PRIMARY} ON x.pack = k.pack AND x.place = k.place
 
 -- name: drop_packs
-DELETE p FROM callboard_packs p {by PRIMARY} WHERE p.pack {ints ?}
+DELETE x FROM (SELECT t.value AS pack FROM {each ints ?}) AS k
+STRAIGHT_JOIN callboard_packs x {by PRIMARY} ON x.pack = k.pack
 
 -- The rows are there, and locked. As an INSERT it is one statement for all of them.
 -- name: move

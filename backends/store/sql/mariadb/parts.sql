@@ -29,3 +29,8 @@ concat('/alone ', q.queue)
 queue, aging_ms, max_depth,
     CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
 FROM callboard_queues q
+
+-- Keys k: each of the packs ?1 at each of the places ?2.
+-- name: grid
+(SELECT t.value AS pack, places.value AS place
+    FROM (SELECT t.value FROM {each ints ?2}) AS places STRAIGHT_JOIN {each ints ?1}) AS k
