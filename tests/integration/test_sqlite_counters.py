@@ -56,13 +56,13 @@ class Walk:
         mine = session if self.draw.random() < 0.5 else None
         plan = Plan((Assignment(session, queue, queue, self.draw.randrange(6)),))
         receipt = self.store.assign(self.epoch, plan, mine)
-        self.running += receipt.taken
-        self.running += self.store.take(session, [queue])
+        self.running.extend(receipt.taken)
+        self.running.extend(self.store.take(session, [queue]))
 
     def alone(self):
         for one in self.store.survey(self.epoch, 10).isolated[:1]:
             plan = Plan(isolated=(IsolatedAssignment(self.sessions[one.queue], one.queue, one),))
-            self.running += self.store.assign(self.epoch, plan, self.sessions[one.queue]).taken
+            self.running.extend(self.store.assign(self.epoch, plan, self.sessions[one.queue]).taken)
 
     def finish(self):
         some = [self.running.pop() for _ in range(min(len(self.running), self.draw.randrange(4)))]
