@@ -164,8 +164,9 @@ class _Singly(Sequence[T]):
     def __add__(self, other: Iterable[T]) -> tuple[T, ...]:
         return *self, *other
 
-    def __radd__(self, other: Iterable[T]) -> tuple[T, ...]:
-        return *other, *self
+    def __radd__(self, other: tuple[T, ...]) -> tuple[T, ...]:
+        """Behind a tuple only: `+=` would make one of a list."""
+        return (*other, *self) if type(other) is tuple else NotImplemented
 
     def __repr__(self) -> str:
         return repr(tuple(self))

@@ -94,6 +94,13 @@ def test_a_job_that_needs_something_of_its_own_shares_no_pack():
         assert not packs.packable(replace(FIRST, **own)), own
 
 
+def test_jobs_that_are_added_to_a_list_leave_it_that_list():
+    jobs = same = []
+    jobs += TakenJobs()
+    assert jobs is same
+    assert (1,) + TakenJobs() == (1,)  # noqa: RUF005 - as programs wrote it of a tuple
+
+
 def test_a_push_of_packs_is_the_sequence_of_its_jobs():
     alone, pack = replace(FIRST, id="a"), NewPack(FIRST, [b"0", b"1", b""])
     each = alone, FIRST, replace(FIRST, id=f"{HEAD}0001", body=b"1"), replace(FIRST, id=f"{HEAD}0002", body=b""), alone
