@@ -29,6 +29,17 @@ def rest_of(run: Run, gone: Iterable[Run]) -> list[Run]:
     return [*left, (at, till)] if at < till else left
 
 
+def joined(runs: Iterable[Run]) -> list[Run]:
+    """The same places in as few runs as can be, in their order."""
+    found: list[Run] = []
+    for first, till in sorted(runs):
+        if found and first <= found[-1][1]:
+            found[-1] = found[-1][0], max(till, found[-1][1])
+        else:
+            found.append((first, till))
+    return found
+
+
 class EndedRun(NamedTuple):
     """Jobs of one hand that follow each other and have completed: one row, if the store has them as the node says.
 
@@ -69,7 +80,7 @@ def gather(ends: Sequence[Outcome | Completed]) -> tuple[list[EndedRun], list[Ou
     if not plain:
         return [], others
     plain.sort(key=_ref)
-    return ([], outcomes_in(ends)) if _overlap([*plain, *others]) else (_joined(plain), others)
+    return ([], outcomes_in(ends)) if _overlap([*plain, *others]) else (_ended_runs(plain), others)
 
 
 def _counts(end: Completed) -> bool:
@@ -98,7 +109,7 @@ def _overlap(ends: list[Outcome | Completed]) -> bool:
     return False
 
 
-def _joined(ends: Sequence[Outcome | Completed]) -> list[EndedRun]:
+def _ended_runs(ends: Sequence[Outcome | Completed]) -> list[EndedRun]:
     runs: list[EndedRun] = []
     first, jobs, size = ends[0].held, 0, 0
     results: dict[int, bytes] = {}

@@ -84,7 +84,7 @@ MUTANTS = {
         in_lua("places", "if r.whole then touch(r) end", ""),
         finishing.test_only_the_job_that_an_operator_named_is_asked_to_stop),
     "a mark does not cut": (
-        in_lua("mark_in_packs", "    touch(r)\n", ""), finishing.test_a_run_keeps_the_marks_of_its_jobs),
+        in_lua("mark_in_packs", "    touch(piece)\n", ""), finishing.test_a_run_keeps_the_marks_of_its_jobs),
     "single jobs do not look into packs": (
         in_lua("insert", "elseif split_id(ids[i]) then", "elseif false then"),
         partial(ids.test_single_jobs_after_their_pack_are_known, places=(1,))),

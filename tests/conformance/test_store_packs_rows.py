@@ -68,6 +68,18 @@ def test_a_node_gets_a_hand_for_each_run(rig: Rig, *, own: bool):
     assert sorted(len(hand.bodies) for hand in rig.take(session, holding=()).hands) == [2, 3, 48, 102]
 
 
+def test_neighbours_that_are_marked_together_stay_one_run(rig: Rig):
+    pushed(rig, 9)
+    session = rig.node()
+    taken = give(rig, session, 9)
+    assert rig.store.mark_started(session, [held(taken[place]) for place in (4, 2, 7, 3, 2)]) == ()
+    assert sorted(len(hand.bodies) for hand in rig.take(session, holding=()).hands) == [1, 1, 2, 2, 3]
+    complete(rig, session, taken[3:4])
+    assert [rig.record(one.id).started_ms is not None for one in taken] == [place in {2, 3, 4, 7} for place in range(9)]
+    released = rig.store.close_session(session)
+    assert (released.lost, released.doubted) == (3, 5)
+
+
 def test_the_way_of_a_pack_takes_few_rows_however_many_jobs_it_has(rig: Rig):
     """Its bodies may lie in some slices."""
     def way(store: Rig, jobs: int) -> list[int]:

@@ -12,14 +12,24 @@ for i, data in ipairs(fields(key, names)) do
   end
 end
 
--- A job that shares its hand's row is cut out of it.
+-- A job that shares its hand's row is cut out of it. Neighbours stay together: mostly they end together, too.
+local begun = {}
 for n, r in ipairs(jobs_named(runs)) do
   local one = A[2][others[n]]
   if not (r and r.state == RUNNING and r.session == A[1] and has_token(r, {one[2], tonumber(one[3]), r.first})) then
     refused[#refused + 1] = others[n]
   elseif r.started == 0 then
-    touch(r)
-    r.started = NOW
+    r.started, begun[#begun + 1] = NOW, r
+  end
+end
+table.sort(begun, function(one, other) return one.key < other.key end)
+local from = 1
+for n, r in ipairs(begun) do
+  local after = begun[n + 1]
+  if not (r.whole and after and after.whole == r.whole and after.first == r.first + 1) then
+    local piece = n > from and part(r.whole, begun[from].first, r.first + 1) or r
+    touch(piece)
+    piece.started, from = NOW, n + 1
   end
 end
 if next(PUT) or #TOUCHED > 0 then flush() end

@@ -57,7 +57,7 @@ CREATE TABLE IF NOT EXISTS callboard_waits (
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
 -- Runs that a session was given. A job's token is (epoch, hand * 4096 + its place); a run that is cut keeps its hand.
---   taken_ms     NULL: assigned, else running      started_ms  the start mark, of a run of one
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark of all its jobs
 --   plain        1: no job of it has a row in lives, a unique key or a gate
 --   alone        1: its job must run alone
 --   given        1: by its push, on a standing order

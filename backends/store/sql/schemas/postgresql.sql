@@ -50,7 +50,7 @@ CREATE TABLE callboard_waits (
 CREATE INDEX callboard_waits_line ON callboard_waits (line, place, pack, till) WHERE line IS NOT NULL;
 
 -- Runs that a session was given. A job's token is (epoch, hand * 4096 + its place); a run that is cut keeps its hand.
---   taken_ms     NULL: assigned, else running      started_ms  the start mark, of a run of one
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark of all its jobs
 --   plain        1: no job of it has a row in lives, a unique key or a gate
 --   alone        1: its job must run alone
 CREATE TABLE callboard_hands (

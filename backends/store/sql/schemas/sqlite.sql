@@ -41,7 +41,7 @@ CREATE TABLE callboard_waits (
 CREATE UNIQUE INDEX callboard_waits_pack ON callboard_waits (pack, till);
 
 -- Runs that a session was given. A job's token is (epoch, hand * 4096 + its place); a run that is cut keeps its hand.
---   taken_ms     NULL: assigned, else running      started_ms  the start mark, of a run of one
+--   taken_ms     NULL: assigned, else running      started_ms  the start mark of all its jobs
 --   plain        1: no job of it has a row in lives, a unique key or a gate
 --   alone        1: its job must run alone
 CREATE TABLE callboard_hands (
