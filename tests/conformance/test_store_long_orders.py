@@ -51,8 +51,7 @@ def test_all_that_failed_is_retried_and_forgotten_in_slices(rig: Rig):
     assert (rig.record(names[0]).attempts, rig.record(names[-1]).state) == (0, JobState.READY)
     session = rig.node("again", capacity=MANY)
     rig.assign(session, MANY)
-    for one in rig.take(session)[:MANY]:
-        rig.finish(session, one, OutcomeKind.FAILED)
+    rig.store.finish(session, [Outcome(held(one), OutcomeKind.FAILED) for one in rig.take(session)])
     told.clear()
     assert rig.store.forget_failed(None, told=told.append) == sum(told) == MANY
     assert max(told) < MANY

@@ -20,6 +20,7 @@ from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb.connection import IDLE_TRANSACTION_S, LOCK_WAIT_S, READ_TIMEOUT_S
 from callboard.core.errors import ClusterUnavailable, PushOutcomeUnknown, StoreUnavailable
 from callboard.core.records import Held, JobState, Outcome, OutcomeKind
+from callboard.core.storing.packs import place_of
 
 WAIT_S = 30.0
 
@@ -174,7 +175,7 @@ def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
 
 def lock(cursor, table: str, record) -> None:
     """Lock a job where it is, and no gap beside it."""
-    key = f"pack = {record.ref} AND {'till = 1' if table == 'waits' else 'first = 0'}"
+    key = f"pack = {place_of(record.ref)[0]} AND till = 1"
     assert cursor.execute(f"SELECT 1 FROM callboard_{table} WHERE {key} FOR UPDATE") == 1  # noqa: S608 - ours
 
 

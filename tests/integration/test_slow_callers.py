@@ -170,8 +170,8 @@ def test_one_connection_again_and_again(caller):
 def test_names_that_others_take_between_the_callers_look_and_its_push(caller, level, monkeypatch):
     look = caller.store._look_around
 
-    def then_others_push(jobs):
-        seen = look(jobs)
+    def then_others_push(*asked):
+        seen = look(*asked)
         caller.store.push([caller.job("m", key="m"), caller.job("holder", key="k"), caller.job("plain")])
         return seen
 
