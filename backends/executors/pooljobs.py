@@ -258,9 +258,9 @@ class PoolJobs:
         for link in links:
             self._not_started(link.take_back())
 
-    def recall(self) -> None:
-        """What waits in the line comes back, but for suspects."""
-        self._not_started(self._line.recall())
+    def recall(self, links: Iterable[ChildLink]) -> None:
+        """What waits in the line comes back; but while a suspect is tried, the others wait for that, not for a slot."""
+        self._not_started(self._line.recall() if any(link.kept.suspect for link in links) else self._line.clear())
 
     def drop(self) -> int:
         """Forget the line, and whose end is in doubt; how many."""

@@ -59,7 +59,7 @@ class Executor(Protocol):
         ...
 
     def recall(self) -> None:
-        """Give back, as NOT_STARTED, what waits for a slot outside of the children; suspects keep their turns."""
+        """Give back, as NOT_STARTED, what waits for a slot outside of the children; not who waits for its turn."""
         ...
 
     def resize(self, slots: int) -> None:

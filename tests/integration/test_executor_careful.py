@@ -62,6 +62,16 @@ def test_it_starts_when_it_is_admitted_and_not_before_while_the_others_go_on(rig
     assert len(lines(tmp_path / "ran")) == 1
 
 
+def test_recall_leaves_suspects_that_wait_for_their_turn(rig):
+    first, second = careful(rig, "nothing"), careful(rig, "nothing")
+    poised(rig, first)
+    rig.pool.recall()
+    rig.pool.admit([first])
+    poised(rig, second)
+    rig.pool.admit([second])
+    assert rig.kinds([first, second]) == [EndKind.COMPLETED] * 2
+
+
 def test_several_are_poised_side_by_side_and_the_next_ones_after_them(rig):
     first = [careful(rig, "nothing", once=True), careful(rig, "nothing", once=True)]
     third = careful(rig, "nothing", once=True)

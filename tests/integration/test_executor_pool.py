@@ -220,6 +220,16 @@ def test_recall_gives_back_what_waits_and_interrupts_nothing(rig, gates):
     assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+def test_recall_gives_back_a_suspect_that_waits_for_a_slot(rig, gates):
+    """Else a rescued job waits for long ones to end, beside nodes that have nothing to do."""
+    first = gates.start(2)
+    (rescued,) = rig.submit(rig.job("nothing", losses=1))
+    rig.pool.recall()
+    assert rig.end(rescued, 5.0).kind is EndKind.NOT_STARTED
+    gates.go.touch()
+    assert rig.kinds(first) == [EndKind.COMPLETED] * 2
+
+
 def test_hold_takes_back_what_waits_inside_of_children(rig, gates):
     for _ in range(5):
         rig.run("usually_fast")
