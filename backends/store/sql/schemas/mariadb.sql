@@ -87,7 +87,7 @@ CREATE TABLE IF NOT EXISTS callboard_ends (
     hand_place SMALLINT, outcome TINYINT, results_first SMALLINT, results_till SMALLINT,
     node VARCHAR(255), results LONGBLOB,
     PRIMARY KEY (pack, till),
-    INDEX callboard_ends_over (state, finished_ms, pack, till),
+    INDEX callboard_ends_over (state, finished_ms, pack, till, first),
     INDEX callboard_ends_results (results_until_ms)
 ) ENGINE = InnoDB ROW_FORMAT = DYNAMIC CHARACTER SET utf8mb4 COLLATE utf8mb4_nopad_bin;
 
