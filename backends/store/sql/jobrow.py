@@ -140,7 +140,7 @@ class JobRow(NamedTuple):
         """The first jobs of its run, which are all alike."""
         first, till = self.run
         if till - first == 1:
-            return [self][:most]
+            return [self] if most > 0 else []
         head = split_id(self.id)
         return [self._replace(at=at, id=self.id if head is None else id_at(head[0], at))
                 for at in range(first, min(till, first + most))]
