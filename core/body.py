@@ -16,6 +16,7 @@ The rest are options (`core/defining/options.py`).
 from __future__ import annotations
 
 import contextlib
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
@@ -29,7 +30,7 @@ from callboard.core.limits.gatewords import Tenant
 from callboard.core.workflows.inputs import Input, inputs_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from msgpack import Packer
 
@@ -44,6 +45,9 @@ _ALIKE_MAX: Final = 256
 _NO_LIMIT: Final = 1 << 40  # of a part; the whole has one
 _CANT: Final = (TypeError, ValueError, OverflowError)
 """What is raised for values that can't be packed."""
+_PLAIN: Final = b"\x81\xa1a"
+"""How a body begins whose only key is `a`."""
+_SHORT_BYTES: Final = 1_000  # too few to be nested deeper than msgpack reads
 _NOTHING: Final[dict[str, Any]] = {}
 _NO_INPUTS: Final[dict[str, Input]] = {}
 
@@ -111,6 +115,28 @@ def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
             if len(data) <= FRAME_MAX_BYTES:
                 return data
     return _encode_new(job, arguments, more, annotations, packer)
+
+
+def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: Annotations | None,
+                 packer: Packer) -> list[bytes] | None:
+    """What `encode_body` makes of each one's arguments, without a step of Python's for each.
+
+    That takes equal names and types in all, which it has found right before. None: it has to look at each of them.
+    """
+    names, kinds = list(every[0]), list(map(type, every[0].values()))
+    if annotations is None or (*names, *kinds) not in annotations.alike:
+        return None
+    # No dict has a name twice, so a row of all names that repeats the first one's has each one's whole
+    if (list(chain.from_iterable(every)) != names * len(every)
+            or list(map(type, chain.from_iterable(map(dict[str, Any].values, every)))) != kinds * len(every)):
+        return None
+    try:
+        before: bytes = packer.pack_map_header(1 + len(more)) + packer.pack("a")
+        behind = b"".join(map(packer.pack, chain.from_iterable(more.items())))
+        bodies = [before + packed + behind for packed in map(packer.pack, every)]
+    except _CANT:
+        return None
+    return bodies if max(map(len, bodies)) <= FRAME_MAX_BYTES else None
 
 
 def _encode_new(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None,
@@ -208,6 +234,21 @@ def _unsendable(value: object, *, exact: bool) -> Exception | None:
     except CodecError as error:  # it was packed, and can't be read back
         return TypeError("the keys of a dict must be strings") if "map key" in error.message else error
     return None
+
+
+def plain_arguments(body: bytes) -> dict[str, Any] | None:
+    """What `read_body` finds in a short body that has nothing but arguments, in a third of the time; else None."""
+    if len(body) > _SHORT_BYTES or body[:3] != _PLAIN:
+        return None
+    try:  # no length in it may exceed its own, which is within all limits
+        found: Any = msgpack.unpackb(body[3:], timestamp=3, ext_hook=_no_extension)
+    except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException):
+        return None  # read_body says why
+    return found if type(found) is dict else None  # pyright: ignore[reportUnknownVariableType]  # by name
+
+
+def _no_extension(code: int, _data: bytes) -> object:
+    raise ValueError(code)
 
 
 def read_body(body: bytes) -> Body:

@@ -21,7 +21,10 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 _log = logging.getLogger("callboard.executors")
-_SOON_S: Final = 0.005
+_SOON_S: Final = 0.008
+"""Between two looks. A child that was filled has work for 10 ms at least: half of AHEAD_MAX_S, or one whole job."""
+_OFTEN_S: Final = 0.005
+"""Where ends follow each other within this, looks cost less than their frames."""
 _SHORT_S: Final = 1.0
 
 
@@ -141,10 +144,10 @@ class PoolContext:
         if link.held <= link.slots:
             return False
         pause_s = self.jobs.expectations.pause_s(len(self.links) * link.slots)
-        return pause_s is not None and pause_s < _SOON_S
+        return pause_s is not None and pause_s < _OFTEN_S
 
     def look_soon(self, link: ChildLink) -> None:
-        """Look within 5 ms, if this child has something to do."""
+        """Look within 8 ms, if this child has something to do."""
         if self.hurries(link):
             link.rely(on_looks=True)
         if link.held and not link.look_soon:

@@ -1,11 +1,11 @@
-"""Messages of work: tags 60 to 79."""
+"""Messages of work: tags 60 to 79, and some later ones."""
 
 from __future__ import annotations
 
 from typing import ClassVar
 
 from callboard.core.messages.base import Message, message
-from callboard.core.records import FinishReceipt, SessionId, TakenJob, Token
+from callboard.core.records import FinishReceipt, Hand, SessionId, Token
 
 
 @message(60)
@@ -41,7 +41,7 @@ class Taken(Message, frozen=True):
     """Dispatcher to a Worker: assigned and taken in one call, run these."""
 
     session: SessionId
-    jobs: tuple[TakenJob, ...]
+    hands: tuple[Hand, ...]
 
 
 @message(65)
@@ -75,7 +75,7 @@ class TakeAnswered(Message, frozen=True):
     """Worker's store thread to the Worker: rows that the node may run now."""
 
     session: SessionId
-    jobs: tuple[TakenJob, ...] = ()
+    hands: tuple[Hand, ...] = ()
     healing: bool = False
     error: str = ""
 
@@ -90,6 +90,13 @@ class HealDue(Message, frozen=True):
 @message(70)
 class FlushDue(Message, frozen=True):
     """Timer to Worker: send outcomes again that the store could not take."""
+
+    coalesced: ClassVar[bool] = True
+
+
+@message(106)
+class GatheredDue(Message, frozen=True):
+    """Timer to Worker: ends have waited long enough for others."""
 
     coalesced: ClassVar[bool] = True
 

@@ -90,7 +90,8 @@ def queues_not_locked(patch: Patch) -> None:
 
 def token_reused(patch: Patch) -> None:
     """A job that was handed back gets its old token again."""
-    edited("leader.hold", "t.hand,", "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), t.hand),",
+    edited("leader.hold", "nextval('callboard_hands_n')",
+           "coalesce((SELECT l.hand FROM callboard_lives l WHERE l.pack = t.pack), nextval('callboard_hands_n'))",
            patch)
 
 
@@ -112,7 +113,7 @@ def keys_looked_at_before(patch: Patch) -> None:
 
 def finish_without_a_lock(patch: Patch) -> None:
     """Rows are read, and written later."""
-    edited("finding.lock_hands", "FOR UPDATE", "", patch)
+    edited("finding.lock_lone", "FOR UPDATE", "", patch)
 
 
 def batch_completed_whoever_runs_it(patch: Patch) -> None:

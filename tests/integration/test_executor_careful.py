@@ -62,6 +62,16 @@ def test_it_starts_when_it_is_admitted_and_not_before_while_the_others_go_on(rig
     assert len(lines(tmp_path / "ran")) == 1
 
 
+def test_recall_leaves_suspects_that_wait_for_their_turn(rig):
+    first, second = careful(rig, "nothing"), careful(rig, "nothing")
+    poised(rig, first)
+    rig.pool.recall()
+    rig.pool.admit([first])
+    poised(rig, second)
+    rig.pool.admit([second])
+    assert rig.kinds([first, second]) == [EndKind.COMPLETED] * 2
+
+
 def test_several_are_poised_side_by_side_and_the_next_ones_after_them(rig):
     first = [careful(rig, "nothing", once=True), careful(rig, "nothing", once=True)]
     third = careful(rig, "nothing", once=True)
@@ -126,7 +136,8 @@ def test_it_is_not_poised_behind_another_job(rig, tmp_path):
 
 def test_one_that_is_queued_behind_others_is_caught(rig, tmp_path, monkeypatch):
     real = pooljobs.place
-    monkeypatch.setattr(pooljobs, "place", lambda line, loads: real([(time_s, Need.ROOM) for time_s, _ in line], loads))
+    monkeypatch.setattr(pooljobs, "place",
+                        lambda line, loads: real([(time_s, Need.ROOM, jobs) for time_s, _, jobs in line], loads))
     rig.pool.jobs.expectations.add("gate", 1, 0.0001)  # known to be short: others may wait behind it
     with pytest.raises(AssertionError):
         check_not_poised_behind_another(rig, tmp_path)

@@ -10,51 +10,87 @@ import msgpack
 from callboard.core.errors import CodecError, StoreError
 from callboard.core.lifecycle import attempt_number
 from callboard.core.notes.runs import progress_in
-from callboard.core.records import JobRecord, JobState, RunRecord, Step, TakenJob, Token
+from callboard.core.records import Hand, JobRecord, JobState, RunRecord, Step, TakenJob, Token
 from callboard.core.storing.hands import HAND_PLACES, token_of
 from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
+from callboard.core.storing.ids import split_id
 from callboard.core.storing.options import PackOptions, unpack_options
+from callboard.core.storing.packs import ref_of, split_pieces
 
-from .values import shown_text
+from .values import ID_AT, part_of, shown_text, span_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_ID_AT: Final = 22
-"""Where the id begins in a run's name."""
 _TEXT_MAX: Final = 255
+_PACK_PARTS: Final = 14
+_NO_PACK: Final[Any] = (None,) * _PACK_PARTS
+_BODIES: Final = (bytes, int)
+_HANDLE: Final = Step.HANDLE
+_make: Final = tuple.__new__
+"""A NamedTuple of all its values, in a third of the time."""
 
 
-def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any) -> TakenJob:
-    """What a node gets of what handing.lua shows: the hot path.
+def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: int | None = None) -> TakenJob:
+    """What a node gets of what handing.lua shows: the hot path. With its `place` in a pack of many it has no body.
 
     Raises:
         CodecError: Raised when the bytes are none of ours.
     """
-    match _unpack(pack):
-        case [int() as ref, _, _, bytes() as queue, bytes() as name, _, int() as due_ms, int() as pushed_ms, _, _, _,
-              bytes() as packed, _, bytes() | int() as body, *_]:
-            options = unpack_options(packed)
-        case _:
-            raise CodecError("its pack can't be read")
-    if options is None:
-        raise CodecError("its pack or its options can't be read")
-    life, error, apart = more or (False, b"", b"")
-    if isinstance(body, int):
-        if len(apart) != body:
-            raise CodecError("its arguments are missing, or cut")
-        body = apart
-    attempt, losses, doubts, step = 1, 0, 0, Step.HANDLE
-    if isinstance(life, bytes):
-        attempt, losses, doubts, step, due_ms = _life(life)
+    found = _unpack(pack)
+    found = found[:_PACK_PARTS] if type(found) is list and len(found) >= _PACK_PARTS else _NO_PACK
+    number, _, _, queue, name, _, due_ms, pushed_ms, _, _, _, packed, _, body = found
+    if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
+            and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
+        raise CodecError("its pack can't be read")
     try:
-        job_id, named, queue_name = run[_ID_AT:].decode(), _name(name), _name(queue)
+        named, queue_name, options = _shared(name, queue, packed)
+        job_id = (run[ID_AT:] if place is None else run[ID_AT:-1] + run[14:18]).decode()
     except UnicodeDecodeError as problem:
         raise CodecError("its id, name or queue is not UTF-8", cause=problem) from problem
-    return TakenJob(
-        ref, job_id, Token(epoch, hand * HAND_PLACES), named, queue_name, body, attempt, losses, step,
-        options.max_attempts, options.timeout_s, options.backoff, error or None, options.has_failed_hook, pushed_ms,
-        doubts, options.at_most_once, options.result_ttl_ms > 0, due_ms, options.sealed_name or named)
+    life, error, apart = more or (False, b"", b"")
+    if place is not None:
+        body = b""
+    elif isinstance(body, int):
+        if not isinstance(apart, bytes) or len(apart) != body:
+            raise CodecError("its arguments are missing, or cut")
+        body = apart
+    attempt, losses, doubts, step, place = 1, 0, 0, _HANDLE, place or 0
+    if isinstance(life, bytes):
+        attempt, losses, doubts, step, due_ms = _life(life)
+    attempts_max, timeout_s, backoff, has_hook, once, result_ttl_ms, _, sealed_name = options
+    return _make(TakenJob, (
+        number * HAND_PLACES + place, job_id, _make(Token, (epoch, hand * HAND_PLACES + place)), named, queue_name,
+        body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
+        result_ttl_ms > 0, due_ms, sealed_name or named))
+
+
+def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
+    """A run of a pack of many, cut where its bodies can't be read: each part's name, and its bodies or None."""
+    parts: list[tuple[int, int, tuple[bytes, ...] | None]] = []
+    for data, pieces, start, stop in slices:
+        bodies = split_pieces(data, pieces, start, stop) if data or (data == b"" and pieces == 1) else None
+        till = first + stop - start
+        if bodies is not None and parts and (before := parts[-1][2]) is not None:
+            parts[-1] = parts[-1][0], till, before + bodies
+        else:
+            parts.append((first, till, bodies))
+        first = till
+    return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
+
+
+def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, bodies: tuple[bytes, ...] | None) -> Hand:
+    """One of these parts.
+
+    Raises:
+        CodecError: Raised when the bytes are none of ours.
+    """
+    job = taken_job(run, epoch, hand, pack, more, int(run[14:18], 16))
+    if bodies is None:
+        raise CodecError("its arguments are missing, or cut")
+    if split_id(job.id) is None:
+        raise CodecError("its pack's id is none that counts")
+    return Hand(job._replace(body=bodies[0]), bodies)
 
 
 def _life(data: bytes) -> tuple[int, int, int, Step, int]:
@@ -80,14 +116,17 @@ def given_job(said: bytes) -> TakenJob | None:
 
 
 @lru_cache(maxsize=4096)
-def _name(data: bytes) -> str:
-    """Of a queue or a job; few occur."""
-    return data.decode()
+def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, PackOptions]:
+    """What many packs have in common; few occur."""
+    options = unpack_options(packed)
+    if options is None:
+        raise CodecError("its pack or its options can't be read")
+    return name.decode(), queue.decode(), options
 
 
 def id_in(run: bytes) -> str:
-    """The id in a run's name, as it is shown."""
-    return shown_text(run[_ID_AT:])
+    """The id of a run's first job, as it is shown."""
+    return shown_text(run[ID_AT:-1] + run[14:18] if span_of(run) else run[ID_AT:])
 
 
 def job_record(found: Sequence[Any]) -> JobRecord:
@@ -99,9 +138,9 @@ def job_record(found: Sequence[Any]) -> JobRecord:
     job_id = shown_text(found[0])
     try:
         _, pack, apart, numbers, line, node, error, result, history, progress = found
-        ref, _, _, queue, name, priority, _, pushed_ms, _, unique, _, packed, _, body, *_ = _unpack(pack)
+        number, _, _, queue, name, priority, _, pushed_ms, _, unique, _, packed, _, body, *_ = _unpack(pack)
         (state, attempts, losses, doubts, due_ms, expires_ms, finished_ms, kept_ms, epoch, hand, place_in_hand,
-         assigned_ms, taken_ms, started_ms, place) = map(int, numbers)
+         assigned_ms, taken_ms, started_ms, place, place_in_pack) = map(int, numbers)
         options, named = unpack_options(packed) or PackOptions(), shown_text(name)
         token = token_of(epoch, hand, place_in_hand) if epoch else None
         return JobRecord(
@@ -113,8 +152,8 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             assigned_ms=assigned_ms or None, taken_ms=taken_ms or None, started_ms=started_ms or None,
             result=result or None, result_until_ms=kept_ms or None,
             progress=progress_in(progress[0], int(progress[1]), token) if progress else None,
-            history=_history(history), ref=int(ref), stored_name=options.sealed_name or named, line=shown_text(line),
-            place=place)
+            history=_history(history), ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
+            line=shown_text(line), place=place)
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
         raise StoreError(f"the pack of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
                          "written it", job=job_id, cause=problem) from problem

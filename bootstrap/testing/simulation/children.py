@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from callboard.core.records import TakenJobs, TokenRun
 from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 from . import jobs as code
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
     from callboard.core.defining.jobspec import JobSpec
     from callboard.core.ports import ExecutorEvents
-    from callboard.core.records import TakenJob, Token
+    from callboard.core.records import Hand, TakenJob, Token
 
     from .home import Home
     from .world import Activity
@@ -53,6 +54,7 @@ class Children:
         self._kept: dict[Token, TakenJob] = {}  # careful ones that have a slot
         self._admitted: set[Token] = set()
         self._running: dict[Token, RunningJob] = {}
+        self._following: set[Token] = set()  # those that came in a hand, behind its first
         self._ends: list[RunEnd] = []
         self._poised: list[Token] = []
 
@@ -61,8 +63,10 @@ class Children:
     def start(self, events: ExecutorEvents) -> None:
         self._events = events
 
-    def submit(self, jobs: Sequence[TakenJob]) -> None:
-        for job in jobs:
+    def submit(self, hands: Sequence[Hand]) -> None:
+        for hand in hands:
+            self._following.update(hand.tokens.each()[1:])
+        for job in TakenJobs(hands):
             self._node.checks.submitted(self._node.name, job)
             self._backlog[job.token] = job
         if self._holding:
@@ -169,6 +173,17 @@ class Children:
         ends, self._ends, poised, self._poised = self._ends, [], self._poised, []
         if ends:
             plain = [end.token for end in ends if end == RunEnd(end.token, EndKind.COMPLETED)]
-            self._events.on_ends(plain, [end for end in ends if end.token not in plain])
+            self._events.on_ends(self._runs(plain), [end for end in ends if end.token not in plain])
         if poised:
             self._events.on_poised(poised)
+
+    def _runs(self, tokens: Iterable[Token]) -> list[TokenRun]:
+        """Those together that follow each other in a hand."""
+        runs: list[TokenRun] = []
+        for token in tokens:
+            if runs and token in self._following and token.seq == runs[-1].token.seq + runs[-1].jobs:
+                runs[-1] = TokenRun(runs[-1].token, runs[-1].jobs + 1)
+                self._world.tell(self._node.name, "ends a run", runs[-1].jobs)
+            else:
+                runs.append(TokenRun(token))
+        return runs

@@ -10,7 +10,8 @@ local ASKED = cmsgpack.unpack(ARGV[1])
 local A = cmsgpack.unpack(ARGV[2])
 local DELAYED, READY, ASSIGNED, RUNNING, COMPLETED, FAILED, CANCELLED, FORGOTTEN, WAITING = 0, 1, 2, 3, 4, 5, 6, 7, 8
 
-local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'owner', 'waiting', 'hand', 'ref', 'noted', 'news')
+local STORE = CALL('HMGET', KEYS[1], 'id', 'writes', 'epoch', 'owner', 'waiting', 'hand', 'ref', 'noted', 'news',
+  'packed')
 local WRITES = tonumber(STORE[2]) or 0
 local SET = {}  -- fields of the store's row to be written
 
@@ -48,8 +49,12 @@ local function stale()
   return refuse('stale epoch', tonumber(STORE[3]) or 0, STORE[4] or '')
 end
 
+-- '%d' takes a quarter of the time, but has only 32 bits on some servers.
+local format = string.format
+local WHOLE_NUMBER = format('%d', 2 ^ 40) == '1099511627776' and '%d' or '%.0f'
+
 local function exactly(number)
-  return string.format('%.0f', number)
+  return format(number < 2 ^ 62 and number > -2 ^ 62 and number % 1 == 0 and WHOLE_NUMBER or '%.0f', number)
 end
 
 -- Lua passes some thousands of arguments at most.

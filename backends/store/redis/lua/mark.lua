@@ -1,10 +1,10 @@
 -- needs: values
--- A: {session, {run, epoch, hand}}. Answers with the places of those that were refused.
+-- A: {session, {run, epoch, hand}}, all of packs of one. Answers with the places of those that were refused.
 local key, numbers, refused, marked = hands_key(A[1], RUNNING), {}, {}, {}
 for i, one in ipairs(A[2]) do numbers[i] = one[3] end
 for i, data in ipairs(fields(key, numbers)) do
   local hand, one = read_hand(data), A[2][i]
-  if not (hand and hand[9] == one[1] and hand[1] == one[2]) then
+  if not (hand and hand[7] == one[1] and hand[1] == one[2]) then
     refused[#refused + 1] = i
   elseif hand[6] == 0 then
     hand[6] = NOW

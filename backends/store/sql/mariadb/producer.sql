@@ -1,8 +1,3 @@
--- name: queues_of
-SELECT queue, aging_ms, max_depth,
-    CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
-FROM callboard_queues q WHERE queue {texts ?}
-
 -- name: live_jobs
 SELECT coalesce(sum(`delayed` + ready + assigned + running), 0), coalesce(sum(`delayed` + ready), 0),
     (SELECT max_depth FROM callboard_queues WHERE queue = ?1)
@@ -13,8 +8,8 @@ SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY q
 
 -- What it would ignore besides ids that are taken, the caller has looked at.
 -- name: insert
-INSERT IGNORE INTO callboard_packs (at, jobs, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
-    unique_key, bodies)
+INSERT IGNORE INTO callboard_packs (at, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
+    unique_key, bodies, jobs)
 VALUES ?
 RETURNING id, pack
 
