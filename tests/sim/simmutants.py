@@ -34,7 +34,7 @@ CAUGHT_BY = {
     "pauses_and_drains_do_not_count": 16,
     "rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time": 2,
     "rule_2_a_late_copy_of_a_move_counts": 14,
-    "rule_3_a_failure_counts_though_there_are_news": 12,
+    "rule_3_a_failure_counts_though_there_are_news": 168,
     "rule_3_one_key_with_room_is_enough": 2,
     "rule_4_any_run_adds_steps": 3,
     "rule_5_the_leader_never_looks": 33,

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
 S = JobState
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
+CALL_MS = 20
+"""A job may count for its rate from the leader's decision on, which is one call of the store before it is let in."""
 TURNS = 25
 """Jobs of others that may begin while a tenant waits: those that a new leader lets in at once, and a few."""
 
@@ -82,7 +84,8 @@ class GateChecks:
         self._began_ms.append(now_ms)
         if len(self._began_ms) > most:
             within_ms = now_ms - self._began_ms.popleft()
-            self._need(within_ms >= limit.per_s * 1000, "{} begins {} ms after {} others", job_id, within_ms, most)
+            self._need(within_ms + CALL_MS >= limit.per_s * 1000, "{} begins {} ms after {} others", job_id, within_ms,
+                       most)
 
     # At the end
 
