@@ -14,9 +14,9 @@ def any_left() -> bool:
     if events is None:
         return False
     try:
-        policy = events._event_loop_policy  # noqa: SLF001 - see below
-        return events._get_running_loop() is not None or (  # noqa: SLF001 - see below
-            policy is not None and (policy._local._loop is not None or policy._local._set_called))  # noqa: SLF001 - see below
+        policy = events._event_loop_policy  # noqa: SLF001 - the public ways make a policy or a loop
+        return events._get_running_loop() is not None or (  # noqa: SLF001 - the public ways make a policy or a loop
+            policy is not None and (policy._local._loop is not None or policy._local._set_called))  # noqa: SLF001 - the public ways make a policy or a loop
     except AttributeError:  # it is being imported, or the policy is of another make: look closely
         return True
 

@@ -134,6 +134,7 @@ class _Singly(Sequence[T]):
         self._ends = [0, *accumulate(sizes)]
 
     def _at(self, group: int, offset: int) -> T:
+        """One item of a group: each subclass makes its own."""
         raise NotImplementedError
 
     def __len__(self) -> int:
