@@ -5,15 +5,16 @@ from __future__ import annotations
 import json
 import os
 import signal
+import sqlite3
 import subprocess
 import sys
 import threading
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import canaries
 import commandhost
-from kit import eventually
+from kit import eventually, stands_still
 
 from callboard.client import Client
 
@@ -166,6 +167,13 @@ class Place:
             node.stop()
         finally:
             node.close()
+
+    def stand_still(self, node: NodeProcess) -> None:
+        """SIGSTOP, but not within a write: that would stop the file for all, and no other node could beat."""
+        with closing(sqlite3.connect(self.folder / "callboard.db", timeout=30.0, isolation_level=None)) as writer:
+            writer.execute("BEGIN IMMEDIATE")
+            node.signal(signal.SIGSTOP)
+            eventually(lambda: stands_still(node.process.pid), 10, "it stands still")
 
     @property
     def client(self) -> Client:

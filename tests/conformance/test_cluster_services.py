@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import NamedTuple
-from urllib.parse import unquote, urlsplit
+from urllib.parse import SplitResult, unquote, urlsplit
 from uuid import uuid4
 
 import pytest
@@ -14,7 +15,7 @@ import callboard
 HIDDEN = "zz:/@?#%"
 MAKERS = {
     "redis": lambda place, at, node: callboard.RedisCluster(
-        callboard.RedisClusterConfig(place, at.password, 1, node, at.user)),
+        callboard.RedisClusterConfig(place, at.password, at.database, node, at.user)),
     "etcd": lambda place, at, node: callboard.EtcdCluster(
         callboard.EtcdClusterConfig([place], node, at.user, at.password)),
     "consul": lambda place, at, node: callboard.ConsulCluster(
@@ -29,19 +30,25 @@ class Login(NamedTuple):
 
     user: str
     password: str
+    database: int
 
 
-def make(kind: str, node: str):
-    at = urlsplit(shared.url(kind))
-    login = Login(unquote(at.username or ""), unquote(at.password or ""))
+@pytest.fixture(params=MAKERS)
+def service(request):
+    """A kind, and its address. Of Redis a database of its own: in another one, a test may be migrating."""
+    with shared.redis_database() if request.param == "redis" else nullcontext(shared.url(request.param)) as url:
+        yield request.param, urlsplit(url)
+
+
+def make(kind: str, at: SplitResult, node: str):
+    login = Login(unquote(at.username or ""), unquote(at.password or ""), int(at.path[1:]) if kind == "redis" else 0)
     return MAKERS[kind](at.netloc.rpartition("@")[2], login, node)
 
 
-@pytest.mark.parametrize("kind", MAKERS)
-def test_a_config_reaches_its_service_and_shows_no_secret(kind: str):
-    at = urlsplit(shared.url(kind))
+def test_a_config_reaches_its_service_and_shows_no_secret(service):
+    kind, at = service
     name = f"node-{uuid4().hex}"
-    with make(kind, name) as one, make(kind, "other") as other:
+    with make(kind, at, name) as one, make(kind, at, "other") as other:
         assert one.node_id == name
         one.register(name)
         assert name in {info.node for info in other.nodes()}
@@ -51,7 +58,7 @@ def test_a_config_reaches_its_service_and_shows_no_secret(kind: str):
         assert one.release_lock(token)
         secret = at.password or at.username
         assert secret is None or secret not in repr(one)
-    with make(kind, "later") as later:
+    with make(kind, at, "later") as later:
         assert name not in {info.node for info in later.nodes()}
 
 

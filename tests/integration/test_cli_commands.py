@@ -11,12 +11,11 @@ from zoneinfo import ZoneInfo
 
 import pytest
 from clikit import Place, queue_of
-from kit import eventually, fire_tick, stands_still
+from kit import eventually, fire_tick
 
 import callboard
 from callboard.client import Client
 from callboard.core.body import read_body
-from callboard.core.errors import StoreUnavailable
 from callboard.core.records import NewJob, ScheduleRow, TermClaim
 
 
@@ -328,24 +327,9 @@ def test_without_a_node_orders_go_to_the_store_and_the_next_node_finds_them(plac
     assert "no node of sqlite:///callboard.db runs;" in done.err
 
 
-def stop_outside_of_a_transaction(node, store):
-    """SIGSTOP. A process that stands still in a write transaction stops the file: known, and not what is tested."""
-    for _ in range(5):
-        node.signal(signal.SIGSTOP)
-        eventually(lambda: stands_still(node.process.pid), 10, "it stands still")
-        try:
-            store.set_draining("nobody", draining=False)
-        except StoreUnavailable:
-            node.signal(signal.SIGCONT)
-            store.set_draining("nobody", draining=False)  # once this passes, its transaction has ended
-        else:
-            return
-    pytest.fail("the node always stood in a transaction")
-
-
 def test_a_node_that_stands_still_is_shown_as_such_and_holds_up_no_order(place, node):
     assert "does not answer" not in place.ok("status")
-    stop_outside_of_a_transaction(node, place.client.store)
+    place.stand_still(node)
     try:
         assert not place.client.status().nodes[0].reachable
         assert "leads, does not answer" in place.ok("status")

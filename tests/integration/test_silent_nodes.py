@@ -6,7 +6,6 @@ import threading
 
 import pytest
 from clikit import Place
-from kit import eventually, stands_still
 
 from callboard.control import event_stream
 from callboard.core.errors import Unavailable
@@ -41,8 +40,7 @@ def test_events_come_without_those_of_nodes_that_stand_still_and_name_them(place
     with place.node("--node-id", "n1", *lasting) as one, place.node("--node-id", "n2", *lasting) as two:
         for node in (one, two):
             node.wait_event("heartbeat.session_opened")
-        two.signal(signal.SIGSTOP)
-        eventually(lambda: stands_still(two.process.pid), 10, "n2 stands still")
+        place.stand_still(two)
         try:
             missing = []
             found = list(place.client.events(missing=lambda *why: missing.append(why)))
