@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.body import body_packer
 from callboard.core.defining.definition import BoundJob
-from callboard.core.errors import InvalidArgument
+from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import NewJobs, NewPack
 from callboard.core.storing.cutting import cut_into_packs
 from callboard.pushes.ids import new_job_ids, new_pack_ids
@@ -26,11 +26,16 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
     from callboard.pushes.pushing import JobTemplate
 
+    Push = Callable[[Iterable[Sequence[NewJob]]], Iterable[Sequence[str]]]
+    """Writes one after the other, each all or none, and gives the ids of each when it is written."""
+
 BATCH: Final = 500
-"""Jobs in one transaction of push_many: measured as fast as larger ones, and short for others who write.
+"""Jobs of push_many that are written whole or not at all: as so many rows, they are short for others who write.
 
 A pack of so many jobs has room for what sealing adds to each (`PIECES_MAX_BYTES`).
 """
+JOINED_MAX: Final = 4
+"""Batches in one write, where each is a single pack: then the write itself is what costs, not its jobs."""
 AHEAD_MAX: Final = 10_000
 """Jobs of a generator that are checked before the first of them is written: a shorter one is written whole or not at
 all if one of its jobs is none."""
@@ -82,6 +87,13 @@ class _Checked(NamedTuple):
     ids: list[str] | None
     templates: list[JobTemplate]
     bodies: list[bytes]
+    packs: list[int]
+    """How many jobs each of its packs has."""
+
+    @property
+    def is_one_pack(self) -> bool:
+        """Whether it may be joined with its neighbours."""
+        return len(self.packs) == 1 < len(self.bodies)
 
 
 class Batches:
@@ -116,10 +128,44 @@ class Batches:
         self._ahead: deque[_Checked] = deque()
         self._ahead_bytes = 0
         self._more = True
+        self._joined_max = 1
+        self._unwritten: deque[list[_Checked]] = deque()
+        """What the store was given and has not written yet, write by write."""
         self.delays_s: set[float] = set()
-        self.read_ahead()
+        self._read_ahead()
 
-    def read_ahead(self) -> None:
+    def write(self, push: Push, *, joined: bool) -> list[str]:
+        """Have all written; their ids. Raises as Queue.push, and what the generator raises.
+
+        Args:
+            push: the way to the store.
+            joined: whether batches may share a write. Not in a caller's transaction, which a refusal may end.
+        """
+        self._joined_max = JOINED_MAX if joined else 1
+        written: list[str] = []
+        for ids in self._pushed(push):
+            written += ids
+            self._unwritten.popleft()
+            self._read_ahead()
+        return written
+
+    def _pushed(self, push: Push) -> Iterator[Sequence[str]]:
+        """A queue that has no room for joined batches may have it for each: they are tried one by one from there on."""
+        try:
+            yield from push(self)
+        except QueueFull:
+            if not self._unwritten or len(self._unwritten[0]) == 1:
+                raise
+        else:
+            return
+        self._joined_max = 1
+        while self._unwritten:
+            for batch in reversed(self._unwritten.pop()):
+                self._ahead.appendleft(batch)
+                self._ahead_bytes += sum(map(len, batch.bodies))
+        yield from push(self)
+
+    def _read_ahead(self) -> None:
         """Read and check as many as may wait here.
 
         To be called between two batches: the program's generator is free to use the store, too. Raises as Queue.push,
@@ -129,16 +175,18 @@ class Batches:
                 len(self._ahead) < AHEAD_MAX // BATCH and self._ahead_bytes < AHEAD_MAX_BYTES)):
             jobs = list(islice(self._jobs, BATCH))
             self._more = len(jobs) == BATCH
-            batch = _Checked(self._ids.take(len(jobs), last=not self._more), *self._check(jobs))
+            ids = self._ids.take(len(jobs), last=not self._more)
             if jobs:
-                self._ahead.append(batch)
-                self._ahead_bytes += sum(map(len, batch.bodies))
+                templates, bodies = self._check(jobs)
+                sizes_bytes = list(map(len, bodies))
+                packs = [1] * len(jobs) if ids is not None else cut_into_packs(
+                    [template if template.packable else None for template in templates], sizes_bytes)
+                self._ahead.append(_Checked(ids, templates, bodies, packs))
+                self._ahead_bytes += sum(sizes_bytes)
         if self._now_ms is not None:
             self._passed_s = (self._now_ms() - self._began_ms) / 1000
 
     def _check(self, jobs: list[object]) -> tuple[list[JobTemplate], list[bytes]]:
-        if not jobs:
-            return [], []
         bound = [job if isinstance(job, BoundJob) else self._bound(job) for job in jobs]
         first, packer = bound[0].definition, self._packer
         if not [job for job in bound if job.definition is not first]:
@@ -159,20 +207,24 @@ class Batches:
         return self
 
     def __next__(self) -> Sequence[NewJob]:
-        """The next batch; a store may ask for one while it writes the one before."""
+        """The jobs of the next write; a store may ask for them while it is busy with the one before."""
         if not self._ahead:
-            self.read_ahead()  # a store took more than one before the last was written
+            self._read_ahead()  # a store took more than one before the last was written
         if not self._ahead:
             raise StopIteration
-        ids, templates, bodies = self._ahead.popleft()
-        sizes_bytes = list(map(len, bodies))
-        self._ahead_bytes -= sum(sizes_bytes)
-        if ids is None:
-            packs = cut_into_packs([template if template.packable else None for template in templates], sizes_bytes)
-            if len(packs) < len(bodies):
-                return self._packed(packs, templates, bodies)
-            ids = new_job_ids(len(bodies))
-        return list(map(self._job, templates, ids, bodies))
+        batches = [self._ahead.popleft()]
+        # One stays for a store that asks ahead: the generator is only read while the store is free.
+        while (len(batches) < self._joined_max and len(self._ahead) > int(self._more)
+               and batches[0].is_one_pack and self._ahead[0].is_one_pack):
+            batches.append(self._ahead.popleft())
+        self._unwritten.append(batches)
+        ids, templates, bodies, packs = batches[0]
+        for batch in batches[1:]:
+            templates, bodies, packs = templates + batch.templates, bodies + batch.bodies, packs + batch.packs
+        self._ahead_bytes -= sum(map(len, bodies))
+        if len(packs) < len(bodies):
+            return self._packed(packs, templates, bodies)
+        return list(map(self._job, templates, ids or new_job_ids(len(bodies)), bodies))
 
     def _packed(self, packs: list[int], templates: list[JobTemplate], bodies: list[bytes]) -> NewJobs:
         alone = packs.count(1)

@@ -12,7 +12,8 @@ from servers import shared
 import callboard
 from callboard import testing
 from callboard.core.defining.hooks import hooks
-from callboard.core.errors import InvalidArgument, Unserialisable
+from callboard.core.errors import InvalidArgument, QueueFull, Unserialisable
+from callboard.core.records import QueueLimits
 from callboard.pushes import inbatches
 
 AHEAD = 1_000
@@ -58,6 +59,28 @@ def test_its_first_jobs_are_written_while_it_is_read(queue):
     assert max(behind) <= AHEAD + inbatches.BATCH, "so many are read ahead, and as many may be on their way"
     assert len(set(ids)) == waiting(queue) == MANY
     assert [queue.job(ids[at]).arguments["value"] for at in (0, 499, 500, MANY - 1)] == [0, 499, 500, MANY - 1]
+
+
+@pytest.mark.parametrize("given", [list, iter])
+def test_a_queue_without_room_for_joined_batches_takes_each_that_fits(queue, given, monkeypatch):
+    monkeypatch.setattr(inbatches, "AHEAD_MAX", MANY)
+    queue.store.set_limits("default", QueueLimits(max_depth=3_700))
+    with pytest.raises(QueueFull):
+        queue.push_many(given([streamed.bind(number) for number in range(2 * MANY)]))
+    assert waiting(queue) == 3_500
+    assert [job.arguments["value"] for job in queue.jobs(limit=1_000)][::-1] == list(range(2_500, 3_500))
+
+
+def test_a_full_queue_that_the_generator_meets_is_its_own_error(queue, monkeypatch):
+    monkeypatch.setattr(inbatches, "AHEAD_MAX", 3_000)
+
+    def jobs():
+        yield from (streamed.bind(number) for number in range(3_200))
+        raise QueueFull("another one")
+
+    with pytest.raises(QueueFull, match="another one"):
+        queue.push_many(jobs())
+    assert waiting(queue) == 2_000
 
 
 def test_large_arguments_are_not_read_far_ahead(queue, monkeypatch):

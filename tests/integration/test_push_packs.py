@@ -131,11 +131,16 @@ WAYS = {
 def test_a_batch_is_one_pack_whose_ids_count_and_no_job_is_made_of_it(queue, way, monkeypatch):
     monkeypatch.delattr(NewPack, "at")
     ids = WAYS[way](queue, some(2 * BATCH + 1))
-    assert queue.store.packs == [[BATCH], [BATCH], [1]]
+    assert queue.store.packs == ([[BATCH], [BATCH], [1]] if way == "transaction" else [[BATCH, BATCH], [1]])
     assert ids == [*ids_from(ids[0], BATCH), *ids_from(ids[BATCH], BATCH), ids[-1]]
     (head, place), (other_head, other_place) = split_id(ids[0]), split_id(ids[BATCH])
     assert (place, other_place, split_id(ids[-1])) == (0, 0, None)
     assert head[13:] != other_head[13:]
+
+
+def test_only_batches_that_are_one_pack_share_a_write_and_no_more_than_four(queue):
+    queue.push_many([*some(5 * BATCH), packed_number.bind(1), *some(2 * BATCH + 1)])
+    assert queue.store.packs == [[BATCH] * 4, [BATCH], [1, BATCH - 1], [BATCH, 2]]
 
 
 def test_jobs_stay_in_their_order_and_each_pack_has_its_own_head(queue):
