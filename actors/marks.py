@@ -7,14 +7,13 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
 from callboard.core.messages import Marked
-from callboard.core.records import Held
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import Executor, JobStore
-    from callboard.core.records import SessionId, TakenJob, Token
+    from callboard.core.records import Held, SessionId, TakenJob, Token
 
 LOOK_S: Final = 0.005
 """Seconds from a start to the look whether it goes on: what is shorter is never marked, and costs no call."""
@@ -60,7 +59,7 @@ class Marks:
         for token in tokens:
             job = held.get(token)
             if job is not None:
-                self._asked[token] = Held(job.ref, job.id, token)
+                self._asked[token] = job.held
 
     def forget(self, token: Token) -> None:
         """This job has ended, or was handed back."""
@@ -89,7 +88,7 @@ class Marks:
             if run.begun:
                 self._begun_s[run.token] = seen_s.get(run.token, now_s)
             if run.begun and now_s - self._begun_s[run.token] >= AGE_S:  # a child may be put aside as it begins
-                due.append(Held(job.ref, job.id, run.token))
+                due.append(job.held)
             else:
                 young = True
         if due or self._asked:

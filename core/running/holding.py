@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from callboard.core.records import Completed, Hand, Held, Outcome, OutcomeKind, TakenJob, Token, TokenRun, jobs_in
+from callboard.core.records import Completed, Hand, Outcome, OutcomeKind, TakenJob, Token, TokenRun, jobs_in
 from callboard.core.storing.hands import HAND_PLACES, hands_of
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class Holding(Mapping[Token, TakenJob]):
     def completed(self, run: TokenRun) -> list[Outcome | Completed]:
         """What the store is to be told of those of a run that are held, and have completed."""
         if run.jobs == 1 and (job := self._single.get(run.token)) is not None:
-            return [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED)]
+            return [Outcome(job.held, OutcomeKind.COMPLETED)]
         found: list[Outcome | Completed] = [
             Completed(one.hand.held(start), stop - start)
             for one in self._many.get(_key(run.token), ()) for start, stop in _runs(one.among(run))]

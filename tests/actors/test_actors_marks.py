@@ -92,7 +92,7 @@ def test_a_job_whose_own_code_has_not_begun_is_not_marked(bench, calls, monkeypa
 def test_a_job_that_has_only_just_begun_is_not_marked_however_long_ago_its_child_had_it():
     """A child that a busy machine puts aside may die before the job's first line."""
     token = Token(1, 1)
-    held = {token: SimpleNamespace(ref=1, id="j0")}
+    held = {token: SimpleNamespace(held=Held(1, "j0", token))}
     running, calls = [], []
     marks = Marks(None, SimpleNamespace(running=lambda: running), None)
     for now_s, begun, sent in (100.1, False, 0), (100.2, True, 0), (100.202, True, 0), (100.205, True, 1):
