@@ -16,13 +16,20 @@ import time
 from itertools import product
 from pathlib import Path
 from threading import Event
+from typing import TYPE_CHECKING
 
 from measure import cpu_s, percentile, rate, table, tree
 
-FIGURES = {"bulk push, jobs/s": True, "single push, ms": False, "drain, jobs/s": True, "idle p50, ms": False,
-           "idle p95, ms": False, "node CPU, us a job": False, "children CPU, us a job": False}
+if TYPE_CHECKING:
+    from types import ModuleType
+
+FIGURES = {"push, jobs/s": True, "single push, ms": False, "drain, jobs/s": True, "idle p50, ms": False,
+           "idle p95, ms": False, "node CPU, us a job": False, "children CPU, us a job": False,
+           "push and drain, us a job": False}
 """What a turn measures, and whether more is better."""
 SINGLE, LOST_S = 1_000, 120.0
+WORKS = {"together": "empty jobs of one push_many", "singly": "empty jobs, pushed one by one",
+         "large": "jobs of one push_many with 10 KiB of arguments each"}
 
 
 def ended(marks: memoryview, first: int, count: int) -> list[int]:
@@ -35,7 +42,18 @@ def ended(marks: memoryview, first: int, count: int) -> list[int]:
     return times
 
 
-def turn(jobs: int, pings: int) -> dict[str, float]:
+def push(peer: ModuleType, work: str, numbers: range) -> None:
+    """The jobs of a drain."""
+    if work == "singly":
+        for number in numbers:
+            peer.push("noop", {"n": number})
+    elif work == "large":
+        peer.push_many("payload", ({"n": number, "text": "x" * peer.work.LENGTH} for number in numbers))
+    else:
+        peer.push_many("noop", ({"n": number} for number in numbers))
+
+
+def turn(jobs: int, pings: int, work: str) -> dict[str, float]:
     """All figures, once, by the callboard that this Python imports; evidence and store stand in the environment."""
     import callboard_peer as peer  # noqa: PLC0415 - it reads the environment, and only a turn has one
     from evidence import MARKS  # noqa: PLC0415
@@ -60,7 +78,7 @@ def turn(jobs: int, pings: int) -> dict[str, float]:
         store = peer._open[0].store  # noqa: SLF001 - the same in all versions
         store.set_paused("default", paused=True)
         begun_s = time.perf_counter()
-        peer.push_many("noop", ({"n": number} for number in range(first, first + jobs)))
+        push(peer, work, range(first, first + jobs))
         bulk_s = time.perf_counter() - begun_s
         before_s, own_before_s = cpu_s(node.pid), own_cpu_s(node.pid)
         store.set_paused("default", paused=False)
@@ -71,7 +89,8 @@ def turn(jobs: int, pings: int) -> dict[str, float]:
         node.terminate()
         node.wait()
     return dict(zip(FIGURES, (jobs / bulk_s, 1000 * single_s / SINGLE, drain, statistics.median(idle_ms),
-                              percentile(idle_ms, 0.95), own_s / jobs * 1e6, children_s / jobs * 1e6), strict=True))
+                              percentile(idle_ms, 0.95), own_s / jobs * 1e6, children_s / jobs * 1e6,
+                              (bulk_s / jobs + 1 / drain) * 1e6), strict=True))
 
 
 def own_cpu_s(pid: int) -> float:
@@ -96,7 +115,8 @@ def run(python: str, url: str, executor: str, options: argparse.Namespace, varia
         with marks.open("wb") as file:
             file.truncate(8 * (SINGLE + options.pings + options.jobs))
         told = subprocess.run(
-            [python, __file__, "--turn", "--jobs", str(options.jobs), "--pings", str(options.pings), "-"], cwd=folder,
+            [python, __file__, "--turn", "--jobs", str(options.jobs), "--pings", str(options.pings),
+             "--work", options.work, "-"], cwd=folder,
             env=os.environ | {"PYTHONPATH": f"{peers}:{peers.parent}", "BENCH_URL": url, "BENCH_POOL": executor,
                               "BENCH_EVIDENCE": str(marks)} | own, stdout=subprocess.PIPE, check=True).stdout
     return dict(json.loads(told))
@@ -110,13 +130,15 @@ def main() -> None:
     parser.add_argument("--executors", default="process,thread")
     parser.add_argument("--turns", type=int, default=5)
     parser.add_argument("--jobs", type=int, default=60_000, help="of a drain")
+    parser.add_argument("--work", choices=WORKS, default="together",
+                        help="of a drain: " + "; ".join(f"{name}: {what}" for name, what in WORKS.items()))
     parser.add_argument("--pings", type=int, default=300, help="jobs pushed to an idle node, one at a time")
     parser.add_argument("--set", action="append", default=[], metavar="NAME=VALUE",
                         help="a variable for this tree's turns alone: what a setting costs")
     parser.add_argument("--turn", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.turn:
-        print(json.dumps(turn(options.jobs, options.pings)))
+        print(json.dumps(turn(options.jobs, options.pings, options.work)))
         return
     from places import Places  # noqa: PLC0415 - servers are for the whole run
 
