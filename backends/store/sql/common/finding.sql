@@ -1,49 +1,31 @@
 -- A job is locked by its run in waits, hands or ends, and read by a later statement: see finding.py.
 -- name: lock_waits
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_waits r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_waits}
+{part lock_runs by_refs callboard_waits}
 
 -- name: lock_hands
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_hands r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_hands}
+{part lock_runs by_refs callboard_hands}
 
 -- name: lock_ends
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_ends r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_ends}
+{part lock_runs by_refs callboard_ends}
 
 -- name: lock_waits_by_id
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_ids} {within callboard_waits r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_waits}
+{part lock_runs by_ids callboard_waits}
 
 -- name: lock_hands_by_id
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_ids} {within callboard_hands r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_hands}
+{part lock_runs by_ids callboard_hands}
 
 -- name: lock_ends_by_id
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_ids} {within callboard_ends r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_ends}
+{part lock_runs by_ids callboard_ends}
 
 -- These leave out what others hold: who holds rows already does not wait for more of them.
 -- name: try_waits
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_waits r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_waits skip}
+{part lock_runs by_refs callboard_waits skip}
 
 -- name: try_hands
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_hands r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_hands skip}
+{part lock_runs by_refs callboard_hands skip}
 
 -- name: try_ends
-SELECT x.pack, x.till FROM (
-    SELECT DISTINCT r.pack, r.till FROM {part by_refs} {within callboard_ends r j.pack} ORDER BY 1, 2) AS k
-{locking callboard_ends skip}
+{part lock_runs by_refs callboard_ends skip}
 
 -- name: lock_hands_of
 SELECT x.pack, x.till FROM (

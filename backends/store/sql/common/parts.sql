@@ -1,4 +1,4 @@
--- Pieces that several statements share, as {part NAME}.
+-- Pieces that several statements share, as {part NAME}; $1, $2 are the words behind NAME.
 
 -- Jobs j, each a pack and a place: by their refs in ?1.
 -- name: by_refs
@@ -9,6 +9,12 @@
 (SELECT p.pack, CAST(substr(t.value, 1, 4) AS integer) AS place
     FROM {each texts ?1} {beside callboard_packs p id = substr(t.value, 5)}
     WHERE CAST(substr(t.value, 1, 4) AS integer) < coalesce(p.jobs, 0)) AS j
+
+-- Lock the runs that the jobs of the part $1 have in the table $2; if $3 is `skip`, only those that nobody holds.
+-- name: lock_runs
+SELECT x.pack, x.till FROM (
+    SELECT DISTINCT r.pack, r.till FROM {part $1} {within $2 r j.pack} ORDER BY 1, 2) AS k
+{locking $2 $3}
 
 -- Runs by their keys: see `cuts.grids`.
 -- name: runs
