@@ -62,6 +62,19 @@ FILL = (
     SELECT seq, concat('n', seq), '', '', 1, '', '', 1, 1, 1, 1 FROM seq_6_to_7""",
 )
 OF_JOBS = ("packs", "waits", "hands", "ends", "lives")
+BY_PLACE = sorted(name for name, text in STATEMENTS.items() if "j.place" in text and "JSON_ARRAY" in text)
+"""Find the runs of jobs that are named by their refs or ids."""
+HEAD = f"{'a' * 28}*"
+PAGE = range(1, 4096, 41)
+"""Places all over a pack, and in each of its tables."""
+READS_PER_JOB = 40
+"""Most are of the statement's own temporary tables. The pack has 341 runs at least in a table that has any."""
+RUNS = {
+    "waits": "(line, place, pack, first, till) SELECT 'q1', 1, 1, {run}",
+    "hands": """(hand, session, epoch, pack, assigned_ms, plain, alone, queue, pool, first, till)
+        SELECT 1, 7, 1, 1, 1, 1, 0, 'q1', 'pool', {run}""",
+    "ends": "(pack, finished_ms, state, first, till) SELECT 1, 1, 4, {run}",
+}
 
 
 @contextmanager
@@ -80,6 +93,26 @@ def cursor():
         yield found
 
 
+@pytest.fixture(scope="module", params=[(1, ("ends",)), (1, tuple(RUNS)), (4, tuple(RUNS))], ids=str)
+def cut_up(request):
+    """A cursor, and the runs of the only pack: they have one length, and the tables take turns to have them."""
+    length, tables = request.param
+    with database() as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
+        cursor.execute("""INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name,
+            options, bodies) VALUES (1, 0, 1, 0, 4096, 0, %s, 'q1', 'app.work', '', '')""", [HEAD])
+        for turn, table in enumerate(tables):
+            rows = RUNS[table].format(run=f"seq, seq + {length}")
+            cursor.execute(f"INSERT INTO callboard_{table} {rows} "
+                           f"FROM seq_{turn * length}_to_4095_step_{length * len(tables)}")
+        yield cursor, [(tables[at // length % len(tables)], at - at % length, at - at % length + length) for at in PAGE]
+
+
+def of_page(name: str) -> str:
+    """A statement about the jobs of `PAGE`."""
+    by_id = "VARCHAR" in STATEMENTS[name]
+    return Statement(STATEMENTS[name]).filled([Many([f"{at:04d}{HEAD}" if by_id else 4096 + at for at in PAGE])])
+
+
 def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[str]:
     """A statement with values of the columns' kinds; limits, sessions and small numbers are always 7."""
     text = STATEMENTS[name]
@@ -95,7 +128,7 @@ def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[
     if text.startswith("DELETE") and "JSON_TABLE" in text:  # of packs, and places in them
         values = {1: Many([number, number]), 2: Many([int("lives" not in text)])}
         values = values if "?2" in text else {1: values[1]}
-    elif "JSON_TABLE" in text:  # of jobs by their ids, or by their refs
+    elif "JSON_ARRAY" in text:  # of jobs by their ids, or by their refs
         values[1] = Many([f"0000{texts['id']}", f"0000{texts['id']}0"] if "VARCHAR" in text else [number * 4096])
     whole = Statement(text).filled(
         OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)])
@@ -126,6 +159,21 @@ def test_the_server_accepts_it_and_reads_few_rows(cursor, name: str):
         parts = parts_of(name, number)
         read = run(cursor, parts)
         assert read <= FEW or name in LONG | WALKS, parts
+
+
+@pytest.mark.parametrize("name", BY_PLACE)
+def test_a_job_is_found_without_reading_the_other_runs_of_its_pack(cut_up, name: str):
+    cursor, _ = cut_up
+    assert run(cursor, [of_page(name)]) <= READS_PER_JOB * len(PAGE)
+
+
+def test_the_run_that_is_found_is_the_one_that_has_the_job(cut_up):
+    cursor, runs = cut_up
+    cursor.execute(of_page("finding.rows"))
+    assert sorted(row[4:6] for row in cursor.fetchall()) == [(first, till) for _, first, till in runs]
+    for table in RUNS:
+        cursor.execute(of_page(f"finding.lock_{table}"))
+        assert list(cursor.fetchall()) == [(1, till) for where, _, till in runs if where == table]
 
 
 @pytest.mark.parametrize("name", sorted(WALKS))
@@ -178,7 +226,7 @@ def test_no_statement_about_some_rows_of_a_small_table_waits_for_the_others(jobs
             holder.execute(f"SELECT * FROM callboard_{table} WHERE pack = 1 FOR UPDATE")  # noqa: S608 - ours
         cursor.execute("SET innodb_lock_wait_timeout = 0")
         waiting = []
-        for name in sorted(name for name, text in STATEMENTS.items() if re.search(r"pack IN \?|JSON_TABLE", text)):
+        for name in sorted(name for name, text in STATEMENTS.items() if re.search(r"pack IN \?|JSON_ARRAY", text)):
             parts = [part.replace("place IN (3,3)", "place IN (0)").replace("(3,3)", "(3,4)")
                      .replace("(12288)", "(12288,16384)") for part in parts_of(name, 3, TEXTS | {"id": "j3"})]
             try:

@@ -41,7 +41,8 @@ SELECT {part job} FROM {part by_ids} {part joins}
 -- The first job of each run.
 -- name: rows_of
 SELECT {part job}
-FROM (SELECT pack, first AS place FROM callboard_hands {by callboard_hands_session} WHERE session = ?) AS j {part joins}
+FROM (SELECT pack, first AS place, till FROM callboard_hands {by callboard_hands_session} WHERE session = ?) AS j
+{part joins_by till j.till}
 
 -- What a session runs of some packs, in short, all locked. Nothing here comes from lives. What stands in brackets leads
 -- to no index.
@@ -62,4 +63,5 @@ SELECT pack, bodies FROM callboard_packs WHERE pack {ints ?}
 SELECT pack, till FROM callboard_hands {by callboard_hands_pack} WHERE pack {ints ?} ORDER BY pack, till {lock}
 
 -- name: rows_lone
-SELECT {part job} FROM (SELECT pack, 0 AS place FROM callboard_packs WHERE pack {ints ?}) AS j {part joins}
+SELECT {part job} FROM (SELECT pack, 0 AS place FROM callboard_packs WHERE pack {ints ?}) AS j
+{part joins_by first 0}

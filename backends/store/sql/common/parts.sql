@@ -32,6 +32,14 @@ pack {ints ?1} AND till {ints ?2}
 {part runs_of}
 {beside callboard_lives l pack = j.pack AND l.place = j.place}
 
+-- The same without a search, where the column $1 of its run is known to be $2.
+-- name: joins_by
+{beside callboard_packs p pack = j.pack}
+{beside callboard_waits w pack = j.pack AND w.$1 = $2}
+{beside callboard_hands h pack = j.pack AND h.$1 = $2}
+{beside callboard_ends e pack = CASE WHEN w.pack IS NULL AND h.pack IS NULL THEN j.pack END AND e.$1 = $2}
+{beside callboard_lives l pack = j.pack AND l.place = j.place}
+
 -- A JobRow, of those.
 -- name: job
 p.pack, p.id, p.jobs, j.place, coalesce(w.first, h.first, e.first), coalesce(w.till, h.till, e.till),
