@@ -103,6 +103,13 @@ def test_each_hot_statement_goes_by_its_index(connection, name, index):
     assert f"callboard_{index}" in used
 
 
+@pytest.mark.parametrize("name", [name for name, text in STATEMENTS.items() if "till > j.place" in text])
+def test_the_index_leads_to_a_jobs_run_and_the_search_ends_there(connection, name):
+    below = [node["Plans"][0] for node in nodes(plan(connection, STATEMENTS[name])) if node["Node Type"] == "Limit"]
+    searches = [node for node in below if re.search(r"pack = .*till > ", node.get("Index Cond", ""))]
+    assert len(searches) == STATEMENTS[name].count("till > j.place")
+
+
 def test_a_page_of_few_jobs_passes_by_all_others_that_came_later():
     with shared.database("postgresql", prepare) as url:
         edit(url, """INSERT INTO callboard_ends (pack, first, till, state, finished_ms)

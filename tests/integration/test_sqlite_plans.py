@@ -59,3 +59,9 @@ def test_the_order_of_jobs_is_the_indexes(connection, name):
              if "TEMP B-TREE" in row[3]]
     selects_first = steps(connection, statement)[0].startswith(("CO-ROUTINE", "MATERIALIZE"))
     assert [row for row in sorts if row[1] or not selects_first] == []
+
+
+@pytest.mark.parametrize("name", [name for name, text in STATEMENTS.items() if "till > j.place" in text])
+def test_the_index_leads_to_a_jobs_run_and_not_only_to_its_pack(connection, name):
+    searches = [step for step in steps(connection, STATEMENTS[name]) if "(pack=? AND till>?)" in step]
+    assert len(searches) == STATEMENTS[name].count("till > j.place")
