@@ -78,6 +78,23 @@ class PoolJobs:
                 self.accept(list(map(Hand.of, hand.each())))
         self.expectations.weigh(jobs, all_bytes)
 
+    def give_lone(self, hand: Hand, links: Sequence[ChildLink]) -> tuple[ChildLink, float] | None:
+        """What `accept` and `place` do with a plain job that has none before it and finds an empty child, but sooner.
+
+        Returns that child and the job's time limit; None: it is not so, and nothing was done.
+        """
+        job, bodies = hand
+        if (len(bodies) > 1 or self.holding or self._line or self._withheld or job.careful or job.error is not None
+                or len(job.body) > FRAME_MAX_BYTES):
+            return None
+        for link in links:
+            if not link.held and not link.kept and link.slots > 0 and link.takes:
+                timeout_s = job.timeout_s or self.timeout_s
+                self._unfit(link.give([(hand, self.expectations.of(job.name) or UNKNOWN, timeout_s)], self.timeout_s))
+                self.expectations.weigh(1, len(job.body))
+                return link, timeout_s
+        return None
+
     def place(self, links: Sequence[ChildLink]) -> list[tuple[ChildLink, float]]:
         """Give what waits to children; which of them got something, and the shortest time limit of what each got.
 

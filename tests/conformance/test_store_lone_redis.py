@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+import msgpack
 import pytest
 import redis
 import test_store_standing as standing
@@ -156,6 +157,19 @@ def test_both_ways_write_the_same(place: str, new: NewJob, tmp_path: Path, admin
             rig.clock.advance(0.25)
             seen.append((pushed(rig, new), everything(rig, admin)))
         assert seen[0] == seen[1]
+
+
+def test_without_a_clock_of_ours_the_servers_counts_in_whole_ms(tmp_path: Path, admin: redis.Redis):
+    with ExitStack() as cleanup:
+        rig = rigs(redis_place, tmp_path, cleanup)
+        emptied(rig)
+        rig.store._options = replace(rig.store._options, clock_ms=None)
+        before = admin.time()
+        assert rig.store._push_lone(job("a")) is not None
+        before_ms, after_ms = (s * 1_000 + us // 1_000 for s, us in (before, admin.time()))
+        pushed_ms = msgpack.unpackb(everything(rig, admin)[b"packs"][b"a"], raw=True)[7]
+        assert type(pushed_ms) is int
+        assert before_ms <= pushed_ms == rig.store.job("a").place <= after_ms
 
 
 def test_both_ways_give_the_same_away(new: NewJob, tmp_path: Path, admin: redis.Redis,

@@ -52,12 +52,12 @@ MUTANTS = {
     "no room": (in_lua("standing", "math.min(most, of[4])", "most"), ends("no_room")),
     "a silent node": (in_lua("standing", "silent >= SUSPECT *", "silent >= 100 *"), ends("silence")),
     "one that is ready is overtaken": (
-        in_lua("standing", "jobs_in(name, READY) > 0", "false"),
+        in_lua("standing", ".. name) > 0 then", ".. name) > 2 then"),
         standing.check_no_job_overtakes_one_that_is_ready),
     "nobody hears it": (
         in_lua("standing", "(tonumber(heard[2]) or 0) < 1", "false"), standing.check_who_does_not_hear_gets_nothing),
     "the token is not kept": (
-        in_lua("lone", "CALL('HSET', KEYS[1], 'hand', format('%.0f', to.hand))", ""),
+        in_lua("lone", ", 'hand', to.named", ""),
         standing.test_tokens_go_on_from_those_of_orders),
     "it stays in its queue": (
         in_lua("insert", "give(runs[1], data) else", "give(runs[1], data) end do"),

@@ -373,3 +373,9 @@ def test_jobs_waiting_in_a_child_behind_a_cancelled_one_run_once(rig, gates, tmp
     ran = [line for line in lines(path) if line != "warm"]
     assert len(ran) == len(set(ran)) == sum(kind == EndKind.COMPLETED for kind in kinds.values())
     assert {kind for token, kind in kinds.items() if token != others[20]} <= {EndKind.COMPLETED, EndKind.DISPLACED}
+
+
+def test_a_lone_job_that_finds_an_empty_child_stands_in_no_line(rig, monkeypatch):
+    rig.run("nothing")  # a child is there
+    monkeypatch.setattr(rig.pool.jobs, "accept", lambda _: pytest.fail("it went the long way"))
+    assert rig.run("nothing").kind is EndKind.COMPLETED

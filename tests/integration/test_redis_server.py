@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import queue
 import threading
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
@@ -123,6 +124,31 @@ def test_who_listens_no_more_leaves_no_channel_and_nothing_of_it_is_waited_for(s
         server.kill()
         server.start()
         assert rung.acquire(timeout=WAIT_S), "it is rung for what was missed"
+
+
+def test_words_of_bells_come_whole_and_in_order_whoever_reads_them(server: RedisServer):
+    """redis-py reads what is long, and with it some of what follows; the socket itself is asked for the rest."""
+    with opened(server.url) as store, client(server) as admin:
+        bells, heard = store._bells, queue.SimpleQueue()
+        store.listen("words", lambda: heard.put(bells.said))
+        for sizes in ([1], [5, 0, 5_000, 5_000, 7], [20_000, 1, 2], [3, 200_000, 0, 4]):
+            words = [bytes([at]) * size for at, size in enumerate(sizes)]
+            with admin.pipeline() as together:
+                for said in words:
+                    together.publish(bells._prefix + b"words", said)
+                together.execute()
+            assert [heard.get(timeout=WAIT_S) for _ in words] == words
+
+
+def test_a_connection_of_bells_that_is_quiet_is_asked_whether_it_lives(server: RedisServer, monkeypatch):
+    monkeypatch.setattr("callboard.backends.store.redis.bells._QUIET_S", 0.05)
+    with opened(server.url) as store, client(server) as admin:
+        rung = threading.Semaphore(0)
+        store.listen("leader", rung.release)
+        admin.config_resetstat()
+        eventually(lambda: admin.info("commandstats").get("cmdstat_ping", {}).get("calls", 0) > 2, WAIT_S, "PINGs")
+        store.ring("leader")
+        assert rung.acquire(timeout=WAIT_S)
 
 
 # Another store, an older one ------------------------------------------------------------------------------------------

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from callboard.backends.store.redis.wire import quick_answer
+from callboard.backends.store.redis.client import pack
+from callboard.backends.store.redis.wire import quick_answer, quick_message
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -43,3 +44,22 @@ def test_a_string_that_breaks_off_is_no_answer(pair: Pair):
     pair[0].close()
     with pytest.raises(ConnectionError, match="within its answer"):
         quick_answer(pair[1])
+
+
+def published(channel: bytes, said: bytes) -> bytes:
+    return pack(b"message", channel, said)
+
+
+@pytest.mark.parametrize("said", [b"", b"\r\n" * 2_500, published(b"other", b"")], ids=range(3))
+def test_what_was_published_is_read_and_nothing_behind_it(pair: Pair, said: bytes):
+    pair[0].sendall(published(b"bell", said) + b"next")
+    assert (quick_message(pair[1]), pair[1].recv(100)) == ((b"bell", said), b"next")
+
+
+@pytest.mark.parametrize("sent", [
+    published(b"bell", b"job")[:-1], published(b"bell", b"job")[:20], published(b"bell", bytes(9_000)),
+    published(b"a\r\n$0\r\n\r\n", b""), pack(b"pong", b""), pack(b"subscribe", b"bell", b"1"), b"-ERR no\r\n",
+], ids=range(7))
+def test_what_is_no_whole_message_is_left_as_it_came(pair: Pair, sent: bytes):
+    pair[0].sendall(sent)
+    assert (quick_message(pair[1]), pair[1].recv(10_000)) == (None, sent)

@@ -16,12 +16,15 @@ import redis
 
 from callboard.backends.bells import Listeners
 from callboard.backends.forks import renew_in_children
+from callboard.backends.system import readable
 from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 
 from .client import Refused, pack
+from .wire import plain_socket, quick_message
 
 if TYPE_CHECKING:
+    import socket
     from collections.abc import Callable
 
     from callboard.backends.bells import BellHandle
@@ -165,9 +168,15 @@ class RedisBells:
         """Hear until the connection ends. What was rung since the one before it ended was missed: it counts as rung."""
         asked = False
         told: set[str] = set()
+        sock = plain_socket(connection)
         while not self._closed:
             self._subscribe(connection, told)
-            if not connection.can_read(timeout=_QUIET_S):
+            wait_s = _QUIET_S
+            if sock is not None and not (asked or missed or connection.can_read(timeout=0)):  # redis-py has nothing
+                if self._hear_quickly(sock):
+                    continue
+                wait_s = 0.0
+            if not connection.can_read(timeout=wait_s):
                 if asked:
                     raise OSError("the server is silent")
                 connection.send_packed_command([pack(b"PING")], check_health=False)
@@ -179,6 +188,18 @@ class RedisBells:
                 self._listeners.call(*missed)
                 missed = set()
                 self._before.clear()
+
+    def _hear_quickly(self, sock: socket.socket) -> bool:
+        """Hear rings on the socket itself: a job that comes with one has the core sooner.
+
+        Returns True behind a ring without words, which may mean a new topic, and at the end. Else it is redis-py's
+        turn: something else has come, or nothing for long.
+        """
+        while readable(_QUIET_S, sock.fileno()) and (message := quick_message(sock)) is not None:
+            self._rung(*message)
+            if not message[1] or self._closed:
+                return True
+        return self._closed  # redis-py would connect anew
 
     def _subscribe(self, connection: Wire, told: set[str]) -> None:
         """Hear what is listened to now, and nothing else; `told` is what the server was told to tell."""
@@ -198,12 +219,17 @@ class RedisBells:
         if not isinstance(said, list) or len(said) != 3 or not isinstance(said[1], bytes):  # noqa: PLR2004 - as Redis says
             return
         kind, channel, _ = said
-        topic = channel.removeprefix(self._prefix).decode("utf-8", "replace")
         if kind == b"message":
-            self.said = said[2]
-            self._listeners.call(topic)
-            self.said = b""
+            self._rung(channel, said[2])
         elif kind == b"subscribe":
             with self._wake:
-                self._heard.add(topic)
+                self._heard.add(self._topic_of(channel))
                 self._wake.notify_all()
+
+    def _rung(self, channel: bytes, said: bytes) -> None:
+        self.said = said
+        self._listeners.call(self._topic_of(channel))
+        self.said = b""
+
+    def _topic_of(self, channel: bytes) -> str:
+        return channel.removeprefix(self._prefix).decode("utf-8", "replace")

@@ -14,9 +14,9 @@ from callboard.core.storing.placing import ready_at_once
 from .client import pack
 from .part import keys_of, pack_arguments
 
-_MORE: Final = b"", b"", b"", b""
-"""Stands for what differs between jobs."""
-_MORE_BYTES: Final = len(b"$0\r\n\r\n") * len(_MORE)
+_OWN: Final = 3
+"""Arguments that differ between jobs: writes seen, id and body. The time may follow."""
+_EMPTY_BYTES: Final = len(b"$0\r\n\r\n")
 
 
 def is_lone(job: NewJob) -> bool:
@@ -36,15 +36,17 @@ def pack_lone(sha: str, key: bytes, store: tuple[object, ...], seen: int, now_ms
         now_ms: 0 for the server's clock.
         job: what `is_lone` says yes to.
     """
-    start, job_id, seen_, now = _same(sha, key, store, shared_of(job)), job.id.encode(), b"%d" % seen, b"%d" % now_ms
-    return b"%b$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (
-        start, len(seen_), seen_, len(now), now, len(job_id), job_id, len(job.body), job.body)
+    start = _same(sha, key, store, shared_of(job), _OWN + 1 if now_ms else _OWN)
+    job_id, seen_, body = job.id.encode(), b"%d" % seen, job.body
+    packed = b"%b$%d\r\n%b\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (
+        start, len(seen_), seen_, len(job_id), job_id, len(body), body)
+    return packed + b"$%d\r\n%d\r\n" % (len(str(now_ms)), now_ms) if now_ms else packed
 
 
 @lru_cache(maxsize=4096)
-def _same(sha: str, key: bytes, store: tuple[object, ...], shared: tuple[Any, ...]) -> bytes:
-    """The command up to what differs between jobs."""
+def _same(sha: str, key: bytes, store: tuple[object, ...], shared: tuple[Any, ...], more: int) -> bytes:
+    """The command up to what differs between jobs, which is so many `more` arguments."""
     job = NewJob(id="", body=b"", **dict(zip(SHARED, shared, strict=True)))
     options = options_of(job)
     arguments = pack_arguments(*store, job.queue, job.priority, job.name, pack_options(options), options.result_ttl_ms)
-    return pack(b"EVALSHA", sha.encode(), *keys_of(key), arguments, *_MORE)[:-_MORE_BYTES]
+    return pack(b"EVALSHA", sha.encode(), *keys_of(key), arguments, *[b""] * more)[: -_EMPTY_BYTES * more]

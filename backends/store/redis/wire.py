@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import socket
 from typing import Final
 
@@ -10,6 +11,9 @@ from callboard.backends.system import readable
 _HEAD_BYTES: Final = 24
 """Enough for any number, and for the line that says how long a string is."""
 _QUICK_MAX_BYTES: Final = 1 << 16
+_MESSAGE: Final = re.compile(rb"\*3\r\n\$7\r\nmessage\r\n\$(\d{1,4})\r\n([^\r]*)\r\n\$(\d{1,5})\r\n")
+_MESSAGE_MAX_BYTES: Final = 8 << 10
+"""Enough for a job that comes with its bell."""
 
 
 def plain_socket(connection: object) -> socket.socket | None:
@@ -38,6 +42,24 @@ def quick_answer(sock: socket.socket) -> int | bytes | None:
     if end and kind == b"$" and digits.isdigit() and int(digits) <= _QUICK_MAX_BYTES:
         return _exactly(sock, len(line) + int(digits) + 4)[len(line) + 2 : -2]
     return None
+
+
+def quick_message(sock: socket.socket) -> tuple[bytes, bytes] | None:
+    """Read the channel and the words of what was published, if all of it is there; None: it is left for redis-py.
+
+    Raises:
+        OSError: Raised when nothing comes in the socket's time.
+    """
+    data = sock.recv(_MESSAGE_MAX_BYTES, socket.MSG_PEEK)
+    head = _MESSAGE.match(data)
+    if head is None:
+        return None
+    channel_bytes, channel, said_bytes = head.groups()
+    end = head.end() + int(said_bytes)
+    if len(channel) != int(channel_bytes) or data[end : end + 2] != b"\r\n":
+        return None
+    _exactly(sock, end + 2)
+    return channel, data[head.end() : end]
 
 
 def _exactly(sock: socket.socket, size_bytes: int) -> bytes:

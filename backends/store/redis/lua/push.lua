@@ -13,7 +13,7 @@ local group, told = A[1][1], nil
 local q = A[3] and STORE[5] == '1' and queue_of(group[1])
 local to = q and q.order and q.idle and not q.paused and standing(group[1], q.order)
 insert(A[1], to and function(run, data)
-  SET.hand = exactly(to.hand)
+  SET.hand = to.named
   told = give(put, to, group[1], run, data, group[8][1], group[9] and -1 or options_of(read_pack(data)).keep)
   if STORE[8] then put('ZADD', P .. 'changed', WRITES + 1, to.session) end  -- as `note` in `pools`
 end)
