@@ -4,7 +4,8 @@
 local standing, give
 if STORE[5] == '1' then
   -- Returns who gets the next job of a queue that the leader saw empty: {epoch, session, id, pool, hand, named, bell};
-  -- `id` and `named` are session and hand as text. Returns nil where the order does not hold, or something of it does not.
+  -- `id` and `named` are session and hand as text. Returns nil where the order does not hold, or something of it
+  -- does not.
   function standing(name, order)
     -- Whether the session's pool serves the queue, and holds fewer jobs than it may, and than `most`. Where the session
     -- holds nothing, a pool of a thousand queues need not be counted. HLEN fails where that is no hash, before anything
