@@ -19,7 +19,7 @@ from test_store_concurrent import Act, before_commit, heard, sql
 from test_store_races_moving import behind
 from test_store_sql_rows import select
 
-from callboard.backends.store.sql import assign, changes, cuts, node, producer, prune
+from callboard.backends.store.sql import again, assign, changes, cuts, node, producer, prune
 from callboard.backends.store.sql.claiming import Choice
 from callboard.backends.store.sql.finding import Finding
 from callboard.backends.store.sql.fronts import FIRST_ROWS, Fronts
@@ -237,7 +237,7 @@ def check_a_mark_that_waited_is_not_refused(rig: Rig) -> None:
     session, other, all_ids = rig.node(), rig.another(), pushed(rig, 6)
     jobs = give(rig, session, 6)
     mark = partial(rig.store.mark_started, session, [held(jobs[1])])
-    assert behind(other, partial(other.finish, session, runs(jobs[3:5])), mark) == ()
+    assert behind(other, partial(other.await_end, all_ids[3]), mark) == ()
     assert [rig.record(one).started_ms is not None for one in all_ids] == [at == 1 for at in range(6)]
 
 
@@ -313,6 +313,31 @@ def test_races(server: Rig, check: Any):
     check(server)
 
 
+@pytest.mark.parametrize("server", [name for name in SERVERS if name == "postgresql"], indirect=True)
+@pytest.mark.parametrize("kind", [OutcomeKind.COMPLETED, OutcomeKind.FAILED])
+def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind: OutcomeKind,
+                                                              monkeypatch: pytest.MonkeyPatch):
+    """It would hold the run that the first mark has cut, and the second mark the piece: a deadlock."""
+    session, first, second, all_ids = server.node(), server.another(), server.another(), pushed(server, 6)
+    jobs, read, late = give(server, session, 6), Finding.attempt, []
+
+    def mark_later() -> None:
+        if not late:
+            late.append(Act(partial(second.mark_started, session, [held(jobs[4])])))
+            assert not late[0].is_done()
+
+    flush = node.Completing.flush
+    monkeypatch.setattr(again, "_CLASHES_MAX", 1)
+    monkeypatch.setattr(node.Completing, "flush", lambda self: mark_later() or flush(self))
+    monkeypatch.setattr(Finding, "attempt", lambda *given: (read(*given), mark_later())[0])
+    failed = [Outcome(held(one), kind, error=BOOM) for one in jobs[1:3]]
+    ends = runs(jobs[1:3]) if kind is OutcomeKind.COMPLETED else failed
+    receipt = behind(first, partial(first.mark_started, session, [held(jobs[2])]),
+                     partial(server.store.finish, session, ends))
+    assert (receipt, late[0].is_done(WAIT_S), late[0].result) == (FinishReceipt(2, ()), True, ())
+    check_counts(server, all_ids, "RCCRRR" if kind is OutcomeKind.COMPLETED else "RFFRRR")
+
+
 def test_no_job_of_a_pack_is_lost_or_doubled_in_a_crowd(server: Rig):
     session, epoch, over = server.node(capacity=40), server.epoch, threading.Event()
     all_ids = [one for number in range(4) for one in pushed(server, 100, number)]
@@ -385,7 +410,7 @@ PLANTED = {
         setting(assign, "_wait", lambda tx, _: WAIT(tx, ()))),
     "locked once": ("server", check_who_waited_for_a_run_finds_its_piece,
                     setting(Finding, "rows", lambda self, tx: self.attempt(tx, set())[0])),
-    "hands not locked": ("server", check_two_finishes_of_one_hand, unlocked("finding.hands")),
+    "hands not locked": ("server", check_a_finish_that_waited_completes_all_pieces, unlocked("finding.hands")),
     "a mark looks once": ("server", check_a_mark_that_waited_is_not_refused, setting(node, "split_id", nothing)),
     "no ring for pieces": ("server", check_a_node_is_rung_for_the_pieces_that_its_take_missed, setting(
         changes.Changes, "_cut", lambda _self, row, till, how: how(changes.run_of(row), (row.at, till)))),

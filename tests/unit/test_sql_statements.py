@@ -23,11 +23,13 @@ KEPT_UP = {"prune.fold_counts", "prune.upkeep"}
 ORDERS = {"standing.heard", "standing.clear", "standing.leave", "standing.lock", "standing.room", "standing.give"}
 SAID = {"standing.tell"}
 READ = {"standing.given", "standing.last_hand"}
+TURNS = {"node.turns"}
 LACKS = {
     "sqlite": {"bells.wake", "bells.missed", "bells.ring", "store.add_caller_counts", *POLLED, *WATCHED, *FOLDED,
-               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ},
+               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ, *TURNS},
     "postgresql": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *POLLED, *FOLDED, *READ},
-    "mariadb": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *WATCHED, *KEPT_UP, *COMPLETED, *SAID},
+    "mariadb": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *WATCHED, *KEPT_UP, *COMPLETED, *SAID,
+                *TURNS},
 }
 """Statements that only others need."""
 
