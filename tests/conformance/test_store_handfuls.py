@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+import pytest
 from storekit import Rig, ids, job
 
 from callboard.core.records import Assignment, AssignReceipt, JobState, Plan, SessionId
@@ -58,3 +59,15 @@ def test_many_small_jobs_and_large_ones_among_them(rig: Rig):
     assert taken[:300] == small
     assert FIT - 1 <= len(taken) - 300 <= FIT
     assert taken[300:] + ids(give(rig, session).taken) == names
+
+
+@pytest.mark.parametrize("by_the_leader", [True, False])
+def test_bodies_of_each_size_reach_their_own_jobs(rig: Rig, *, by_the_leader: bool):
+    sizes = (10_000, 3, 4_096, 513, 4_095, 70_000, 512, 4_096)
+    bodies = {f"job-{at}": bytes([at + 1]) * size for at, size in enumerate(sizes)}
+    rig.store.push([replace(job(name), body=body, priority=at // 5) for at, (name, body) in enumerate(bodies.items())])
+    session = rig.node(capacity=100)
+    if not by_the_leader:
+        rig.assign(session, 100)
+    taken = give(rig, session).taken if by_the_leader else rig.take(session)
+    assert {one.id: one.body for one in taken} == bodies

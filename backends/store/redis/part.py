@@ -72,19 +72,19 @@ class Part:
         """
         return self._run(name, pack_arguments(*arguments), client=client)
 
-    def _run(self, name: str, body: bytes, *, client: RedisClient | None = None,
+    def _run(self, name: str, *packed: bytes, client: RedisClient | None = None,
              meanwhile: Callable[[], None] | None = None, whole: bool = False) -> Any:
-        """As `_call`, of packed arguments; the others as for `run_script`."""
+        """As `_call`, of packed arguments and what travels beside them; the others as for `run_script`."""
         clock = self._options.clock_ms
         head = pack_arguments(self._store_id, 0 if clock is None else clock(), self._seen,
                               round(self._options.aging_s * 1000))
         while True:
             try:
-                answer = run_script(client or self._client, script(name), self._key, head, body, meanwhile=meanwhile,
-                                    whole=whole)
+                answer = run_script(client or self._client, script(name), self._key, head, *packed,
+                                    meanwhile=meanwhile, whole=whole)
                 break
             except StoreUnavailable as error:
-                if not is_full(error) or not self.make_room(max(ROOM_BYTES, 2 * len(body))):
+                if not is_full(error) or not self.make_room(max(ROOM_BYTES, 2 * sum(map(len, packed)))):
                     raise
         self._seen = max(self._seen, answer[1])
         if answer[0] == 0:
@@ -139,7 +139,7 @@ def pack_arguments(*arguments: object) -> bytes:
 
 def run_script(client: RedisClient, act: Script, key: bytes, *arguments: bytes,
                meanwhile: Callable[[], None] | None = None, whole: bool = False) -> Any:
-    """Run a script, load it first where the server does not know it (any more).
+    """Run a script, load it first where the server does not know it (any more). Its answer, and what came beside it.
 
     Args:
         client: to the server.
@@ -155,13 +155,14 @@ def run_script(client: RedisClient, act: Script, key: bytes, *arguments: bytes,
     """
     how = (b"EVAL", act.text.encode()) if whole else (b"EVALSHA", act.sha.encode())
     answer = call_script(client, act, pack(*how, *keys_of(key), *arguments), meanwhile)
+    parts: list[Any] = answer if isinstance(answer, list) and answer else [answer]
     try:
-        found = msgpack.unpackb(answer, raw=True, strict_map_key=False)
+        found = msgpack.unpackb(parts[0], raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as error:
         raise no_answer(client, act, error) from error
     if not isinstance(found, list) or len(found) < 2 or not isinstance(found[1], int):  # noqa: PLR2004 - see base.lua
         raise no_answer(client, act)
-    return found
+    return found + parts[1:]
 
 
 def keys_of(key: bytes) -> tuple[bytes, ...]:

@@ -25,13 +25,15 @@ _LOG: Final = logging.getLogger(__name__)
 class TakingPart(Part):
     """Reading what `take` and `assign` return."""
 
-    def _read_taken(self, session: SessionId, found: Sequence[Any]) -> TakenJobs:
+    def _read_taken(self, session: SessionId, found: Sequence[Any], beside: Sequence[object]) -> TakenJobs:
         hands: list[Hand] = []
         damaged: list[tuple[bytes, int, int, str]] = []
         parts = iter(found)
         for run, epoch, hand, pack, more in zip(parts, parts, parts, parts, parts, strict=True):
             span = span_of(run) if more and isinstance(more[2], list) else None
             if span is None:
+                if beside and more and type(more[2]) is int and 0 < more[2] <= len(beside):
+                    more[2] = beside[more[2] - 1]
                 try:
                     job = taken_job(run, epoch, hand, pack, more)
                     hands.append(tuple.__new__(Hand, (job, (job.body,))))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from itertools import groupby
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.records import NewPack, UniqueUntil
 from callboard.core.storing.hands import HAND_PLACES
@@ -22,6 +22,8 @@ HANDS_PER_MS: Final = 100
 """A term's hands begin at its time in ms times this, which is more than a server gives."""
 INLINE_MAX_BYTES: Final = 512
 """Larger bodies lie apart from their pack, which every act on a job reads."""
+BESIDE_MIN_BYTES: Final = 4_096
+"""From this size on a body travels beside a script's msgpack: the server hashes each string that a script makes."""
 SLICE_BYTES: Final = 2_000
 """The bodies of a pack of many lie in slices of about this size, so that who takes one job reads no more."""
 SLICE_MAX_JOBS: Final = 256
@@ -41,6 +43,19 @@ def pack_jobs(parts: Iterable[NewJob | NewPack]) -> list[list[object]]:
         jobs = [part for part in found if not isinstance(part, NewPack)]
         groups += [_group(jobs)] if jobs else [_pack_group(part) for part in found if isinstance(part, NewPack)]
     return groups
+
+
+def set_beside(groups: list[list[Any]]) -> list[bytes]:
+    """Take the large bodies out of these groups, and leave their places among them, counted from 1."""
+    beside: list[bytes] = []
+    for group in groups:
+        bodies = group[7]
+        if max(map(len, bodies)) >= BESIDE_MIN_BYTES:
+            for at, body in enumerate(bodies):
+                if len(body) >= BESIDE_MIN_BYTES:
+                    beside.append(body)
+                    bodies[at] = len(beside)
+    return beside
 
 
 def _likeness(job: NewJob | NewPack) -> tuple[object, ...]:

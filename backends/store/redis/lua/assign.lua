@@ -220,4 +220,4 @@ if next(POPPED) or #TOUCHED > 0 then
   for topic in pairs(RINGS) do ring(topic) end
 end
 if #assigned == 0 then idle = wait() end
-return answer(assigned, OUT, idle)
+return with_bodies(answer(assigned, OUT, idle))

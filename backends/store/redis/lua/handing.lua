@@ -1,6 +1,7 @@
 -- What a node gets: {run, epoch, hand, pack, false or {life, error, bodies that are not in the pack}} by turns. A life
 -- that can't be read is empty, and its job is failed. Those bodies are, of a pack of many, a list of {slice or false,
--- its pieces, first, till}. `show` returns the size of the bodies.
+-- its pieces, first, till}; of a large one, its place among those beside the answer. `show` returns their size.
+local BESIDE = {''}  -- the answer, then those bodies
 local OUT, LEFT = {}, TAKE_MAX  -- and how many bytes of arguments this act may still hand out
 
 -- Of a slice of which one job is wanted, no more travels than its body.
@@ -22,6 +23,7 @@ local function show(run, epoch, hand, data, pack, life)
       apart, size = slices_of(pack, first, till), bytes_of(pack, first, till)
     elseif type(size) == 'number' then
       apart = CALL('HGET', P .. 'bodies', key) or ''
+      if #apart >= BESIDE_MIN then apart, BESIDE[#BESIDE + 1] = #BESIDE, apart end
     end
     local read = read_life(life)
     more = {life and (read and life or ''),
@@ -29,6 +31,11 @@ local function show(run, epoch, hand, data, pack, life)
   end
   OUT[n + 1], OUT[n + 2], OUT[n + 3], OUT[n + 4], OUT[n + 5] = run, epoch, hand, data, more
   return type(size) == 'number' and size or #size
+end
+
+local function with_bodies(packed)
+  BESIDE[1] = packed
+  return BESIDE[2] and BESIDE or packed
 end
 
 -- How many of the next n jobs of a run may still be handed out: the one that exceeds what is left is the last.

@@ -1,6 +1,12 @@
 -- needs: reading, queues, keys, insert, standing
 -- A: {groups of jobs, most jobs of a queue that may wait or run, whether an order may give the one job away}. Answers
 -- with ids, or true where all are new. Packs of many whose jobs may be known are refused: those have to come one by one.
+-- In place of a large body stands its place among ARGV[3] and those after it.
+for _, group in ipairs(ARGV[3] and A[1] or {}) do
+  for i, body in ipairs(group[8]) do
+    if type(body) == 'number' then group[8][i] = ARGV[2 + body] end
+  end
+end
 local doubtful = doubtful_packs(A[1])
 if #doubtful > 0 then return refuse('singly', doubtful) end
 local ids, n, all_new = choose(A[1])

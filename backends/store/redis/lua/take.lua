@@ -72,4 +72,4 @@ for queue, n in pairs(taken) do
   count_held(SESSION, queue, RUNNING, n)
 end
 if next(taken) or #TOUCHED > 0 then flush() end
-return answer(OUT)
+return with_bodies(answer(OUT))
