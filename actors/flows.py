@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.gates import Gating
+from callboard.actors.waking import call_parents, wake
 from callboard.core.records import FlowEnd
 from callboard.core.storing.news import GATE
 from callboard.core.workflows.flows import AGAIN_S, all_to_look_at, moves_of
@@ -34,12 +35,14 @@ class Advanced(NamedTuple):
         again: workflows that it was not done with, to be given to the next round.
         goes_on: another round may have something to do: what one does is news, too.
         ended: workflows that have ended, and how.
+        next_s: seconds until somebody may have to be woken though no bell rings; None: never.
     """
 
     ready: int
     again: frozenset[str]
     goes_on: bool
     ended: tuple[tuple[str, FlowEnd], ...] = ()
+    next_s: float | None = None
 
 
 def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
@@ -54,7 +57,12 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
         gating: lets in jobs with keys or tenants, of which news tell as well.
     """
     found = store.flow_news(epoch, limit, sorted(again))
+    called = call_parents(store, epoch, found.news)
     done = _advance_flows(store, epoch, limit, found)
+    if found.calls or called:
+        woken = wake(store, epoch, found.calls, found.now_ms)
+        done = done._replace(ready=done.ready + woken.ready, goes_on=done.goes_on or called or woken.goes_on,
+                             next_s=woken.next_s)
     asked = [one for one in found.news if one.job_id.startswith(GATE)]
     if gating is None or (gating.rests and not asked):
         return done
@@ -110,5 +118,5 @@ class Flows:
             if end is not FlowEnd.REOPEN:
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
-        next_s = self._gating.next_s
-        return 0.0 if done.goes_on else LOOK_S if next_s is None else min(next_s, LOOK_S)
+        next_s = min(one for one in (self._gating.next_s, done.next_s, LOOK_S) if one is not None)
+        return 0.0 if done.goes_on else next_s

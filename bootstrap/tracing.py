@@ -18,7 +18,7 @@ from opentelemetry import metrics, propagate, trace
 from opentelemetry.trace import Link, SpanKind, Status, StatusCode
 
 from callboard.core.defining.hooks import around_job, around_push, on_child_stop
-from callboard.core.errors import RetryLater, Snooze
+from callboard.core.errors import Asleep, RetryLater, Snooze
 from callboard.core.job import set_log_fields
 from callboard.version import VERSION
 
@@ -92,7 +92,7 @@ class _Instruments:
             set_log_fields({"trace_id": trace.format_trace_id(span.get_span_context().trace_id)})
             try:
                 yield
-            except (Snooze, RetryLater):
+            except (Snooze, RetryLater, Asleep):
                 raise
             except BaseException as error:
                 _blame(span, error)

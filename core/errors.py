@@ -224,6 +224,10 @@ class Snooze(QueueError):
         self.after = after
 
 
+class Asleep(BaseException):
+    """Raised by `sleep`, `receive` and `run` to end this run of a job. `except Exception` lets it through."""
+
+
 class Throttled(Snooze):
     """Raised by a handler that was told to come later, as by a 429: nothing begins under its keys for `after` seconds.
 

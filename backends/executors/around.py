@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.backends.executors.runjob import in_a_line
 from callboard.core.defining.hooks import name_of_hook
-from callboard.core.errors import InvalidArgument, RetryLater, Snooze, TimeLimitExceeded
+from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze, TimeLimitExceeded
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.runjob import Run
 
-_ANSWERS: Final = (Snooze, RetryLater, TimeLimitExceeded)
+_ANSWERS: Final = (Snooze, RetryLater, Asleep, TimeLimitExceeded)
 """What a hook raises on purpose, or its job's time limit in it: no failure of the hook."""
 
 
@@ -58,6 +58,7 @@ class Around:
                 raise
             self._leave_fork(None)
             return returned
+        return run.stay_asleep()
 
     async def wait_for(self, run: Run) -> Any:
         """Run an async job in the task that calls; what it returned."""
@@ -82,6 +83,7 @@ class Around:
                 raise
             self._leave_fork(None)
             return returned
+        return run.stay_asleep()
 
 
 class _Manager:

@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from callboard.backends.executors.imported import imported
+from callboard.backends.executors.jobwaits import JobWaits, Sleeping, is_asleep
 from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
@@ -43,7 +44,9 @@ class JobSteps:
         self._threads = 0  # that do a step now
         self._tasks: set[asyncio.Future[None]] = set()  # the same in event loops: each is done when its step has ended
         self._flow: FlowOfRun | None = None
+        self._waits: JobWaits | None = None
         self.misuse: PermanentError | None = None
+        self.sleeping: Sleeping | None = None
 
     # Each step
 
@@ -95,6 +98,28 @@ class JobSteps:
             self._flow = cast("FlowOfRun", running.RunningWorkflow(store_of_jobs(), self._context, self))
         return self._flow
 
+    @property
+    def waits(self) -> JobWaits:
+        """See `Steps`."""
+        with self._changed:
+            if self._waits is None:
+                self._waits = JobWaits(self._context, self, self._memory)
+            return self._waits
+
+    def claim(self, name: str) -> None:
+        """The name is one of a sleep or an event. Raises as a step that begins."""
+        self._begin(name, threads=0)
+
+    def check(self) -> None:
+        """Raise what the job was refused with, or went to sleep by, though its code went on."""
+        if self.misuse is None and self._waits is not None and (forgotten := self._waits.unawaited):
+            self.misuse = PermanentError(f"job.{forgotten} was never awaited, and the job went on without it: write "
+                                         "`await` before it")
+        if self.misuse is not None:
+            raise self.misuse
+        if self.sleeping is not None:
+            raise self.sleeping.leave()
+
     def added(self, name: str) -> bytes | None:
         """See `callboard.runningflow.Notes`."""
         self.until_back(self._memory.read)
@@ -108,6 +133,8 @@ class JobSteps:
 
     def _begin(self, name: str, threads: int = 1) -> None:
         with self._changed:
+            if self.sleeping is not None:
+                raise self.sleeping.leave()
             if step_name(name) in self._names:
                 self.misuse = PermanentError(told_twice(name))
                 raise self.misuse
@@ -116,7 +143,7 @@ class JobSteps:
 
     def _did(self, name: str, function: Callable[..., Any], value: object) -> None:
         try:
-            self._memory.add(name, encode_step(name, function, value))
+            self._memory.add(name, encode_step(name, function, value), timed=True)
         except InvalidArgument as error:
             self._memory.refuse(name, error)
             raise
@@ -151,7 +178,7 @@ class JobSteps:
     # The end of the run
 
     def end(self, error: BaseException) -> None:
-        """The run has failed: let the steps end that threads still do, and the store have what was done."""
+        """The run has failed or sleeps: let the steps end that threads still do, and the store have what was done."""
         if self._process != os.getpid():
             return  # a fork has none of its threads
         try:
@@ -216,7 +243,7 @@ def _plain(name: str, value: Any) -> Any:
 
 def _at_limit(error: BaseException) -> bool:
     """Whether the job has no time left: it was cancelled, say."""
-    return isinstance(error, TimeLimitExceeded) or not isinstance(error, Exception)
+    return isinstance(error, TimeLimitExceeded) or not (isinstance(error, Exception) or is_asleep(error))
 
 
 def steps_of_run(context: JobContext) -> JobSteps:

@@ -186,7 +186,7 @@ class PoolJobs:
         match message:
             case [
                 int(index), int(kind), error, bool(permanent), retry_after_s, snooze_s, float(duration_s), result,
-            ] if EndKind.COMPLETED <= kind <= EndKind.DISPLACED:
+            ] if EndKind.COMPLETED <= kind <= EndKind.ASLEEP:
                 entry = link.entry(index)
                 if entry is None:
                     return None

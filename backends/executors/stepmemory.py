@@ -6,8 +6,10 @@ import sys
 import threading
 from typing import TYPE_CHECKING, cast
 
+from callboard.backends.system import boot_ns
 from callboard.core.errors import InvalidArgument, StaleToken
-from callboard.core.running.steps import OURS, pack_steps, steps_of
+from callboard.core.running.memory import DONE_AT, Begun, read_pages, whole, with_entries
+from callboard.core.running.steps import OURS, pack_steps
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
@@ -20,7 +22,11 @@ def store_of_jobs() -> JobStore:
 
 
 class StepMemory:
-    """Of one run; any thread may call. The store keeps all of it as one value, so one write at a time has all."""
+    """Of one run; any thread may call. The store keeps it in pages, so one write at a time has all that is new.
+
+    Attributes:
+        read_ms: the store's time when it was read.
+    """
 
     def __init__(self, job_id: str, token: Token) -> None:
         """Nothing is read yet."""
@@ -29,6 +35,8 @@ class StepMemory:
         self._lock = threading.Lock()
         self._store_lock = threading.Lock()  # held while the store is asked
         self._kept: dict[str, bytes] | None = None
+        self._pages: list[dict[str, bytes]] = []
+        self.read_ms = self._read_ns = 0
         self._new: dict[str, bytes] = {}
         self._refused: dict[str, InvalidArgument] = {}
 
@@ -36,7 +44,14 @@ class StepMemory:
         """Ask the store, once. Raises as that."""
         with self._store_lock:
             if self._kept is None:
-                self._kept = steps_of(store_of_jobs().remembered(self._job_id))
+                store = store_of_jobs()
+                self._pages = read_pages(lambda page: store.remembered(self._job_id, page))
+                self.read_ms, self._read_ns = store.store_now_ms(), boot_ns()
+                self._kept = whole(self._pages)
+
+    def now_ms(self) -> int:
+        """The store's time, nearly, without asking it again."""
+        return self.read_ms + (boot_ns() - self._read_ns) // 1_000_000
 
     def find(self, name: str) -> bytes | None:
         """What a step returned; None: it was not done. Raises again what `refuse` was given."""
@@ -45,10 +60,12 @@ class StepMemory:
                 raise self._refused[name]
             return self._new.get(name) or (self._kept or {}).get(name)
 
-    def add(self, name: str, data: bytes) -> None:
-        """It was done; `write` is to follow. Raises PayloadTooLarge where there is no room for what it returned."""
+    def add(self, name: str, data: bytes, *, timed: bool = False) -> None:
+        """It was done; `write` is to follow. Raises PayloadTooLarge where no page has room for it."""
+        pack_steps({name: data}, name)
         with self._lock:
-            pack_steps({**(self._kept or {}), **self._new, name: data}, name)
+            if timed:
+                self._new[DONE_AT + name] = Begun(self.now_ms()).pack()
             self._new[name] = data
 
     def refuse(self, name: str, error: InvalidArgument) -> None:
@@ -64,8 +81,12 @@ class StepMemory:
             if not new:  # another thread's write had it
                 return
             name = next(reversed(new))
-            if not store_of_jobs().remember(self._job_id, self._token, pack_steps({**kept, **new}, name)):
-                raise StaleToken(f"job {self._job_id} runs elsewhere by now: its step {name!r} is not kept")
+            last, pages = len(self._pages) - 1, with_entries(self._pages, new)
+            for number, page in enumerate(pages, last):
+                if not store_of_jobs().remember(self._job_id, self._token, pack_steps(page, name), number):
+                    shown = name.partition(" ")[2] if name.startswith(OURS) else name
+                    raise StaleToken(f"job {self._job_id} runs elsewhere by now: its step {shown!r} is not kept")
+            self._pages[last:] = pages
             with self._lock:
                 self._kept = {**kept, **new}
                 self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}

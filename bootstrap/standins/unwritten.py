@@ -45,7 +45,7 @@ class _Unwritten:
     def __init__(self, inner: JobStore, left: Left) -> None:
         self._inner = inner
         self._left = left
-        self._steps: dict[str, bytes] = {}
+        self._steps: dict[tuple[str, int], bytes] = {}
 
     def __getattr__(self, name: str) -> Any:
         if name == "push_in_turn":  # a store need not have it, and `push` does
@@ -104,27 +104,27 @@ class _Unwritten:
 
     # Steps
 
-    def _kept(self, job_id: str) -> bytes | None:
-        return self._steps.get(job_id) or self._inner.remembered(job_id)
+    def _kept(self, job_id: str, page: int) -> bytes | None:
+        return self._steps.get((job_id, page)) or self._inner.remembered(job_id, page)
 
-    def remembered(self, job_id: str) -> bytes | None:
-        found = self._kept(job_id)
+    def remembered(self, job_id: str, page: int = 0) -> bytes | None:
+        found = self._kept(job_id, page)
         for name in steps_of(found):
             if name.startswith(ADDED):
                 self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
                                 "workflow")
-            else:
+            elif not name.startswith(OURS):
                 self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
         return found
 
-    def remember(self, job_id: str, token: Token, data: bytes) -> bool:
+    def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
         del token
-        for name in steps_of(data).keys() - steps_of(self._kept(job_id)).keys():
+        for name in steps_of(data).keys() - steps_of(self._kept(job_id, page)).keys():
             if name.startswith(OURS):  # its jobs were told of
                 continue
             self._left.steps.append(name)
             self._left.tell(f"step {name!r} was done here, and is not remembered")
-        self._steps[job_id] = data
+        self._steps[job_id, page] = data
         return True
 
     # Programs declare cron entries when they are imported; and nodes, if there were any, could be asked to write

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import ErrorRecord
 
-RunOutcome = Literal["completed", "retried", "failed", "snoozed", "cancelled", "not known"]
+RunOutcome = Literal["completed", "retried", "failed", "snoozed", "asleep", "cancelled", "not known"]
 
 SHOWN_MAX: Final = 20
 """Jobs that a message lists."""
@@ -26,7 +26,7 @@ class Run:
         attempt: 1 at the first try.
         step: "handle", or "failed" for the run of its failed().
         outcome: what the store was told.
-        delay_s: retried, snoozed: seconds until the job is due again.
+        delay_s: retried, snoozed, asleep: seconds until the job is due again.
         error: what the store keeps of the exception, in strings.
         exception: the exception itself, with its traceback.
         progress: what the job reported by `context.progress`: a fraction and a message each time.
@@ -81,6 +81,11 @@ class Report:
     def snoozed(self) -> list[Run]:
         """Runs that raised Snooze."""
         return self._of("snoozed")
+
+    @property
+    def asleep(self) -> list[Run]:
+        """Runs that ended in a sleep, or with waiting for an event or another job."""
+        return self._of("asleep")
 
     @property
     def failed_hooks(self) -> list[Run]:

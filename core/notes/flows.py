@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.errors import Conflict
 from callboard.core.lifecycle import Event
+from callboard.core.notes.runs import WAKES
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
 from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
@@ -29,6 +30,7 @@ RESULT: Final = "result"
 """What a workflow's job returned; its line is the step, `FLOW~step`, and its place the job's in it."""
 LOOKS_MAX: Final = 10
 """Workflows that one read names because they are to be looked at."""
+CALLS_MAX: Final = 200
 _RECORDS_MAX: Final = 1_000
 _ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN}
 
@@ -47,12 +49,15 @@ class FlowStore(NoteStore, Protocol):
     def flow_news(self, epoch: Epoch, limit: int, also: Sequence[str] = ()) -> FlowNews:
         """Read up to `limit` news, the workflows that they are about, and `also` these.
 
-        With them come up to `LOOKS_MAX` workflows whose time to be looked at has come.
+        With them come up to `LOOKS_MAX` workflows whose time to be looked at has come, and the first calls for
+        sleepers (`core/notes/events.py`).
         """
-        found = self.notes([InLine(PLAN, limit=LOOKS_MAX, last=None)], epoch, news_max=limit + 1)
-        news, (due,) = found.news[:limit], found.notes
+        found = self.notes([InLine(PLAN, limit=LOOKS_MAX, last=None), InLine(WAKES, limit=CALLS_MAX)], epoch,
+                           news_max=limit + 1)
+        news, (due, calls) = found.news[:limit], found.notes
         flows = list(dict.fromkeys([*flows_in(news), *also, *(note.id for note in due)]))
-        return FlowNews(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due))
+        return FlowNews(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due),
+                        calls, found.now_ms)
 
     def flow(self, flow_id: str) -> FlowRow | None:
         """A workflow as the leader last wrote it, or as it was pushed; None: there is none."""

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.lifecycle import Event, transition
-from callboard.core.notes.runs import OF_A_JOB
+from callboard.core.notes.runs import EVENT, OF_A_JOB, WAKES
 from callboard.core.notes.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, Drop, Heard, Put, Sweep
 from callboard.core.records import JobState
 from callboard.core.storing.lines import FOR_GATE, STEP
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 MOVES: Final = frozenset({
     Event.BEGIN, Event.LET_IN, Event.STAND_BACK, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
-    Event.CANCEL,
+    Event.CANCEL, Event.WAKE,
 })
 """The events that a change may order: none of them needs a token."""
 _OF_GATES: Final = frozenset({Event.LET_IN, Event.STAND_BACK})
@@ -89,20 +89,27 @@ def _check_put(put: Put, change: Change) -> None:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
     if isinstance(put.data, Heard) and put.data.n not in change.hears:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
-    if put.kind in OF_A_JOB and (change.run is None or change.run[0] != put.line):
+    # Who sends an event locks no job: the leader names it when it sees to the call.
+    called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)
+    if put.kind in OF_A_JOB and put.line not in _named(change) and not called:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} goes with the job of its line, whose run has to put it")
+
+
+def _named(change: Change) -> list[str]:
+    return [job_id for job_id in (change.run and change.run[0], change.owner) if job_id]
 
 
 def noted_jobs(changes: Iterable[Change]) -> list[str]:
     """The jobs that get notes which go with them. The store flags these, and looks for the notes of no others."""
-    return list(dict.fromkeys(write.line for change in changes for write in change.writes
-                              if isinstance(write, Put) and write.kind in OF_A_JOB))
+    return list(dict.fromkeys(
+        job_id for change in changes for job_id in _named(change) if job_id == change.owner
+        or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.line == job_id for write in change.writes)))
 
 
 def named_jobs(changes: Sequence[Change]) -> list[str]:
     """The jobs that `Facts` has to tell of."""
     moved = [move.job_id for change in changes for move in change.moves]
-    return list(dict.fromkeys([*moved, *(change.run[0] for change in changes if change.run is not None)]))
+    return list(dict.fromkeys([*moved, *(job_id for change in changes for job_id in _named(change))]))
 
 
 def holds(change: Change, facts: Facts) -> bool:
@@ -111,6 +118,8 @@ def holds(change: Change, facts: Facts) -> bool:
         job = facts.jobs.get(change.run[0])
         if job is None or job.state is not JobState.RUNNING or job.token != change.run[1]:
             return False
+    if change.owner and ((owner := facts.jobs.get(change.owner)) is None or owner.state is JobState.FORGOTTEN):
+        return False
     if change.unless_news_of and not set(change.hears).issuperset(facts.news_of.get(change.unless_news_of, ())):
         return False
     return (all(_is_so(one, facts) for one in change.expects) and all(n in facts.news for n in change.hears)

@@ -18,9 +18,18 @@ if TYPE_CHECKING:
 PROGRESS: Final = "progress"
 """What a run last said of its progress; its id is the job's, its place when the store heard it."""
 STEP: Final = "step"
-"""What a job has done so far. The note with the job's own id has all its steps."""
-OF_A_JOB: Final = (PROGRESS, STEP)
-"""Kinds whose line is a job's id. Only that job's run puts them, and they go when it is pruned, purged or forgotten."""
+"""What a job has done so far, in pages. The first one has the job's own id."""
+EVENT: Final = "event"
+AWAITS: Final = "awaits"
+"""See `core/notes/events.py`."""
+DATA: Final = "data"
+"""A part of a large result."""
+OF_A_JOB: Final = (PROGRESS, STEP, EVENT, AWAITS, DATA)
+"""Kinds whose line is a job's id: they go when it is pruned, purged or forgotten. Who puts one names that job."""
+WAKES: Final = "wakes"
+"""See `core/notes/events.py`."""
+OF_USERS: Final = (EVENT, DATA)
+"""Kinds whose data are sealed where there is a payload key, by `JobStore.note` itself."""
 
 
 class RunNotes(NoteStore, Protocol):
@@ -33,7 +42,7 @@ class RunNotes(NoteStore, Protocol):
             self.note([Change([put_progress(held.id, held.token, fraction, message)], run=(held.id, held.token))
                        for held, fraction, message in reports])
 
-    def remember(self, job_id: str, token: Token, data: bytes) -> bool:
+    def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
         """Keep what a running job has done so far (`core/running/steps.py`), in place of what was kept. Durable.
 
         It stays through later attempts, also those that an operator asks for, and goes with the job.
@@ -41,17 +50,22 @@ class RunNotes(NoteStore, Protocol):
         Returns:
             False where the token is not the job's any more, or it does not run: nothing was kept.
         """
-        return self.note([Change([put_steps(job_id, data)], run=(job_id, token))], durable=True).done[0]
+        return self.note([Change([put_steps(job_id, data, page)], run=(job_id, token))], durable=True).done[0]
 
-    def remembered(self, job_id: str) -> bytes | None:
+    def remembered(self, job_id: str, page: int = 0) -> bytes | None:
         """What was kept for a job; None: nothing."""
-        (found,) = self.notes([These(STEP, (job_id,))]).notes
+        (found,) = self.notes([These(STEP, (page_id(job_id, page),))]).notes
         return found[0].data if found else None
 
 
-def put_steps(job_id: str, data: bytes) -> Put:
-    """The note of all that a job has done."""
-    return Put(STEP, job_id, data, job_id, from_now=True)
+def page_id(job_id: str, page: int) -> str:
+    """The id of a page of what a job has done."""
+    return f"{job_id} {page}" if page else job_id
+
+
+def put_steps(job_id: str, data: bytes, page: int = 0) -> Put:
+    """The note of such a page."""
+    return Put(STEP, page_id(job_id, page), data, job_id, from_now=True)
 
 
 def put_progress(job_id: str, token: Token, fraction: float | None, message: str) -> Put:

@@ -170,8 +170,9 @@ class Change(NamedTuple):
         tells: news for the leader: an id, a state, data.
         jobs: are pushed, as by `push`.
         fresh: the act raises Conflict where the store knows one of the jobs that it pushes.
-        run: a condition: the job of this id runs, under this token. Only with it notes of that job are put.
+        run: a condition: the job of this id runs, under this token. Notes that go with that job may be put.
         unless_news_of: a condition: of this workflow there are no news but those that it hears.
+        owner: a condition: the store has the job of this id, in whatever state. Notes that go with it may be put.
         rings: topics, see `JobStore.listen`.
     """
 
@@ -185,6 +186,7 @@ class Change(NamedTuple):
     run: tuple[str, Token] | None = None
     unless_news_of: str = ""
     rings: Sequence[str] = ()
+    owner: str = ""
 
 
 class Noted(NamedTuple):

@@ -1,7 +1,7 @@
 """What the leader hears of workflows, and what it has the store do for them."""
 
 from enum import Enum
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from callboard.core.records.jobs import JobState
 
@@ -43,12 +43,15 @@ class FlowNews(NamedTuple):
     Attributes:
         more: there are more news than these.
         looks: workflows whose jobs are to be compared with their plan.
+        calls: notes that say where somebody may have to be woken, with the store's time `now_ms`.
     """
 
     news: tuple[News, ...]
     flows: tuple[FlowRow, ...]
     more: bool
     looks: frozenset[str] = frozenset()
+    calls: tuple[Any, ...] = ()
+    now_ms: int = 0
 
 
 class FlowEnd(Enum):

@@ -22,6 +22,7 @@ class EndKind(IntEnum):
     INTERRUPTED = 7  # killed by a stop of its node: at the deadline, or by a signal to all processes
     UNKNOWN_JOB = 8  # the app of this node does not define it
     DISPLACED = 9  # its process was killed for the sake of another job that ran there: no doing of its own
+    ASLEEP = 10  # it sleeps, or waits for an event or another job
 
 
 class RunEnd(NamedTuple):
@@ -31,7 +32,7 @@ class RunEnd(NamedTuple):
         error: for RAISED, TIMED_OUT, CHILD_DIED, NEIGHBOUR_DIED, UNKNOWN_JOB.
         permanent: RAISED: no further attempt can help.
         retry_after_s: RAISED, TIMED_OUT: the job's own wish (RetryLater, or its retry_after method).
-        snooze_s: RAISED by Snooze: charge nothing, run again after this.
+        snooze_s: RAISED by Snooze: charge nothing, run again after this. ASLEEP: for so long, at most.
         duration_s: how long it ran.
         result: COMPLETED: what it returned, as `core.running.result` encodes it; None where it returned None or keeps
             none.

@@ -16,10 +16,10 @@ from callboard.core.errors import CodecError, InvalidArgument, PermanentError, U
 from callboard.core.running.result import RESULT_MAX_BYTES, decode_result, encode_result
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 
 MEMORY_MAX_BYTES: Final = 256 << 10
-"""Limit of what one job remembers, in bytes."""
+"""Limit of one page of what a job remembers, in bytes."""
 OURS: Final = "\0"
 """Begins the names of what is remembered beside steps, such as what a job has added to its workflow."""
 ADDED: Final = f"{OURS}added "
@@ -38,8 +38,32 @@ class FlowOfRun(Protocol):
         ...
 
 
+class Waits(Protocol):
+    """Lets a job sleep and wait; see `JobContext.sleep`, `receive` and `run`."""
+
+    def sleep(self, name: str, after: object) -> None:
+        """Return once the time has come."""
+
+    def receive(self, name: str, timeout: object, default: Any) -> Any:
+        """The event's value."""
+        ...
+
+    def run(self, name: str, what: Any, options: Mapping[str, Any]) -> Any:
+        """What the other job returned."""
+        ...
+
+    def beside(self, shown: str, verb: Callable[[], Any]) -> Coroutine[Any, Any, Any]:
+        """One of these, beside an event loop; `shown` names it if nobody awaits it."""
+        ...
+
+
 class Steps(Protocol):
     """Does a job's steps; see `JobContext.step`."""
+
+    @property
+    def waits(self) -> Waits:
+        """Of the same run."""
+        ...
 
     def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """What the function returned, now or at an earlier attempt."""

@@ -46,7 +46,7 @@ _UNCHARGED: Final = {
     EndKind.CANCELLED: OutcomeKind.CANCELLED,
     EndKind.UNKNOWN_JOB: OutcomeKind.NOT_KNOWN,
 }
-_OWN_DOING: Final = frozenset({EndKind.RAISED, EndKind.TIMED_OUT, EndKind.CHILD_DIED})
+_OWN_DOING: Final = frozenset({EndKind.RAISED, EndKind.TIMED_OUT, EndKind.CHILD_DIED, EndKind.ASLEEP})
 _UNEXPLAINED: Final = {
     EndKind.RAISED: ErrorRecord("Exception", "the job raised, and nothing more is known"),
     EndKind.TIMED_OUT: ErrorRecord("Timeout", "the job ran longer than its timeout"),
@@ -55,6 +55,9 @@ _UNEXPLAINED: Final = {
     EndKind.DISPLACED: ErrorRecord("ChildDied", "its process was killed for the sake of another job"),
     EndKind.INTERRUPTED: ErrorRecord("Interrupted", "the node stopped before the job was done"),
 }
+_SLEPT_ONCE: Final = encode_error(ErrorRecord(
+    "PermanentError", "it would sleep or wait, and start again after that, but it is at_most_once: it never starts "
+    "twice; leave that option out, and do in a step what must be done once"))
 _MADE_ROOM: Final = encode_error(ErrorRecord("Snooze", "it ended early, as its node was stopping"))
 
 
@@ -80,7 +83,7 @@ def outcome_of(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, 
         if end.kind is EndKind.INTERRUPTED:  # the same, but it keeps its place in the queue
             return Outcome(held, OutcomeKind.HANDED_BACK, error=encode_error(_error(end)))
     if end.kind in _OWN_DOING:
-        hook = job.step is Step.FAILED_HOOK
+        hook = job.step is Step.FAILED_HOOK and end.kind is not EndKind.ASLEEP
         return _failed_hook(end, held, job) if hook else _attempt(end, held, job, defaults, draw)
     error = _error(end)
     if end.kind is EndKind.INTERRUPTED:
@@ -110,6 +113,10 @@ def _not_known(held: Held, job: TakenJob, mark: str = "") -> Outcome:
 
 
 def _attempt(end: RunEnd, held: Held, job: TakenJob, defaults: QueueDefaults, draw: float) -> Outcome:
+    if end.kind is EndKind.ASLEEP:
+        if job.at_most_once and job.step is Step.HANDLE:
+            return Outcome(held, OutcomeKind.FAILED, error=_SLEPT_ONCE)
+        return Outcome(held, OutcomeKind.ASLEEP, _bounded_s(end.snooze_s or 0.0))
     if job.at_most_once:
         return Outcome(held, OutcomeKind.FAILED, error=encode_error(_once(end)))
     if end.snooze_s is not None:

@@ -34,4 +34,4 @@ def error_at_end(event: Event, kind: OutcomeKind, error: bytes | None) -> bytes 
     """The error of a run that ended so: what its node says, or where it says nothing and the job fails, why."""
     if error is not None or event not in _FINAL:
         return error
-    return {OutcomeKind.LOST: _LOST, OutcomeKind.SNOOZED: _SNOOZED_ONCE}.get(kind)
+    return {OutcomeKind.LOST: _LOST, OutcomeKind.SNOOZED: _SNOOZED_ONCE, OutcomeKind.ASLEEP: _SNOOZED_ONCE}.get(kind)

@@ -67,8 +67,8 @@ def pack_change(change: Change) -> tuple[object, ...]:
         [_write(one) for one in change.writes], [tuple(one) for one in change.expects], list(change.hears), moves,
         [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
         pack_jobs(change.jobs) if change.jobs else (), change.fresh,
-        change.run is not None and (change.run[0], parts_of(change.run[1]), bool(noted_jobs([change]))),
-        change.unless_news_of, list(change.rings))
+        change.run is not None and (change.run[0], parts_of(change.run[1]), change.run[0] in noted_jobs([change])),
+        change.unless_news_of, list(change.rings), change.owner)
 
 
 def _write(write: Put | Drop | Sweep) -> tuple[object, ...]:

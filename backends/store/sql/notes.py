@@ -27,7 +27,7 @@ from .again import again
 from .changes import Changes
 from .columns import new_version
 from .cuts import Table
-from .finding import ANYWHERE, by_id
+from .finding import ANYWHERE, by_id, states_of
 from .jobrow import NOTED
 from .operator import key_holder
 from .producer import push_in
@@ -36,7 +36,7 @@ from .tx import Part
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.values import Ask, Change
+    from callboard.core.notes.values import Ask, Change, Put
     from callboard.core.records import Epoch
 
     from .finding import Finding
@@ -92,6 +92,23 @@ class NotePart(Part):
             self._push_for(tx, held)
             return Noted(done, version, tx.now_ms, _move(tx, held, facts, rows) if rows else 0)
 
+    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+        """See `callboard.core.notes.events.Joining`."""
+        with self._visit(connection) as tx:
+            version = new_version()
+            first, *others = [(one.kind, one.id, version, one.line, one.place + one.from_now * tx.now_ms, one.data)
+                              for one in puts]
+            if tx.run("notes.claim_if_new", *first).rowcount != 1:
+                return False
+            tx.many("notes.put", others)
+            tx.rings.add(rings)
+        return True
+
+    def state_within(self, job_id: str, connection: object) -> JobState | None:
+        """See `callboard.core.notes.events.Joining`."""
+        with self._visit(connection) as tx:
+            return next((one.state for one in states_of(tx, [job_id])), None)
+
     def _push_for(self, tx: Tx, changes: Sequence[Change]) -> None:
         if jobs := [job for change in changes for job in change.jobs]:
             _, new = push_in(tx, self._insert, jobs, self._bound)
@@ -126,7 +143,7 @@ def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object
 def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> Finding | None:
     """Those that the changes name. Where they only ask whether jobs run, no others need be locked."""
     ids = named_jobs(changes)
-    tables = ANYWHERE if any(change.moves for change in changes) else (Table.HANDS,)
+    tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.HANDS,)
     return by_id(array, ids, *tables) if ids else None
 
 

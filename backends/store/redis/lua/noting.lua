@@ -1,8 +1,9 @@
 -- What both acts on notes share; the rules are those of core/notes/rules.py. A[1] is {epoch, owner} or false, A[2] are
 -- the changes, each {writes, conditions, news that it hears, moves, news that it tells, groups of jobs, whether all
--- must be new, the run or false, the workflow that has no other news or '', topics}. A condition is {kind, id, version,
--- unexpired}; a write {kind, id, line, place, from now, data or the number of news or false}, or {kind, id} for a drop,
--- or {kind, false, line, last place, as prefix} for a sweep. A run is {id, token, whether notes go with its job}.
+-- must be new, the run or false, the workflow that has no other news or '', topics, the owner or ''}. A condition is
+-- {kind, id, version, unexpired}; a write {kind, id, line, place, from now, data or the number of news or false}, or
+-- {kind, id} for a drop, or {kind, false, line, last place, as prefix} for a sweep.
+-- A run is {id, token, whether notes go with its job}.
 local VERSION, held_changes, plan_notes, write_notes = WRITES + 1, nil, nil, nil
 do
   local ROWS, HEARD, OTHERS = {}, {}, nil  -- key to id to a note or false; number to news or false; workflow to numbers
@@ -48,6 +49,7 @@ do
     for _, one in ipairs(change[4]) do
       if one[5] and not happens(one) then return false end
     end
+    if change[11] ~= '' and not job_by_id(change[11]) then return false end
     local run = change[8]
     local r = run and job_by_id(run[1])
     return not run or (r and r.state == RUNNING and has_token(r, run[2])) or false
@@ -56,7 +58,10 @@ do
   -- For each change whether it holds, and those that do; happens: whether a move would.
   held_changes = function(happens)
     local done, held, running = {}, {}, {}
-    for _, change in ipairs(A[2]) do running[#running + 1] = change[8] and change[8][1] or nil end
+    for _, change in ipairs(A[2]) do
+      running[#running + 1] = change[8] and change[8][1] or nil
+      running[#running + 1] = change[11] ~= '' and change[11] or nil
+    end
     jobs_by_id(running)  -- all in one read
     for i, change in ipairs(A[2]) do
       done[i] = holds(change, happens)
@@ -105,8 +110,10 @@ do
         if one[2] then last[key][one[2]] = one else sweep(key, one) end
       end
       for _, n in ipairs(change[3]) do append(LISTS.ZREM, P .. 'told', HEARD[n]) end
-      local r = change[8] and change[8][3] and job_by_id(change[8][1])
-      if r and not has(r.flags, HAS_NOTES) then flag(r, HAS_NOTES) end
+      for _, id in ipairs({change[8] and change[8][3] and change[8][1] or '', change[11]}) do
+        local r = id ~= '' and job_by_id(id)
+        if r and not has(r.flags, HAS_NOTES) then flag(r, HAS_NOTES) end
+      end
       for _, topic in ipairs(change[10]) do RINGS[topic] = true end
     end
     for key, writes in pairs(last) do

@@ -16,6 +16,10 @@ SELECT id, version, place FROM callboard_notes WHERE kind = ? AND id {texts ?} O
 -- name: claim
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
 
+-- The same within a caller's transaction, which an error would end.
+-- name: claim_if_new
+INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (id, kind) DO NOTHING
+
 -- name: put
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
 ON CONFLICT (id, kind) DO UPDATE SET

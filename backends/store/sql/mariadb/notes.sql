@@ -5,6 +5,9 @@ SELECT id, version, line, place, data FROM callboard_notes {by PRIMARY} WHERE ki
 -- name: versions
 SELECT id, version, place FROM callboard_notes {by PRIMARY} WHERE kind = ? AND id {texts ?} ORDER BY id {lock}
 
+-- name: claim_if_new
+INSERT IGNORE INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
+
 -- name: put
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
 ON DUPLICATE KEY UPDATE version = VALUES(version), line = VALUES(line), place = VALUES(place), data = VALUES(data)
