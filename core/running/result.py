@@ -7,7 +7,7 @@ value with datetimes stand their time zones, unless all are in UTC.
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from callboard.core.codec import decode, encode
 from callboard.core.defining.zoned import ZonedPacker, with_zones
@@ -20,6 +20,25 @@ RESULT_MAX_BYTES: Final = 64 << 10
 _VALUE: Final = 0
 _LOST: Final = 1
 _MARKER_MAX_BYTES: Final = 16 << 10  # a kind and a message within their own limits
+
+
+class Reference(NamedTuple):
+    """Stands for a large result; see `core/notes/large.py`."""
+
+    name: str
+    parts: int
+    digest: bytes
+
+
+def reference_in(data: bytes) -> Reference | None:
+    """Where the result is; None: these bytes are all of it. Raises CodecError."""
+    if data[1:2] != b"\x02":
+        return None
+    match _decode(data):
+        case [2, str(name), int(parts), bytes(digest), *_]:
+            return Reference(name, parts, digest)
+        case _:
+            raise CodecError("where a large result is can't be read: another program has written it")
 
 
 def encode_result(value: object, what: str = "what the job returned") -> bytes:
@@ -81,4 +100,4 @@ def is_lost(data: bytes) -> bool:
 
 
 def _decode(data: bytes) -> Any:
-    return decode(data, max_bytes=RESULT_MAX_BYTES, array_max=RESULT_MAX_BYTES)
+    return decode(data, max_bytes=len(data), array_max=len(data))  # an element takes a byte at least
