@@ -57,13 +57,13 @@ def each(mutants):
     return pytest.mark.parametrize("mutant", mutants, ids=lambda mutant: mutant.__name__)
 
 
-def expect_caught(mutant, patch):
+def expect_caught(mutant, patch, seeds=SEEDS):
     """With the bug in it, a promise breaks within so many seeds."""
     mutant(patch.setattr)
-    for seed in dict.fromkeys((CAUGHT_BY.get(mutant.__name__, SEEDS[0]), *SEEDS)):
+    for seed in dict.fromkeys((CAUGHT_BY.get(mutant.__name__, seeds[0]), *seeds)):
         try:
             simulate(seed, STEPS)
         except Violation as violation:
             print(str(violation).partition("\n")[0])  # noqa: T201 - `pytest -rP` shows the seed, for CAUGHT_BY
             return
-    pytest.fail(f"{mutant.__name__} survived {len(SEEDS)} seeds")
+    pytest.fail(f"{mutant.__name__} survived {len(seeds)} seeds")

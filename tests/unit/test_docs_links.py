@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 FOLDERS = ("docs", "benchmarks", "examples", "tests")
 PAGES = sorted(str(path.relative_to(ROOT)) for path in
                [*ROOT.glob("*.md"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*.md"))])
-MANUAL_PAGES_MAX = 18
+MANUAL_PAGES_MAX = 19
 CODE = re.compile(r"^```.*?^```|`[^`\n]*`", re.DOTALL | re.MULTILINE)
 FILE = re.compile(r"`((?:core|actors|backends|bootstrap|tests|docs|benchmarks)/[\w/.*-]+|test_\w+\.py)`")
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]*))?\)")

@@ -20,6 +20,7 @@ from callboard.core.storing.ids import FLOW_NAME, is_member
 from .flowchecks import FlowChecks
 from .gatechecks import GateChecks
 from .seen import Seen, seen, touched
+from .sleepers import SleeperChecks
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -74,6 +75,7 @@ class Checks:
         self._nodes: dict[SessionId, str] = {}
         self.flows = FlowChecks(store, self.rows, self.need)
         self.gates = GateChecks(store, self.rows, self.need)
+        self.sleepers = SleeperChecks(world, self.need)
 
     def fail(self, what: str) -> None:
         self.world.tell("CHECK", "VIOLATION", what)
@@ -410,6 +412,9 @@ def _finished(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
     if kind is OutcomeKind.HANDED_BACK:
         _cut_off(checks, old, job_id)
         return old.state in HELD and new.state in {S.READY, S.CANCELLED} and _kept(old, new)
+    if kind is OutcomeKind.ASLEEP:
+        pardoned = cancelled or _kept(old._replace(losses=0, doubts=0), new)
+        return old.state is S.RUNNING and new.state in {S.DELAYED, S.READY, S.CANCELLED} and pardoned
     final = old.once and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.LOST}
     attempt = (kind in CHARGES_ATTEMPT or (final and kind is OutcomeKind.SNOOZED)) and old.step is Step.HANDLE
     attempt = attempt and not (cancelled and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED})
@@ -457,6 +462,10 @@ def _cancelled(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
     return new.state is S.CANCELLED and _kept(old, new)
 
 
+def _woken(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+    return old is not None and (old.state, new.state) == (S.DELAYED, S.READY) and _kept(old, new)
+
+
 def _withdrawn(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
     return old is not None and (old.state, new.state) == (S.ASSIGNED, S.READY) and _kept(old, new)
 
@@ -473,5 +482,5 @@ RULES: dict[str, Any] = {
     "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
     "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
     "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written, "advance_flows": _advanced,
-    "advance_gates": _let_in,
+    "advance_gates": _let_in, "note": _woken,
 }

@@ -10,7 +10,7 @@ from callboard.core.records import ErrorRecord
 from callboard.core.running.runs import EndKind, RunEnd
 from callboard.core.storing.ids import is_member
 
-from . import flows, gated
+from . import flows, gated, sleepers
 from .world import Call, Sleep
 
 if TYPE_CHECKING:
@@ -33,6 +33,8 @@ QUICK = "quick"
 def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
     """The job's own code; `alive` says whether its child still is. Returns its end, unless it was killed."""
     rng = node.world.random
+    if job.name == sleepers.SLEEPER:
+        return (yield from sleepers.run(node, job, alive))
     short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,)}.get(job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
     while job.name == gated.SIEGE and not job.losses and not node.checks.gates.relieved and alive():

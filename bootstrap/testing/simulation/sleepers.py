@@ -1,0 +1,203 @@
+"""Jobs that sleep and wait for events, by the real `JobWaits`; those who send the events; and what is promised."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+
+from callboard.backends.executors.jobwaits import JobWaits
+from callboard.backends.executors.stepmemory import StepMemory
+from callboard.core.errors import Asleep, NotFound, QueueError
+from callboard.core.job import JobContext
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.notes import events
+from callboard.core.records import ErrorRecord, JobState, NewJob
+from callboard.core.running.runs import EndKind, RunEnd
+from callboard.queue import Queue
+from callboard.standins.drained import running_jobs_of
+
+from .world import Call, Signal, Sleep, Wait
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Callable, Generator, Mapping, Sequence
+
+    from callboard.backends.executors.jobwaits import Sleeping
+    from callboard.core.ports import JobStore
+    from callboard.core.records import TakenJob
+
+    from .home import Home
+    from .seen import Seen
+    from .world import Process, Server, World
+
+T = TypeVar("T")
+SLEEPER: Final = "sleeper"
+"""The name of such jobs."""
+MOST: Final = 12
+NAP_S: Final = 2.5
+TIMEOUTS_S: Final = {"first": None, "second": 2.0, "third": None}
+"""The events that each waits for, one after the other."""
+_NOBODY: Final = "nobody"
+
+
+def new_job(number: int, rng: random.Random) -> NewJob:
+    """Some have a key. None fails for want of attempts: a store that is away costs one."""
+    queue = rng.choice("aab")
+    gate = pack_about(About(queue, ("each:a",))) if rng.random() < 0.3 else None
+    return NewJob(f"s{number}", SLEEPER, queue, b"", max_attempts=1_000, gate=gate)
+
+
+class _Killed(Exception):
+    """The job's child is no more."""
+
+
+class _Far:
+    """The store, as code that may wait reaches it."""
+
+    def __init__(self, world: World, process: Process, server: Server, store: object,
+                 alive: Callable[[], bool] = lambda: True) -> None:
+        self._world, self._process, self._server, self._store, self._alive = world, process, server, store, alive
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        def ask(*args: Any, **more: Any) -> Any:
+            if self._world.chance(0.1):  # its thread is not the only one
+                self._world.wait(self._process, Sleep(self._world.random.uniform(0.02, 0.2)))
+            if not self._alive():
+                raise _Killed
+            act = partial(getattr(self._store, name), *args, **more)
+            return self._world.wait(self._process, Call(self._server, name, act))
+
+        return ask
+
+
+class _Steps:
+    """`StepsOfRun`, without patience: a store that is away ends the attempt."""
+
+    sleeping: Sleeping | None = None
+
+    def claim(self, name: str) -> None:
+        """Each name comes once."""
+
+    def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        raise NotImplementedError("sleepers run no other jobs")
+
+    def until_back(self, ask: Callable[[], T]) -> T:
+        return ask()
+
+
+class SleeperChecks:
+    """What jobs and senders were told."""
+
+    def __init__(self, world: World, need: Callable[..., None]) -> None:
+        self._world, self._need = world, need
+        self._answers: dict[tuple[str, str], object] = {}
+        self._first_s: dict[str, float] = {}
+        self._until_s: dict[tuple[str, str], float] = {}
+        self.late_requests = bool(world.network.doubled or world.network.late)
+
+    def answered(self, job_id: str, name: str, value: object, who: str) -> None:
+        """A job goes on with this value, or a sender has heard that it counts."""
+        self._world.tell(who, "has an answer", f"{job_id} {name} {value}")
+        first = self._answers.setdefault((job_id, name), value)
+        self._need(first == value, "{} of {} is {} for {}, and was {}", name, job_id, value, who, first)
+
+    def naps(self, job_id: str) -> None:
+        """A run comes to its sleep."""
+        self._first_s.setdefault(job_id, self._world.now)
+
+    def rested(self, job_id: str) -> None:
+        """It goes on behind it."""
+        slept_s = self._world.now - self._first_s[job_id]
+        self._need(slept_s >= NAP_S - 0.002, "{} has slept {:.3f} s of {}", job_id, slept_s, NAP_S)
+
+    def asleep(self, job_id: str, why: str, after_s: float) -> None:
+        """A run ends so. A late copy of a write may take back what the same run wrote after it."""
+        until_s = self._world.now + after_s
+        first_s = self._until_s.setdefault((job_id, why), until_s)
+        self._need(after_s > 1e6 or self.late_requests or until_s <= first_s + 1.0,
+                   "{}: {} until {:.3f}, and did until {:.3f}", job_id, why, until_s, first_s)
+
+
+def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Generator[Wait, Any, RunEnd | None]:
+    """The job's code, on a thread of the world's. Returns its end, unless it was killed."""
+    ended, ends = Signal(), list[RunEnd | None]()
+
+    def work() -> None:
+        store = cast("JobStore", _Far(node.world, node.children, node.store_server, node.store, alive))
+        with running_jobs_of(Queue(store, "memory://simulation")):
+            ends.append(_end_of(node, job))
+        ended.ring()
+
+    node.world.begin(node.children, work)
+    while not ends:
+        yield Wait(ended, 60.0)
+    return ends[0] if alive() else None
+
+
+def _end_of(node: Home, job: TakenJob) -> RunEnd | None:
+    world, checks, steps = node.world, node.checks.sleepers, _Steps()
+    context = JobContext(job.id, job.token, job.name, job.queue, job.attempt, job.losses, 0.0, 0.0, {}, lambda _: None)
+    waits = JobWaits(context, steps, StepMemory(job.id, job.token))
+    try:
+        for name, timeout_s in TIMEOUTS_S.items():
+            checks.answered(job.id, name, waits.receive(name, timeout_s, _NOBODY), node.name)
+        checks.naps(job.id)
+        waits.sleep("nap", NAP_S)
+        checks.rested(job.id)
+    except Asleep as asleep:
+        after_s = 0.0 if steps.sleeping is None else steps.sleeping.after_s
+        checks.asleep(job.id, str(asleep), after_s)
+        world.wait(node.children, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.5))))  # its `finally`
+        if world.chance(0.15):
+            return RunEnd(job.token, EndKind.RAISED, ErrorRecord("ValueError", "planned"), retry_after_s=1.2)
+        return RunEnd(job.token, EndKind.ASLEEP, snooze_s=after_s)
+    except QueueError as error:
+        return RunEnd(job.token, EndKind.RAISED, ErrorRecord(type(error).__name__, ""), retry_after_s=0.2)
+    except _Killed:
+        return None
+    return RunEnd(job.token, EndKind.COMPLETED)
+
+
+class Senders:
+    """For each event two, who disagree. They aim at the instants at which the job runs."""
+
+    def __init__(self, world: World, process: Process, server: Server, store: object, rows: Mapping[str, Seen],
+                 checks: SleeperChecks) -> None:
+        self._world, self._process, self._rows, self._checks = world, process, rows, checks
+        self._store = cast("JobStore", _Far(world, process, server, store))
+
+    def begin(self, job_id: str) -> None:
+        """The job was pushed."""
+        self._world.begin(self._process, partial(self._in_turn, job_id))
+
+    def _in_turn(self, job_id: str) -> None:
+        rng = self._world.random
+        for name in TIMEOUTS_S:
+            self._pause(rng.choice((0.0, 0.3, 2.0, 3.0)))
+            for _ in range(rng.choice((0, 400))):
+                if self._rows[job_id].state is JobState.RUNNING:
+                    break
+                self._pause(0.005)
+            self._pause(rng.uniform(0.0, 0.04))
+            self._world.begin(self._process, partial(self._send, job_id, name, "no"))
+            self._send(job_id, name, "yes")
+            if self._world.chance(0.1):
+                with suppress(QueueError):  # then it goes on
+                    self._store.cancel(job_id)
+
+    def _send(self, job_id: str, name: str, value: str) -> None:
+        """Until there is an answer; one that has failed may be retried."""
+        while True:
+            try:
+                if events.send(self._store, job_id, name, value):
+                    self._checks.answered(job_id, name, value, "user")
+            except QueueError as error:
+                if self._rows[job_id].state in {JobState.COMPLETED, JobState.CANCELLED}:
+                    return
+                self._pause(5.0 if isinstance(error, NotFound) else 0.2)
+            else:
+                return
+
+    def _pause(self, seconds: float) -> None:
+        self._world.wait(self._process, Sleep(seconds))

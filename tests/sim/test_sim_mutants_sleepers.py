@@ -1,0 +1,102 @@
+"""The rules of docs/internals/days.md: the simulation notices each that is left out."""
+
+from __future__ import annotations
+
+from simmutants import SEEDS, each, expect_caught
+
+from callboard.actors import waking as acting
+from callboard.backends.executors import jobwaits
+from callboard.backends.executors.jobwaits import JobWaits
+from callboard.core import lifecycle
+from callboard.core.leading import waking
+from callboard.core.lifecycle import Due, Event, Transition
+from callboard.core.notes import events
+from callboard.core.notes.runs import EVENT
+from callboard.core.notes.values import Change, Drop
+from callboard.core.records import JobState, Step
+from callboard.core.running import memory
+from callboard.testing.simulation.run import has_sleepers
+
+S = JobState
+
+
+def an_event_is_written_over_another(patch):
+    answer = events.answer
+    patch(events, "answer", lambda *what: answer(*what)._replace(expects=()))
+
+
+def the_deadline_leaves_no_trace(patch):
+    wait = JobWaits._await_event
+
+    def without(self, awaited, now_ms):
+        over = awaited.until_ms is not None and awaited.until_ms <= now_ms
+        return events.Answer(awaited.name, now_ms, None) if over else wait(self, awaited, now_ms)
+
+    patch(JobWaits, "_await_event", without)
+
+
+def who_has_said_that_it_waits_does_not_look_again(patch):
+    wait = JobWaits._await_event
+
+    def without(self, awaited, now_ms):
+        if awaited.until_ms is None:
+            self._fall_asleep(awaited, self._say(awaited))
+        return wait(self, awaited, now_ms)
+
+    patch(JobWaits, "_await_event", without)
+
+
+def a_call_does_not_stay_for_who_runs(patch):
+    on_its_way = waking.is_on_its_way
+    patch(waking, "is_on_its_way", lambda job, seen: seen.states.get(job) is not S.RUNNING and on_its_way(job, seen))
+
+
+def a_call_does_not_stay_for_who_has_just_fallen_asleep(patch):
+    patch(acting, "stays", lambda jobs, _refused, seen: any(seen.states.get(job) is S.RUNNING for job in jobs))
+
+
+def an_event_goes_when_it_was_used(patch):
+    receive = JobWaits.receive
+
+    def using(self, name, *rest):
+        value = receive(self, name, *rest)
+        jobwaits.store_of_jobs().note([Change([Drop(EVENT, events.event_id(self._run[0], name))])])
+        return value
+
+    patch(JobWaits, "receive", using)
+
+
+def instants_are_decided_at_each_run(patch):
+    known = JobWaits._known
+    patch(JobWaits, "_known", lambda self, entry: (known(self, entry), None)[entry.startswith(memory.EVENT)])
+
+
+def who_wakes_up_does_not_look_at_the_time(patch):
+    sleep = JobWaits.sleep
+    patch(JobWaits, "sleep", lambda self, name, after: self._known(memory.SLEEP + name) or sleep(self, name, after))
+
+
+def who_was_cancelled_is_woken(patch):
+    woken = {(S.CANCELLED, Step.HANDLE, Event.WAKE): Transition(S.READY, due=Due.NOW)}
+    patch(lifecycle, "_INDEX", lifecycle._INDEX | woken)
+    seen = acting._seen
+
+    def as_if_asleep(*what):
+        found = seen(*what)
+        states = {job: S.DELAYED if one is S.CANCELLED else one for job, one in found.states.items()}
+        return found._replace(states=states)
+
+    patch(acting, "_seen", as_if_asleep)
+
+
+MUTANTS = (
+    an_event_is_written_over_another, the_deadline_leaves_no_trace, who_has_said_that_it_waits_does_not_look_again,
+    a_call_does_not_stay_for_who_runs, a_call_does_not_stay_for_who_has_just_fallen_asleep,
+    an_event_goes_when_it_was_used, instants_are_decided_at_each_run, who_wakes_up_does_not_look_at_the_time,
+    who_was_cancelled_is_woken,
+)
+
+
+@each(MUTANTS)
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch, [seed for seed in range(5 * len(SEEDS)) if has_sleepers(seed)])
