@@ -10,7 +10,7 @@ from callboard.core.storing.ids import FLOW_NAME, MEMBER
 from callboard.core.workflows.additions import MORE, all_results, more_of
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import Stage, first_plan, plan_of, stages
-from callboard.core.workflows.inputs import Input, read_inputs
+from callboard.core.workflows.inputs import Source, value_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -91,8 +91,8 @@ def flow_result(store: JobStore, record: JobRecord) -> Any:
 
 def _result(store: JobStore, flow_id: str, plan: FlowPlan, name: str) -> Any:
     step, found = plan.step(name), all_results(plan, name, lambda one: store.step_results(f"{flow_id}{MEMBER}{one}"))
-    source = Input(f"{flow_id}{MEMBER}{name}", step is None or step.many, 0 if step is None else len(step.jobs))
-    return read_inputs({"result": source}, lambda _: found)["result"]
+    source = Source(f"{flow_id}{MEMBER}{name}", step is None or step.many, 0 if step is None else len(step.jobs))
+    return value_of(source, found)
 
 
 def is_flow(record: JobRecord) -> bool:

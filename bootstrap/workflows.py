@@ -7,13 +7,15 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.body import body_packer, carried
-from callboard.core.checks import did_you_mean, name_of, several
+from callboard.core.checks import did_you_mean, from_now, name_of, several
 from callboard.core.defining.definition import BoundJob
 from callboard.core.defining.options import parse_options
 from callboard.core.errors import InvalidArgument
 from callboard.core.job import Job
 from callboard.core.records import RESULT_TTL_S
+from callboard.core.running.steps import step_name
 from callboard.core.storing.ids import FLOW_NAME, LONE, MEMBER, id_in_step
+from callboard.core.workflows.eventjob import event_job
 from callboard.core.workflows.flowplan import JOBS_MAX, STEP_NAME_MAX, STEPS_MAX, At, StepPlan
 from callboard.core.workflows.flows import pack_body
 from callboard.core.workflows.inputs import StepResult
@@ -22,6 +24,7 @@ from callboard.queue import bound_job, template_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
+    from datetime import timedelta
 
     from callboard.core.defining.definition import JobDefinition
     from callboard.core.records import NewJob
@@ -275,6 +278,23 @@ def result(step: str = "") -> Any:
         step: its name; "": the step that was added before.
     """
     return StepResult(step)
+
+
+def event(name: str, timeout: float | timedelta | None = None, default: Any = None) -> BoundJob:
+    """A step that waits for what `queue.send(flow_id, name, value)` sends. That value is its result.
+
+    It is a job that runs for two moments: a node has to serve its queue.
+
+    Args:
+        name: of the event.
+        timeout: seconds or timedelta from when the step begins; None waits for as long as it takes.
+        default: its result once that time is over; plain data.
+
+    Raises:
+        InvalidArgument: Raised when the name or the timeout is none.
+    """
+    timeout_s = None if timeout is None else from_now(timeout, f"the timeout of event {name!r}")
+    return event_job().bind((step_name(name), timeout_s, default), {})
 
 
 def chain(*jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob]) -> Workflow:

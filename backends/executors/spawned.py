@@ -17,6 +17,7 @@ from callboard.backends.executors.surroundings import surroundings
 from callboard.backends.executors.thread_interrupt import watch_sleep
 from callboard.backends.executors.wire import FrameReader
 from callboard.core.registry import registry
+from callboard.core.workflows.eventjob import event_job
 
 
 def main() -> None:
@@ -32,6 +33,7 @@ def main() -> None:
     output.install()
     linux.mark(ident)  # what the import starts; run_child does it anew, as the import may rename this process
     import_app(app, path)
+    event_job()
     load_asyncio(registry)
     surroundings.watch_loaded()
     for fd in fds:

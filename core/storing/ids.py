@@ -26,11 +26,18 @@ LONE: Final = -1
 """The place of a step's job that has no place in its id: it is the only one."""
 FLOW_NAME: Final = "~workflow"
 """The name of the job that a workflow is. No name that a program gives begins so."""
+EVENT_NAME: Final = "callboard.event"
+"""The name of the job that a step is which waits for an event."""
 
 
 def flow_of(job_id: str) -> str:
     """The workflow that a job belongs to: its own id, or the part of a member's id."""
     return job_id.partition(MEMBER)[0]
+
+
+def within(flow_id: str, job_id: str) -> str:
+    """The id that a workflow, or a step or job of it, has in this workflow."""
+    return flow_id + job_id.removeprefix(flow_of(job_id))
 
 
 def is_member(job_id: str) -> bool:

@@ -1,43 +1,78 @@
-"""Arguments of a step that are what jobs before it returned: named at the push, read when it runs.
+"""Arguments of a step that are what jobs before it returned, or hold that: named at the push, read when it runs.
 
-They stand in a job's body (`core/body.py`) under `r`: `{argument: [the step's id, if it has many jobs, how many]}`.
+They stand in a job's body (`core/body.py`) under `r`, by argument:
+
+| | |
+|---|---|
+| `[the step's id, if it has many jobs, how many]` | a source: what that step returned |
+| the same, and a place | what one of its jobs returned |
+| `{"of": lists and dicts, packed as a result, "in": [[keys and indexes, source], ...]}` | these, with results in them |
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.errors import CodecError, InvalidArgument
+from callboard.core.errors import CodecError
 from callboard.core.running.result import decode_result
-from callboard.core.storing.ids import LONE, MEMBER
+from callboard.core.storing.ids import LONE, MEMBER, id_in_step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-INPUTS_MAX_BYTES: Final = 16 << 20
-"""Limit of what one step hands to one job, in bytes."""
+INPUTS: Final = "r"
+"""Their key in a body."""
+_JOBS_MAX: Final = 1 << 20
+Path = tuple[str | int, ...]
+"""The keys and indexes that lead to a place in lists and dicts."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """Stands in a job's arguments for what a step returns; see `callboard.result`."""
+    """Stands in a job's arguments for what a step returns; see `callboard.result`. place: of one of its jobs alone."""
 
     step: str = ""
+    place: int | None = None
 
 
-class Input(NamedTuple):
-    """Where an argument comes from.
+class Source(NamedTuple):
+    """Where a value comes from.
 
     Attributes:
         step_id: `FLOW~step`.
-        many: it is a list, of what each of the step's jobs returned.
+        many: the step has a list of jobs.
         jobs: how many they were at the push.
+        place: of the one whose result it is; None: it is a list, of what each of them returned.
     """
 
     step_id: str
     many: bool
     jobs: int
+    place: int | None = None
+
+
+class Input(NamedTuple):
+    """An argument.
+
+    Attributes:
+        sources: each with where its value goes.
+        of: the lists and dicts around them; empty: the only source's value is the argument.
+    """
+
+    sources: tuple[tuple[Path, Source], ...]
+    of: bytes = b""
+
+
+def pack_inputs(inputs: Mapping[str, Input]) -> dict[str, object]:
+    """As they stand in a body."""
+    return {name: {"of": one.of, "in": [[list(path), _pack(source)] for path, source in one.sources]} if one.of
+            else _pack(one.sources[0][1]) for name, one in inputs.items()}
+
+
+def _pack(source: Source) -> list[object]:
+    return list(source[:3] if source.place is None else source)
 
 
 def inputs_of(found: object) -> dict[str, Input]:
@@ -49,35 +84,77 @@ def inputs_of(found: object) -> dict[str, Input]:
 
 def _input(found: Any) -> Input:
     match found:
-        case [str(step_id), bool(many), int(jobs)] if MEMBER in step_id:
-            return Input(step_id, many, jobs)
+        case {"of": bytes(of), "in": list(sources)} if of:
+            return Input(tuple(map(_placed, sources)), of)
         case _:
-            raise CodecError("the job's body says where an argument comes from, and that can't be read")
+            return Input((((), _source(found)),))
 
 
-def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]]) -> dict[str, Any]:
+def _placed(found: Any) -> tuple[Path, Source]:
+    match found:
+        case [list(path), source] if path and all(isinstance(key, (str, int)) for key in path):
+            return tuple(path), _source(source)
+        case _:
+            raise _unreadable()
+
+
+def _source(found: Any) -> Source:
+    match found:
+        case [str(step_id), bool(many), int(jobs)] if MEMBER in step_id and jobs <= _JOBS_MAX:
+            return Source(step_id, many, jobs)
+        case [str(step_id), True, int(jobs), int(place)] if MEMBER in step_id and 0 <= place < jobs:
+            return Source(step_id, many=True, jobs=jobs, place=place)
+        case _:
+            raise _unreadable()
+
+
+def _unreadable() -> CodecError:
+    return CodecError("the job's body says where an argument comes from, and that can't be read")
+
+
+def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]],
+                result: Callable[[str], bytes | None] | None = None) -> dict[str, Any]:
     """The arguments. A job that did not complete, or returned nothing, gave None.
 
     Args:
         inputs: by argument.
         results: what a step's jobs returned, by their place.
+        result: what one job returned, by its id; unless given, it is looked for among those of its step.
 
     Raises:
-        InvalidArgument: Raised when they are more than 16 MiB.
         ResultLost: Raised when a result could not be kept: its job's event says why.
+        CodecError: Raised when a result, or where it goes, can't be read.
     """
-    return {name: _value(name, one, results(one.step_id)) for name, one in inputs.items()}
+    of_step = cache(results)
+
+    def value(source: Source) -> Any:
+        if source.place is not None and result is not None:
+            return _result(result(id_in_step(source.step_id, source.place)))
+        return value_of(source, of_step(source.step_id))
+
+    return {name: _filled(one, value) for name, one in inputs.items()}
 
 
-def _value(name: str, one: Input, found: Mapping[int, bytes]) -> Any:
-    size = sum(map(len, found.values()))
-    if size > INPUTS_MAX_BYTES:
-        raise InvalidArgument(f"{name} would be {size:,} bytes, what step {one.step_id.partition(MEMBER)[2]} returned: "
-                              f"more than {INPUTS_MAX_BYTES:,}; let its jobs write their data elsewhere, and return "
-                              "where")
-    if not one.many:
-        return _result(found.get(LONE))
-    jobs = max(one.jobs, max(found, default=-1) + 1)
+def _filled(one: Input, value: Callable[[Source], Any]) -> Any:
+    if not one.of:
+        return value(one.sources[0][1])
+    whole = decode_result(one.of)
+    for path, source in one.sources:
+        found, around = value(source), whole
+        try:
+            for key in path[:-1]:
+                around = around[key]
+            around[path[-1]] = found
+        except (LookupError, TypeError) as error:
+            raise _unreadable() from error
+    return whole
+
+
+def value_of(source: Source, found: Mapping[int, bytes]) -> Any:
+    """What a source gives, of what its step's jobs returned. Raises as `read_inputs`."""
+    if not source.many or source.place is not None:
+        return _result(found.get(LONE if source.place is None else source.place))
+    jobs = max(source.jobs, max(found, default=-1) + 1)
     return [_result(found.get(place)) for place in range(jobs)]
 
 

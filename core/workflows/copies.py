@@ -1,0 +1,53 @@
+"""The same workflow once more, under another id: for who pushes it at each tick."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import msgpack
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.storing.ids import is_member, within
+from callboard.core.workflows.inputs import INPUTS, inputs_of, pack_inputs
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from callboard.core.records import NewJob
+
+
+def with_id(jobs: Iterable[NewJob], flow_id: str) -> list[NewJob]:
+    """What `Workflow.jobs` gave, as if it had been given this id.
+
+    Raises:
+        CodecError: Raised when a job's body can't be read: it is sealed, say.
+    """
+    return [replace(job, id=within(flow_id, job.id), body=_body(job.body, flow_id) if is_member(job.id) else job.body)
+            for job in jobs]
+
+
+def _body(body: bytes, flow_id: str) -> bytes:
+    """With the results of this workflow's steps; all else stays byte for byte."""
+    span = _inputs_in(body)
+    if span is None:
+        return body
+    inputs = {name: one._replace(sources=tuple(
+        (path, source._replace(step_id=within(flow_id, source.step_id))) for path, source in one.sources))
+        for name, one in inputs_of(decode(body[span])).items()}
+    return body[: span.start] + encode(pack_inputs(inputs)) + body[span.stop :]
+
+
+def _inputs_in(body: bytes) -> slice | None:
+    reader = msgpack.Unpacker(max_buffer_size=max(1, len(body)))
+    reader.feed(body)
+    try:
+        for _ in range(reader.read_map_header()):
+            key, start = reader.unpack(), reader.tell()
+            reader.skip()
+            if key == INPUTS:
+                return slice(start, reader.tell())
+    except (ValueError, TypeError, msgpack.UnpackException) as error:
+        raise CodecError("the body of a workflow's job can't be read", cause=error) from error
+    return None
