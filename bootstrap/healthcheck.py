@@ -11,8 +11,9 @@ from callboard.core.checks import seconds
 from callboard.core.errors import InvalidArgument, QueueError
 from callboard.core.leading.shelves import unknown
 from callboard.core.notes.hours import excused_of, openings
-from callboard.core.watching.health import DEFAULT_THRESHOLDS, Alert, QueueStats, Thresholds, alerts, stats_of
+from callboard.core.watching.health import DEFAULT_THRESHOLDS, Alert, Thresholds, alerts, stats_of, without_sleepers
 from callboard.queue import Queue
+from callboard.reads.sleepers import count_sleepers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -75,7 +76,7 @@ class HealthChecker:
         found: list[tuple[str, Alert]] = []
         for name, queue in self._queues.items():
             try:
-                found += [(name, alert) for alert in (*alerts(_stats(queue), self._thresholds), *_unknown(queue))]
+                found += [(name, alert) for alert in (*_alerts(queue, self._thresholds), *_unknown(queue))]
             except QueueError as error:
                 _LOG.warning("queue %s can't be checked: %s", name, error)
         for name, alert in found:
@@ -101,13 +102,15 @@ class HealthChecker:
             stop.wait(self._interval_s)
 
 
-def _stats(queue: Queue) -> QueueStats:
-    """What waits for a queue's opening hours is no backlog."""
-    excused = excused_of(openings(queue.store, queue.only))
-    if not excused:
-        return queue.stats()
-    return stats_of(one._replace(ready=0, delayed=0) if one.queue in excused else one
-                    for one in queue.store.counts(queue.only))
+def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
+    """What waits for a queue's opening hours is no backlog; nor is what sleeps, which takes longer to count."""
+    store = queue.store
+    excused = excused_of(openings(store, queue.only))
+    counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one for one in store.counts(queue.only)]
+    found = alerts(stats_of(counts), thresholds)
+    if all(alert.kind != "backlog" for alert in found) or not (asleep := count_sleepers(store)):
+        return found
+    return alerts(stats_of(without_sleepers(counts, asleep, store.waiting())), thresholds)
 
 
 def _unknown(queue: Queue) -> list[Alert]:

@@ -34,8 +34,9 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
       callboard replay 01893... --app myapp.jobs --pdb
 
     The job has its id, arguments, headers and tags, and runs within the app's hooks, without a time limit. In the store
-    it stays as it is. Jobs that it pushes are listed, and not pushed. Steps that an earlier attempt did are not
-    repeated. All else that the job does is real: it sends its mails and writes its rows.
+    it stays as it is. Jobs that it pushes and events that it sends are listed, and left out. Steps that an earlier
+    attempt did are not repeated. Where it would sleep or wait, the replay ends, and says so. All else that the job does
+    is real: it sends its mails and writes its rows.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     import logging  # noqa: PLC0415 - only where it is used
 
@@ -56,19 +57,20 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
         definition = registry.get(row.name)
         _say_where(row)
         with as_on_a_node(definition, trace=trace, as_json=as_json):
-            result, error = _run(row, definition)
+            result, error, waits = _run(row, definition)
     if as_json:
         from callboard.backends.executors.runjob import describe  # noqa: PLC0415 - as above
 
         told = None if error is None else describe(error)
-        say_json({"id": row.id, "name": row.name, "completed": error is None, "result": result,
+        say_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
                   "error_kind": told and told.kind, "error": told and told.message,
-                  "pushed": [_pushed(job) for job in left.pushed], "steps": left.steps})
+                  "pushed": [_pushed(job) for job in left.pushed], "steps": left.steps, "waits": waits or None,
+                  "sent": [{"id": box, "name": name} for box, name in left.sent]})
     elif result is not None:
         click.echo(repr(result))
     if error is not None:
         return say_raised(error, debug=debug)
-    hint(f"{printable(row.name)}: completed")
+    hint(printable(f"{row.name}: {f'the replay ends here, where {waits}' if waits else 'completed'}"))
     return 0
 
 
@@ -110,11 +112,13 @@ def _say_where(row: JobRecord) -> None:
         hint("note: this job still waits for a node, and will run there too")
 
 
-def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None]:
-    """What the job returned, or raised."""
+def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
+    """What the job returned, or raised, or what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.runjob import Runs  # noqa: PLC0415 - as in replay
+    from callboard.core.running.errorgroups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.running.result import decode_result  # noqa: PLC0415 - as in replay
+    from callboard.core.running.runs import EndKind  # noqa: PLC0415 - as in replay
     from callboard.core.running.verdict import QueueDefaults  # noqa: PLC0415 - as in replay
     from callboard.testing.engine import execute, no_note  # noqa: PLC0415 - as in replay
 
@@ -124,11 +128,13 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
 
     limit_s = definition.options.timeout_s or QueueDefaults().timeout_s  # told to the job, and not kept
     ending, error = execute(Runs(no_note, progress), _taken(row), SystemClock().boot_s(), limit_s)
+    if ending.kind is EndKind.ASLEEP and error is not None:
+        return None, None, str(parts_of(error)[0])
     try:
-        return None if ending.result is None else decode_result(ending.result), error
+        return None if ending.result is None else decode_result(ending.result), error, ""
     except ResultLost as lost:  # it is no plain data: the job completes without one
         hint(f"note: {lost.message}")
-        return None, error
+        return None, error, ""
 
 
 def _taken(row: JobRecord) -> TakenJob:

@@ -10,13 +10,15 @@ from callboard.core.errors import QueueError
 from callboard.core.leading.shelves import shelved
 from callboard.core.limits.gates import BATCH
 from callboard.core.limits.gatewhy import InLine
+from callboard.core.notes.events import CHILD, For, awaited_at
 from callboard.core.notes.hours import openings
 from callboard.core.records import JobState, Shelves
-from callboard.core.storing.ids import flow_of
+from callboard.core.storing.ids import FLOW_NAME, flow_of
 from callboard.core.storing.lines import FOR_GATE
 from callboard.core.watching.why import Surroundings, why
 from callboard.core.workflows.flows import plan_of
 from callboard.reads.backlogs import backlogs_s
+from callboard.reads.sleepers import LOOKED_AT_MAX, sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
     from callboard.client import Client
@@ -34,10 +36,13 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     now_ms = store.store_now_ms()
     ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
     flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
+    plan = None if flow is None else plan_of(flow)
+    steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     around = Surroundings(now_ms, store.fence(), counts, client.living(), shelves,
                           ends_ms=None if ends_s is None else ends_s * 1000,
-                          plan=None if flow is None else plan_of(flow), line=_line_of(store, row),
-                          hours=openings(store, [row.queue]).get(row.queue))
+                          plan=plan, line=_line_of(store, row),
+                          hours=openings(store, [row.queue]).get(row.queue), asleep=sleeper_of(store, row),
+                          steps_asleep=tuple(steps_asleep), parent=_parent_of(store, row))
     reason = why(row, around)
     if reason.code == "no_leader" and around.sessions:
         with suppress(QueueError):  # the backend is away: the nodes tell of that
@@ -45,6 +50,14 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
                 return reason._replace(sentence=trouble)
         return why(row, replace(around, stepped_down=_last_step_down(client)))
     return reason
+
+
+def _parent_of(store: JobStore, row: JobRecord) -> str:
+    """The job that runs this workflow, while it waits for it."""
+    if not row.id.startswith(CHILD) or row.name != FLOW_NAME or row.state is not JobState.WAITING:
+        return ""
+    waiting = awaited_at(store, row.id, LOOKED_AT_MAX)  # its own jobs wait there, too, for its events
+    return next((job_id for job_id, awaited in waiting.items() if awaited.what is For.JOB), "")
 
 
 def _line_of(store: JobStore, row: JobRecord) -> InLine | None:

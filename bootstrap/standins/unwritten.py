@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.core.errors import NotFound, QueueError
-from callboard.core.records import PushReceipt
+from callboard.core.notes.values import ABSENT, Change, Expect, Noted
+from callboard.core.records import JobState, PushReceipt
 from callboard.core.running.steps import ADDED, OURS, steps_of
+from callboard.standins.heldnotes import HeldNotes, events_in, is_of_a_run
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
+    from callboard.core.notes.values import Ask, Found, Put
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord, NewJob, ScheduleRow, SessionView, Token
+    from callboard.core.records import Epoch, JobRecord, NewJob, ScheduleRow, SessionView, Token
 
 READS: Final = frozenset({
     "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_in_line",
-    "flow", "flows", "holders", "in_line", "in_order", "job", "job_states", "jobs", "key_limits", "lines", "listen",
-    "minutes", "notes", "opens", "records", "rings_surely", "schedules", "sealing", "shelves", "step_results",
+    "flow", "flows", "holders", "in_line", "in_order", "job", "jobs", "key_limits", "lines", "listen",
+    "minutes", "opens", "records", "rings_surely", "schedules", "sealing", "shelves", "step_results",
     "store_now_ms", "waiting", "workflows",
 })
 """What goes through to the store as it is."""
@@ -32,11 +35,13 @@ class Left:
         tell: called with a line for a person, as it happens.
         pushed: jobs, in the order of their pushes, without those whose id the store knew.
         steps: names of the steps that were done here.
+        sent: events, each as the id that it was for and its name.
     """
 
     tell: Callable[[str], None]
     pushed: list[NewJob] = field(default_factory=list["NewJob"])
     steps: list[str] = field(default_factory=list[str])
+    sent: list[tuple[str, str]] = field(default_factory=list[tuple[str, str]])
 
 
 class _Unwritten:
@@ -46,6 +51,7 @@ class _Unwritten:
         self._inner = inner
         self._left = left
         self._steps: dict[tuple[str, int], bytes] = {}
+        self._notes = HeldNotes(inner)
 
     def __getattr__(self, name: str) -> Any:
         if name == "push_in_turn":  # a store need not have it, and `push` does
@@ -53,11 +59,7 @@ class _Unwritten:
         found = getattr(self._inner, name)
         if name in READS:
             return found
-
-        def refuse(*_args: object, **_kwargs: object) -> None:
-            raise QueueError(f"this is a replay, which changes nothing in the store: `{name}` is refused")
-
-        return refuse
+        return lambda *_args, **_kwargs: _refuse(name)
 
     # Pushes
 
@@ -101,6 +103,35 @@ class _Unwritten:
     def await_end(self, job_id: str) -> JobRecord | None:
         self._refuse_pushed([job_id])
         return self._inner.await_end(job_id)
+
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """What was pushed here waits for ever: so it takes events, and who runs it goes to sleep."""
+        pushed = {job.id for job in self._left.pushed}.intersection(job_ids)
+        return {**self._inner.job_states(job_ids), **dict.fromkeys(pushed, JobState.WAITING)}
+
+    # Sleeps, events and large results
+
+    def notes(self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0,
+              lengths_of: str = "") -> Found:
+        return self._notes.over(asks, self._inner.notes(asks, epoch, news_max=news_max, lengths_of=lengths_of))
+
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        del epoch, durable
+        if not all(map(is_of_a_run, changes)):
+            _refuse("note")
+        now_ms = self._inner.store_now_ms()
+        return Noted(tuple(self._hold(change, now_ms) for change in changes), 1, now_ms)
+
+    def _hold(self, change: Change, now_ms: int) -> bool:
+        if not self._notes.hold(change, now_ms):
+            return False
+        for box, answer in events_in(change):
+            if answer.result is None:
+                self._left.tell(f"not written: that the event {answer.name!r} of {box} has not come in time")
+            else:
+                self._left.sent.append((box, answer.name))
+                self._left.tell(f"not sent: the event {answer.name!r} to {box}")
+        return True
 
     # Steps
 
@@ -146,6 +177,18 @@ class _Joining(_Unwritten):
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
         del connection
         return self.push(jobs)
+
+    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+        del connection, rings
+        return self.note([Change(puts, [Expect(puts[0].kind, puts[0].id, ABSENT)])]).done[0]
+
+    def state_within(self, job_id: str, connection: object) -> JobState | None:
+        del connection  # nothing was pushed within it
+        return self.job_states([job_id]).get(job_id)
+
+
+def _refuse(name: str) -> NoReturn:
+    raise QueueError(f"this is a replay, which changes nothing in the store: `{name}` is refused")
 
 
 def unwritten(store: JobStore, left: Left) -> JobStore:

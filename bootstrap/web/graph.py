@@ -32,6 +32,7 @@ _WORDS: Final = 21
 _SWEEPS: Final = 8
 _MOVES: Final = 24
 _AIR: Final = 9
+_SIGNS: Final = {"asks": "?", "asleep": "z"}
 
 
 class Step(NamedTuple):
@@ -43,6 +44,7 @@ class Step(NamedTuple):
         text: a few words below its name.
         href: where it leads.
         fraction: how far it is while it runs, 0.0 to 1.0.
+        mark: asks: it waits for an event; asleep: for its time, or a job that it runs; else empty.
     """
 
     after: tuple[str, ...]
@@ -50,6 +52,7 @@ class Step(NamedTuple):
     text: str
     href: str
     fraction: float = 0.0
+    mark: str = ""
 
 
 class Place(NamedTuple):
@@ -174,7 +177,10 @@ def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
     if step.state == "running" and step.fraction:
         width = number((BOX - 2) * min(1.0, step.fraction))
         done = f'<rect class="part" x="{number(x + 1)}" y="{number(y + 1)}" width="{width}" height="{HIGH - 2}"/>'
-    return (f'<a href="{escape(step.href)}" class="step {step.state}">'
+    if step.mark:
+        done += (f'<circle class="mark" cx="{number(x + BOX - 2)}" cy="{number(y + 2)}" r="8"/><text class="sign" '
+                 f'x="{number(x + BOX - 2)}" y="{number(y + 6)}" text-anchor="middle">{_SIGNS[step.mark]}</text>')
+    return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
             f'<title>{escape(name)}: {escape(step.text)}</title>'
             f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
             f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(_cut(name, _NAME))}</text>'

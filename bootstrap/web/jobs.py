@@ -10,12 +10,14 @@ from callboard.core.leading.shelves import shelved
 from callboard.core.records import JobState
 from callboard.core.storing.lines import FOR_GATE
 from callboard.core.text.printable import span
+from callboard.core.watching.asleep import is_asleep
 from callboard.core.watching.causes import error_of
 from callboard.flowviews import is_flow
 from callboard.jobviews import STATES, view_of
 from callboard.web.export import KINDS
 from callboard.web.found import LOOKED_AT_MAX, SHOWN_MAX, Query, find
 from callboard.web.orders import ORDERS, Ask
+from callboard.web.waits import until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -154,6 +156,9 @@ def _said(look: Look, job: JobRecord) -> tuple[str, str]:
     """What a line says of a job, and when."""
     now_ms, day = look.now.now_ms, look.times.day
     error = error_of(job).kind
+    if is_asleep(job):
+        slept = span(max(0, now_ms - job.history[-1].ended_ms))
+        return "sleeps, or awaits an event or a job", slept if job.state is JobState.WAITING else until(look, job)
     if job.state is JobState.WAITING:
         gated = job.line.startswith(FOR_GATE)
         what = "its steps" if is_flow(job) else "room, or its turn" if gated else "other steps"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import suppress
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -14,27 +13,35 @@ from callboard.core.lifecycle import Event
 from callboard.core.records import JobState
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.text.printable import span
+from callboard.core.watching.asleep import is_asleep, wakes_ms
 from callboard.core.watching.causes import error_of, own_lines
 from callboard.core.watching.forecast import ends_ms
+from callboard.core.watching.history import told_entry
 from callboard.flowviews import is_flow
 from callboard.jobviews import view_of
+from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of
-from callboard.web import strips
-from callboard.web.jobtexts import value_text
+from callboard.reads.sleepers import sleeper_of
+from callboard.web import strips, waits
+from callboard.web.jobtexts import CALL_MAX, value_text
 from callboard.web.orders import ORDERS, Ask
+from callboard.web.veil import HIDDEN
 
 if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord, RunRecord
+    from callboard.core.watching.history import Entry
     from callboard.web.look import Look
 
 ARGUMENTS_MAX: Final = 20_000
 EVENTS_MAX: Final = 200
+ENTRIES_MAX: Final = 200
+"""Of its history, the last ones."""
 TICKS: Final = 4
+_DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
 """Where the next thing stands that is known to come, in percent of what is right of now."""
-_REMEDY: Final = re.compile(r"; `callboard [^`]*`[^;]*")
 _DONE: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED})
 _ENDS: Final = {
     Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed for good", "bad"),
@@ -44,6 +51,7 @@ _ENDS: Final = {
     Event.QUARANTINE: ("its node was lost for the last time", "lost"), Event.CANCEL: ("cancelled", "ran"),
     Event.HAND_BACK: ("given back before it began", "ran"), Event.WITHDRAW: ("taken back before it began", "ran"),
     Event.SHELVE: ("not known there", "ran"), Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
+    Event.SLEEP: ("ran until it had to sleep or wait", "ran"),
 }
 
 
@@ -64,6 +72,16 @@ class Output(NamedTuple):
     when: str
     line: str
     own: bool
+
+
+class Deed(NamedTuple):
+    """A line of its history; `href` leads to what it runs."""
+
+    when: str
+    what: str
+    name: str
+    said: str
+    href: str
 
 
 class Scale(NamedTuple):
@@ -88,13 +106,18 @@ def page(look: Look) -> dict[str, Any]:
     scale = Scale(record.pushed_ms, record.finished_ms if record.finished_ms is not None else look.now.now_ms)
     step_ms = (scale.end_ms - scale.start_ms) / TICKS
     error = error_of(record)
+    form = "%d %b, %H:%M" if scale.end_ms - scale.start_ms > _DAY_MS else "%H:%M:%S"
+    history = look.reads.get(("history", job_id), lambda: read_history(look.client.store, found))
+    earlier = len(history.entries) - ENTRIES_MAX
     return {
         "title": record.name, "job": look.line(record, limit=ARGUMENTS_MAX),
         "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
         "sentence": _sentence(look, record), "acts": _acts(look, record), "over": over,
-        "ticks": [look.times.at(scale.start_ms + step_ms * at, "%H:%M:%S") for at in range(TICKS)],
-        "pinned": look.times.at(scale.end_ms, "%H:%M:%S"), "runs": _runs(look, record, scale), "error": error,
+        "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(TICKS)],
+        "pinned": look.times.at(scale.end_ms, form), "runs": _runs(look, record, scale), "error": error,
         "frames": own_lines(error.traceback), "facts": _facts(look, record),
+        "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
+        "left_out": [*([f"{earlier:,} earlier lines are left out"] if earlier > 0 else []), *history.left_out],
         "output": [one for one in look.reads.get(("events", job_id), lambda: _output(look, job_id))
                    if look.person.sees or not one.own],
     }
@@ -109,15 +132,23 @@ def _sentence(look: Look, record: JobRecord) -> str:
             record.state, f"It failed for good {ago}{f' with {error}' if error else ''}.")
     reason = look.reads.get(("why", record.id, look.person.sees),
                             lambda: reason_of(look.client, record, look.now.history))
-    said = _REMEDY.sub("", reason.sentence)
-    said = said.removeprefix("it does not wait: ")
+    said = waits.without_commands(reason.sentence).removeprefix("it does not wait: ")
     return f"{said[:1].upper()}{said[1:]}."
 
 
 def _acts(look: Look, record: JobRecord) -> list[Ask]:
     names = ("retry", "forget") if record.state is JobState.FAILED else () if record.state in _DONE else ("cancel",)
     fields = {"id": record.id, "job": record.id}
-    return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
+    asleep = look.reads.get(("asleep", record.id), lambda: sleeper_of(look.client.store, record))
+    return [*waits.answers(look, asleep), *(ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role))]
+
+
+def _deed(look: Look, record: JobRecord, entry: Entry) -> Deed:
+    said = told_entry(entry, record, "" if entry.until_ms is None else look.times.day(entry.until_ms, look.now.now_ms))
+    if entry.has_value:
+        said += f": {value_text(entry.value, CALL_MAX) if look.person.sees else HIDDEN}"
+    when = "" if entry.at_ms is None else look.times.at(entry.at_ms, "%d %b, %H:%M:%S")
+    return Deed(when, entry.what, entry.name, said, look.to.flow(entry.child) if entry.child else "")
 
 
 def _runs(look: Look, record: JobRecord, scale: Scale) -> list[Run]:
@@ -164,11 +195,15 @@ def _last(look: Look, record: JobRecord, number: int, before_ms: int, scale: Sca
 
 
 def _to_come(look: Look, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
-    waits = strips.lane([strips.Stretch(scale.at(before_ms), 100, "waits")])
-    if record.state is not JobState.DELAYED or shelved(record.line) or record.due_ms <= scale.end_ms:
-        return Run(f"{number}", "waits", "", waits, "", strips.lane([]))
+    past = strips.lane([strips.Stretch(scale.at(before_ms), 100, "waits")])
     guess = strips.lane([strips.Stretch(0, AHEAD, "waits"), strips.Stretch(AHEAD, AHEAD, "due")])
-    return Run(f"{number}", f"due at {look.times.at(record.due_ms, '%H:%M:%S')}", "", waits, "", guess)
+    if is_asleep(record):
+        if wakes_ms(record) is None:
+            return Run(f"{number}", "when it is woken", "", past, "", strips.lane([strips.Stretch(0, 100, "waits")]))
+        return Run(f"{number}", f"by {waits.until(look, record)}", "", past, "", guess)
+    if record.state is not JobState.DELAYED or shelved(record.line) or record.due_ms <= scale.end_ms:
+        return Run(f"{number}", "waits", "", past, "", strips.lane([]))
+    return Run(f"{number}", f"due at {look.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
 
 
 def _facts(look: Look, record: JobRecord) -> list[tuple[str, str]]:

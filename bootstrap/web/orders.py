@@ -9,7 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.errors import InvalidArgument, NotFound
+from callboard.control.sending import send_event
+from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.messages import (
     CancelJob,
     DrainNode,
@@ -21,6 +22,7 @@ from callboard.core.messages import (
     SetLimits,
     SetPaused,
 )
+from callboard.reads.sleepers import sleeper_of
 from callboard.web.access import Role
 from callboard.web.many import cancel, forget, retry, retry_steps, retry_these
 
@@ -32,6 +34,9 @@ if TYPE_CHECKING:
     from callboard.web.look import Links, Look
 
     Fields = Mapping[str, str]
+
+ANSWERS: Final = {"yes": True, "no": False}
+"""The buttons for an event, and the values that they send."""
 
 
 class Ask(NamedTuple):
@@ -214,6 +219,35 @@ def _to_flow(to: Links, fields: Fields) -> str:
     return to.flow(field(fields, "flow"))
 
 
+# Events
+
+
+def _answer(fields: Fields) -> Ask:
+    name, word = field(fields, "event"), field(fields, "answer")
+    if word not in ANSWERS:
+        raise InvalidArgument(f"an answer is {' or '.join(ANSWERS)}, not {word[:60]!r}")
+    sent = {"job": field(fields, "job"), "event": name, "answer": word, "flow": fields.get("flow", "")}
+    return Ask("send", f"{name}: {word}", f"Answer {name} with {word}? The first answer holds.", sent,
+               tone="main" if ANSWERS[word] else "")
+
+
+def _send(look: Look, fields: Fields) -> None:
+    """Only what the job waits for now: a page may be days old."""
+    job_id, name, store = field(fields, "job"), field(fields, "event"), look.client.store
+    job = store.job(job_id)
+    if job is None:
+        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+    one = sleeper_of(store, job)
+    asks = one is not None and one.asks(store.store_now_ms()) == name
+    if not asks or not send_event(look.client.queue, job_id, name, ANSWERS[fields["answer"]], look.person.name):
+        raise QueueError(f"nothing was sent: job {job_id} does not wait for the event {name[:200]!r} now. It had its "
+                         "answer already, its time is over, or it was cancelled; its page says which")
+
+
+def _to_asker(to: Links, fields: Fields) -> str:
+    return _to_flow(to, fields) if fields.get("flow") else to.job(field(fields, "job"))
+
+
 # Jobs: one, those that are ticked, or all that match
 
 
@@ -262,6 +296,7 @@ ORDERS: Final[dict[str, Order]] = {
     "retry-cause": Order(Role.OPERATE, _retry_cause, _retry_others, _to("failures")),
     "retry-step": Order(Role.OPERATE, _retry_step, retry_steps, _to_flow),
     "cancel-flow": Order(Role.OPERATE, _cancel_flow, _gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+    "send": Order(Role.OPERATE, _answer, _send, _to_asker),
     "retry": Order(Role.OPERATE, _of_jobs("retry", "Retry", "Retry {}?", "main"), retry, _to_jobs),
     "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits never starts, what runs is "
                                                                "stopped.", "fail", typed=True), cancel, _to_jobs),

@@ -7,12 +7,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.errors import InvalidArgument, NotFound
 from callboard.core.records import JobState
 from callboard.core.text.printable import span
+from callboard.core.watching.asleep import is_asleep
 from callboard.core.watching.causes import error_of
+from callboard.core.watching.sleepers import told_asleep
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import Stage, plan_of, stages
 from callboard.flowviews import is_flow
 from callboard.jobviews import view_of
-from callboard.web import graph
+from callboard.reads.sleepers import sleepers_in, step_name_of
+from callboard.web import graph, waits
 from callboard.web.jobtexts import value_text
 from callboard.web.orders import ORDERS, Ask
 
@@ -21,6 +24,7 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
+    from callboard.core.watching.sleepers import Sleeper
     from callboard.core.workflows.flowplan import FlowPlan, StepPlan
     from callboard.web.jobtexts import Line
     from callboard.web.look import Look
@@ -46,6 +50,7 @@ class Details(NamedTuple):
         held: steps that can't begin as things are, and one that each waits for.
         shown: steps in the list.
         told: of each of them, the job that says most; without those that were pruned.
+        asleep: jobs that sleep or wait.
     """
 
     root: JobRecord
@@ -54,6 +59,14 @@ class Details(NamedTuple):
     held: Mapping[str, str]
     shown: Sequence[StepPlan]
     told: Mapping[str, JobRecord]
+    asleep: Sequence[Sleeper]
+
+
+class Question(NamedTuple):
+    """An event that is awaited."""
+
+    sentence: str
+    acts: Sequence[Ask]
 
 
 class Row(NamedTuple):
@@ -80,7 +93,7 @@ def page(look: Look) -> dict[str, Any]:
     drawn = _drawn(look, found)
     return {
         "title": name_of(look, found.root), "flow": flow_id, "step": "", "sentence": _sentence(look, found),
-        "under": _under(look, found), "acts": _acts(look, found),
+        "under": _under(look, found), "acts": _acts(look, found), "questions": _questions(look, found),
         "rows": [_row(look, found, step) for step in found.shown], "more": len(found.plan.steps) - len(found.shown),
         "graph": graph.graph(drawn, look.times.at(look.now.now_ms)) if graph.fits(drawn) else "",
     }
@@ -103,7 +116,7 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
     ids = {step.name: step.job_id(flow_id, _telling(step)) for step in shown if step.jobs}
     records = {record.id: record for record in store.records(list(ids.values()))} if ids else {}
     told = {name: records[job_id] for name, job_id in ids.items() if job_id in records}
-    return Details(root, plan, found, _held(plan, found), shown, told)
+    return Details(root, plan, found, _held(plan, found), shown, told, sleepers_in(store, flow_id, plan.steps))
 
 
 def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
@@ -114,6 +127,21 @@ def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
         if by is not None and found[step.name] in (Stage.BLOCKED, Stage.WAITS) and not step.always:
             held[step.name] = by
     return held
+
+
+def _asking(look: Look, found: Details) -> dict[str, Sleeper]:
+    """By the event's name, the first job that waits for it: they all get the same answer."""
+    asking: dict[str, Sleeper] = {}
+    for one in found.asleep:
+        if name := one.asks(look.now.now_ms):
+            asking.setdefault(name, one)
+    return asking
+
+
+def _sleeper(look: Look, found: Details, step: StepPlan) -> Sleeper | None:
+    """Of a step; one that waits for an event, if there is one."""
+    return min((one for one in found.asleep if step_name_of(one.job.id) == step.name),
+               key=lambda one: not one.asks(look.now.now_ms), default=None)
 
 
 def _telling(step: StepPlan) -> int:
@@ -142,6 +170,8 @@ def _sentence(look: Look, found: Details) -> str:
     if failed:
         waits = f", and {_listed(held)} wait{'s' * (len(held) == 1)} for {'it' if len(failed) == 1 else 'them'}"
         return f"{name}: {_listed(failed)} failed{waits if held else ''}."
+    if events := list(_asking(look, found)):
+        return f"{name} waits for the event{'s' * (len(events) != 1)} {_listed(events)}."
     if going:
         return f"{name}: {_listed(going)} {'is' if len(going) == 1 else 'are'} under way."
     return f"{name}: the next step begins within a second."
@@ -167,16 +197,27 @@ def _acts(look: Look, found: Details) -> list[Ask]:
     return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
 
 
+def _questions(look: Look, found: Details) -> list[Question]:
+    return [Question(f"{waits.without_commands(told_asleep(one, look.now.now_ms, _who(one))[1])}.",
+                     waits.answers(look, one, found.root.id)) for one in _asking(look, found).values()]
+
+
+def _who(one: Sleeper) -> str:
+    return f"Step {step_name_of(one.job.id)}"
+
+
 def _row(look: Look, found: Details, step: StepPlan) -> Row:
     record = found.told.get(step.name)
     several = sum(one.count(At.FAILED) > 0 for one in found.plan.steps) > 1
     retries = several and step.count(At.FAILED) and look.may(ORDERS["retry-step"].role)
     fields = {"flow": found.root.id, "step": step.name, "steps": "1"}
+    asleep = None if step.count(At.FAILED) else _sleeper(look, found, step)
+    said = waits.brief(look, asleep) if asleep else "" if record is None else _said(look, step, record)
     return Row(
         step.name, _href(look, found, step), _state(found, step),
         _listed(step.after) if step.after else "",
         f"{step.count(At.DONE):,} of {len(step.jobs):,}" if step.many else "",
-        "" if step.many or record is None else _took(look, record), "" if record is None else _said(look, step, record),
+        "" if step.many or record is None else _took(look, record), said,
         (ORDERS["retry-step"].ask(fields),) if retries else ())
 
 
@@ -203,6 +244,8 @@ def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
     if record.state is JobState.COMPLETED:
         result = None if step.many else view_of(shown).result
         return "" if result is None else f"returned {value_text(result, SAID_MAX)}"
+    if is_asleep(record):
+        return "sleeps, or awaits an event or a job"
     return record.state.name.lower() if step.count(At.OPEN, At.STOPS, At.AGAIN, At.NEVER) else ""
 
 
@@ -212,7 +255,13 @@ def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
 def _drawn(look: Look, found: Details) -> dict[str, graph.Step]:
     after = graph.direct({step.name: step.after for step in found.plan.steps})
     return {step.name: graph.Step(after[step.name], _state(found, step), _words(look, found, step),
-                                  _href(look, found, step), _fraction(found, step)) for step in found.plan.steps}
+                                  _href(look, found, step), _fraction(found, step), _mark(look, found, step))
+            for step in found.plan.steps}
+
+
+def _mark(look: Look, found: Details, step: StepPlan) -> str:
+    one = _sleeper(look, found, step)
+    return "" if one is None else "asks" if one.asks(look.now.now_ms) else "asleep"
 
 
 def _words(look: Look, found: Details, step: StepPlan) -> str:
@@ -226,9 +275,9 @@ def _words(look: Look, found: Details, step: StepPlan) -> str:
     if step.many:
         bad = step.count(At.FAILED, At.NEVER)
         return f"{bad:,} of {len(step.jobs):,} failed" if bad else f"{step.count(At.DONE):,} of {len(step.jobs):,} done"
-    record = found.told.get(step.name)
-    if record is None:
-        return str(stage.value)
+    record, asleep = found.told.get(step.name), _sleeper(look, found, step)
+    if record is None or asleep is not None:
+        return str(stage.value) if asleep is None else waits.brief(look, asleep)
     if record.state is JobState.FAILED:
         return error_of(record).kind
     part = _fraction(found, step)

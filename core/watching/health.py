@@ -98,6 +98,20 @@ def unserved(counts: Iterable[QueueCounts], served: Collection[str], waiting: It
     return {queue: jobs for queue, jobs in found.items() if jobs > 0}
 
 
+def without_sleepers(counts: Iterable[QueueCounts], asleep: int, waiting: Iterable[WaitingCount]) -> list[QueueCounts]:
+    """Less the jobs that sleep, and the steps of workflows, which may wait for those.
+
+    No store counts sleepers by queue: so many of the delayed jobs are taken for them. What is ready always counts.
+    """
+    others = {one.queue: one.others for one in waiting}
+    found: list[QueueCounts] = []
+    for one in counts:
+        delayed = max(0, one.delayed - others.get(one.queue, 0))
+        found.append(one._replace(delayed=max(0, delayed - asleep)))
+        asleep = max(0, asleep - delayed)
+    return found
+
+
 def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:
     """The API's numbers from the store's counts, of one queue or several together; cancelled jobs are in none."""
     pending = processing = failed = completed = 0

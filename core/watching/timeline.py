@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.leading.shelves import shelved
 from callboard.core.records import JobState
+from callboard.core.watching.asleep import is_asleep, wakes_ms
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -48,6 +49,9 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     if job.finished_ms is not None:
         error = None if _told(job.history, job.token) else job.error
         yield Moment(job.finished_ms, job.state.name.lower(), job.node or "", job.token, error)
+    elif is_asleep(job):
+        if (at_ms := wakes_ms(job)) is not None:
+            yield Moment(at_ms, "due", text="it wakes up then at the latest")
     elif job.state is JobState.DELAYED and not shelved(job.line):
         yield Moment(job.due_ms, "due", text="to come, unless that instant has passed")
 

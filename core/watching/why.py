@@ -17,6 +17,7 @@ from callboard.core.limits.gatewhy import told_in_line
 from callboard.core.limits.lines import resting_queue
 from callboard.core.records import JobState, Shelf, Shelves
 from callboard.core.text.printable import span
+from callboard.core.watching.sleepers import told_asleep, told_steps_asleep
 from callboard.core.workflows.flowwhy import told_waiting
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from callboard.core.limits.gatewhy import InLine
     from callboard.core.notes.hours import Opening
     from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
+    from callboard.core.watching.sleepers import Sleeper
     from callboard.core.workflows.flowplan import FlowPlan
 
 SOON_MS: Final = 2_000
@@ -49,6 +51,9 @@ class Surroundings:
         line: where the job waits to be let in, if it does.
         ends_ms: how long it takes until what is ready in the queue now has ended, at its pace; None: nobody knows.
         hours: of the queue, if it has opening hours.
+        asleep: the job itself, where it sleeps or waits for an event or a job.
+        steps_asleep: of a workflow, its jobs that do.
+        parent: the id of the job that runs this workflow, and waits for it.
     """
 
     now_ms: int
@@ -61,6 +66,9 @@ class Surroundings:
     plan: FlowPlan | None = None
     line: InLine | None = None
     hours: Opening | None = None
+    asleep: Sleeper | None = None
+    steps_asleep: tuple[Sleeper, ...] = ()
+    parent: str = ""
 
 
 class Reason(NamedTuple):
@@ -77,7 +85,10 @@ class Reason(NamedTuple):
 
 def why(job: JobRecord, around: Surroundings) -> Reason:
     """What the job waits for, or that it does not wait."""
-    reason = _BY_STATE[job.state](job, around)
+    reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
+    besides = told_steps_asleep(around.steps_asleep, around.now_ms)
+    besides += f". Job {around.parent} runs this workflow, and waits for its end" if around.parent else ""
+    reason = reason._replace(sentence=reason.sentence + besides)
     closed = _outside_hours(job, around) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
     if closed is not None and reason.code != closed.code:
         reason = reason._replace(sentence=f"{reason.sentence}. Besides, {closed.sentence}")
@@ -90,10 +101,10 @@ def why(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _cut_off(job: JobRecord) -> int:
-    """How many of the runs that are kept a stop has ended, since an operator last let the job begin anew."""
+    """How many of the runs that are kept a stop has ended, since the job last slept or was let begin anew."""
     count = 0
     for run in job.history:
-        if run.end == Event.OPERATOR_RETRY.value:
+        if run.end in {Event.OPERATOR_RETRY.value, Event.SLEEP.value}:
             count = 0
         elif run.end == Event.HAND_BACK.value and run.error is not None:
             with suppress(CodecError):
@@ -127,6 +138,11 @@ def _delayed(job: JobRecord, around: Surroundings) -> Reason:
     return _no_leader(job, around) or Reason(
         "due", f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
                "it, or the leader is stuck; see `callboard status`")
+
+
+def _asleep(one: Sleeper, around: Surroundings) -> Reason:
+    reason = Reason(*told_asleep(one, around.now_ms))
+    return (_no_leader(one.job, around) if one.answered or one.is_due(around.now_ms) else None) or reason
 
 
 def _waiting(job: JobRecord, around: Surroundings) -> Reason:

@@ -12,7 +12,7 @@ REFUSED = {
     "set_queue", "set_schedule_paused",
     # a node's
     "advance_flows", "advance_gates", "assign", "beat", "begin_term", "close_session", "end_session", "finish",
-    "fire_ticks", "flow_news", "gates", "hear", "look", "mark_started", "note", "note_minute", "open_session",
+    "fire_ticks", "flow_news", "gates", "hear", "look", "mark_started", "note_minute", "open_session",
     "promote_due", "prune", "report", "report_progress", "survey", "take",
 }
 

@@ -1,0 +1,42 @@
+"""Steps, sleeps, runs and events in `callboard job`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.cli.output import instant, moment, say
+from callboard.core.text.printable import json_text, printable
+from callboard.core.watching.history import told_entry
+from callboard.jobviews import shown_value
+
+if TYPE_CHECKING:
+    from callboard.core.records import JobRecord
+    from callboard.core.watching.history import Entry, History
+
+_VALUE_MAX: Final = 200
+"""Characters on a line; --json has all of it."""
+
+
+def say_history(history: History, job: JobRecord) -> None:
+    """A line for each; nothing of a job that has none."""
+    if history.entries or history.left_out:
+        say()
+    for entry in history.entries:
+        when = "at an unknown time" if entry.at_ms is None else moment(entry.at_ms)
+        value = json_text(shown_value(entry.value)) if entry.has_value else ""
+        more = entry.child or (value if len(value) <= _VALUE_MAX else f"{value[:_VALUE_MAX]}…")
+        told = told_entry(entry, job, instant(entry.until_ms)) + (f": {more}" if more else "")
+        say(printable(f"{when:<24}  {entry.what:<5}  {entry.name}  {told}"))
+    for sentence in history.left_out:
+        say(printable(f"note: {sentence}"))
+
+
+def to_dict(history: History) -> dict[str, Any]:
+    """The same for JSON."""
+    return {"history": [_entry_dict(entry) for entry in history.entries], "left_out": list(history.left_out)}
+
+
+def _entry_dict(entry: Entry) -> dict[str, Any]:
+    return {"at_ms": entry.at_ms, "at": None if entry.at_ms is None else moment(entry.at_ms), "what": entry.what,
+            "name": entry.name, "state": entry.state, "until_ms": entry.until_ms, "run_id": entry.child or None,
+            "value": shown_value(entry.value)}

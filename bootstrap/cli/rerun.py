@@ -1,0 +1,32 @@
+"""`callboard rerun`: a step of a workflow once more."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any
+
+import click
+
+from callboard.cli.options import EXIT_CODES, client_of, json_option, store_options
+from callboard.cli.output import say_done
+from callboard.config.sources import Config
+from callboard.core.text.printable import printable
+
+
+@click.command("rerun", epilog=EXIT_CODES)
+@click.argument("flow")
+@click.argument("step")
+@store_options
+@json_option
+def rerun(flow: str, step: str, *, as_json: bool, **flags: Any) -> None:
+    """Do a step of a workflow once more, and all that follows from it.
+
+    \b
+      callboard rerun nightly-7 load
+
+    They run as if they never had. To go on after a failure, with what was done, there is `callboard failed retry`.
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    client_of(Config(flags)).queue.rerun(flow, step)
+    say_done(printable(f"step {step} of {flow} is to be done again, and what follows from it; "
+                       f"`callboard job {shlex.quote(flow)}` shows how far they are"),
+             {"id": flow, "step": step}, as_json=as_json)

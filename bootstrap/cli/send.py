@@ -1,0 +1,61 @@
+"""`callboard send`: an event for a job or workflow."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from typing import Any, NoReturn
+
+import click
+
+from callboard.cli.options import EXIT_CODES, client_of, json_option, store_options
+from callboard.cli.output import say_done
+from callboard.config.sources import Config
+from callboard.core.errors import InvalidArgument
+from callboard.core.text.printable import printable
+
+ANSWERED = 4
+"""The exit code where the job had its answer already."""
+
+
+@click.command("send", epilog=f"{EXIT_CODES} {ANSWERED}: it had its answer already.")
+@click.argument("job_id", metavar="ID")
+@click.argument("name")
+@click.argument("value", required=False, default="true")
+@store_options
+@json_option
+def send(job_id: str, name: str, value: str, *, as_json: bool, **flags: Any) -> int:
+    """Send an event to a job or workflow that waits for it, now or later.
+
+    \b
+      callboard send order:17 approved
+      callboard send order:17 approved false
+      callboard send order:17 payment '{"amount": 5}'
+      callboard send -- order:17 balance -5
+
+    VALUE is JSON, and true unless given. The first answer under a name holds, and a deadline is one, too. Where there
+    is no such job, or it has ended, the command fails.
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    from callboard.control.sending import send_event  # noqa: PLC0415 - as in options.client_of
+
+    given = _value(value)
+    sent = send_event(client_of(Config(flags)).queue, job_id, name, given)
+    told = f"sent the event {name} to {job_id}" if sent else (
+        f"not sent: {job_id} had its answer to {name} already, an earlier one or the end of its timeout; "
+        f"`callboard job {shlex.quote(job_id)}` shows it")
+    say_done(printable(told), {"id": job_id, "name": name, "sent": sent}, as_json=as_json)
+    return 0 if sent else ANSWERED
+
+
+def _value(text: str) -> Any:
+    """Raises InvalidArgument."""
+    try:
+        return json.loads(text, parse_constant=_no_number)
+    except (ValueError, RecursionError) as error:
+        why = error if isinstance(error, ValueError) else "it is nested too deeply"
+        raise InvalidArgument(f"the value {text[:60]!r} is no JSON: {why}. Write true, false, a number, or a text with "
+                              "quotes of its own, as in '\"yes\"'", cause=error) from error
+
+
+def _no_number(word: str) -> NoReturn:
+    raise ValueError(f"{word} is no number")

@@ -1,0 +1,43 @@
+"""A job's steps, sleeps, runs and events, as the store tells them: for commands and pages."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import CodecError
+from callboard.core.notes.events import answer_in
+from callboard.core.notes.runs import EVENT
+from callboard.core.notes.values import InLine
+from callboard.core.running.memory import deeds, read_pages, whole
+from callboard.core.storing.ids import flow_of
+from callboard.core.watching.history import History, history_of
+
+if TYPE_CHECKING:
+    from callboard.core.notes.events import Answer
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+    from callboard.core.running.memory import Did
+
+EVENTS_MAX: Final = 500
+"""Of one job or workflow: each may have 64 KiB."""
+
+
+def read_history(store: JobStore, job: JobRecord) -> History:
+    """What is sealed or damaged is left out, and said. Raises StoreUnavailable."""
+    left_out: list[str] = []
+    did: list[Did] | None = None
+    try:
+        did = deeds(whole(read_pages(lambda page: store.remembered(job.id, page))))
+    except CodecError as error:
+        left_out.append(f"its steps, sleeps and runs can't be read: {error.message}")
+    (notes,) = store.notes([InLine(EVENT, flow_of(job.id), EVENTS_MAX + 1)]).notes
+    answers: list[Answer] = []
+    for note in notes[:EVENTS_MAX]:
+        try:
+            answers.append(answer_in(note))
+        except CodecError as error:
+            left_out.append(f"an event can't be read: {error.message}")
+    if len(notes) > EVENTS_MAX:
+        left_out.append(f"of its events the first {EVENTS_MAX} are shown")
+    found = history_of(job, did, answers)
+    return History(found.entries, tuple(dict.fromkeys([*left_out, *found.left_out])))

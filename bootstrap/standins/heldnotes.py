@@ -1,0 +1,67 @@
+"""The notes of a replayed job: held in this process, and read as if the store had them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.notes.events import answer_in
+from callboard.core.notes.runs import EVENT, OF_A_JOB, WAKES
+from callboard.core.notes.values import ABSENT, Drop, Note, Put, These
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.notes.events import Answer
+    from callboard.core.notes.store import NoteStore
+    from callboard.core.notes.values import Ask, Change, Found
+
+
+def is_of_a_run(change: Change) -> bool:
+    """Whether it only says what a job waits for, sends an event, or keeps a result: no order, and no push."""
+    if change.moves or change.tells or change.jobs or change.hears:
+        return False
+    return bool(change.writes) and all(one.kind in (*OF_A_JOB, WAKES) for one in change.writes)
+
+
+def events_in(change: Change) -> list[tuple[str, Answer]]:
+    """The events that it writes, each with its box."""
+    return [(one.line, answer_in(Note(one.id, ABSENT, one.line, one.place, one.data))) for one in change.writes
+            if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)]
+
+
+class HeldNotes:
+    """Over those of a store, which is only read."""
+
+    def __init__(self, store: NoteStore) -> None:
+        """None so far."""
+        self._store = store
+        self._held: dict[tuple[str, str], Note | None] = {}  # None: dropped
+
+    def hold(self, change: Change, now_ms: int) -> bool:
+        """Carry it out here, if the notes are as it expects. A replay has no run, so that is no condition."""
+        asks = [These(one.kind, [one.id]) for one in change.expects]
+        found = self.over(asks, self._store.notes(asks)).notes if asks else ()
+        if any(one.version != (there[0].version if there else ABSENT)
+               for one, there in zip(change.expects, found, strict=True)):
+            return False
+        for write in change.writes:
+            if isinstance(write, Drop):
+                self._held[write.kind, write.id] = None
+            elif isinstance(write, Put) and isinstance(write.data, bytes):
+                place = write.place + now_ms * write.from_now
+                self._held[write.kind, write.id] = Note(write.id, ABSENT + 1, write.line, place, write.data)
+        return True
+
+    def over(self, asks: Sequence[Ask], found: Found) -> Found:
+        """What the store found, with what is held here."""
+        return found._replace(notes=tuple(self._with_held(ask, notes, found.now_ms)
+                                          for ask, notes in zip(asks, found.notes, strict=True)))
+
+    def _with_held(self, ask: Ask, stored: tuple[Note, ...], now_ms: int) -> tuple[Note, ...]:
+        notes = [note for note in stored if (ask.kind, note.id) not in self._held]
+        held = [note for (kind, _), note in tuple(self._held.items()) if kind == ask.kind and note is not None]
+        if isinstance(ask, These):
+            return (*notes, *(note for note in held if note.id in ask.ids))
+        last = now_ms if ask.last is None else ask.last
+        notes += [note for note in held if note.line == ask.line and ask.first <= note.place <= last]
+        return tuple(sorted(notes, key=lambda note: (note.place, note.id))[: ask.limit])

@@ -1,0 +1,222 @@
+"""What people see of jobs that sleep and wait, and what their buttons do: reasons, histories, pages; each store."""
+
+from __future__ import annotations
+
+import html
+import re
+import shlex
+import uuid
+from typing import TYPE_CHECKING
+
+import pytest
+from dayskit import DAY_S, Days
+from webkit import EVIL, Board
+
+import callboard
+from callboard.core.notes.events import event_id
+from callboard.core.notes.runs import AWAITS, EVENT, put_steps
+from callboard.core.notes.values import Change, Put
+from callboard.core.records import JobState
+from callboard.core.watching.asleep import due_ms_of
+from callboard.core.watching.timeline import timeline
+from callboard.healthcheck import HealthChecker
+from callboard.reads.histories import read_history
+from callboard.reads.reasons import reason_of
+from callboard.web.access import Role
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+HOUR_S = 3_600
+
+
+@callboard.job(name="shown.ask")
+def ask(event: str = "approved", timeout: float | None = None):
+    return callboard.current_job().receive(event, timeout=timeout, default="nobody")
+
+
+@callboard.job(name="shown.fulfil")
+def fulfil():
+    job = callboard.current_job()
+    job.step("charge", int)
+    job.receive("approved")
+    job.receive("paid", timeout=DAY_S)
+    job.sleep("until the review", 30 * DAY_S)
+    return job.run("review", ask.bind("stars"))
+
+
+class Shown(Days):
+    """With a board for one who may give orders. The nodes are made up, so none is asked."""
+
+    def __init__(self, rig: Rig) -> None:
+        super().__init__(rig)
+        rig.node("leader", boot_id="boot-1", capacity=0)
+        self.board = self.board_for("operate")
+
+    def board_for(self, role: str, **how) -> Board:
+        board = Board(f"memory://{uuid.uuid4().hex}", role, **how)
+        board.client._queue = self.queue
+        return board
+
+    def why(self, job_id: str):
+        return reason_of(self.board.client, self.rig.record(job_id))
+
+    def page(self, path: str, **query) -> str:
+        self.board.site._reads.renew()
+        return self.board.page(path, **query)
+
+    def history(self, job_id: str):
+        return read_history(self.rig.store, self.rig.record(job_id))
+
+
+@pytest.fixture
+def days(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Shown:
+    monkeypatch.setattr(callboard.Client, "_ask_each", lambda *_: {})
+    monkeypatch.setattr(callboard.Client, "_is_leaderless", lambda *_: False)
+    monkeypatch.setattr(callboard.Client, "_live", lambda self: (tuple(self.store.sessions()), None))
+    monkeypatch.setattr(callboard.Client, "events", lambda *_, **__: iter(()))
+    return Shown(rig)
+
+
+def heading(page: str) -> str:
+    return html.unescape(re.search("<h1>(.*?)</h1>", page)[1])
+
+
+def buttons(page: str) -> list[str]:
+    return [html.unescape(label) for label in re.findall(r'value="send">.*?<button[^>]*>(.*?)</button>', page)]
+
+
+@pytest.mark.parametrize("options", [{}, {"limit": "shop"}, {"tenant": "acme"}], ids=["plain", "key", "tenant"])
+def test_why_says_what_is_awaited_since_when_and_until_when(days: Shown, options):
+    days.queue.push(ask.bind(timeout=14 * DAY_S), id="order:17", **options)
+    days.work()
+    days.work(3 * HOUR_S)
+    assert days.rig.state("order:17") is (JobState.WAITING if options else JobState.DELAYED)
+    assert days.why("order:17") == ("event", (
+        "it has waited for the event approved for 3 h; if none comes within 14 days, it goes on without; "
+        "`callboard send order:17 approved` sends it"))
+    assert timeline(days.rig.record("order:17"))[-1].what == "due"
+    days.queue.send("order:17", "approved")
+    assert days.why("order:17").code in {"waking", "no_leader"}
+    assert buttons(days.page("job", id="order:17")) == []
+    days.work()
+    assert days.why("order:17").code == "completed"
+
+
+@pytest.mark.parametrize("options", [{}, {"limit": "shop"}], ids=["plain", "key"])
+def test_a_wait_without_a_deadline_is_due_at_no_time(days: Shown, options):
+    job_id = days.queue.push(ask.bind(), **options)
+    days.work()
+    record = days.rig.record(job_id)
+    assert ", without a deadline; " in days.why(job_id).sentence
+    assert (due_ms_of(record), timeline(record)[-1].what) == (None, "sleep")
+    assert "when it is woken" in days.page("job", id=job_id)
+    assert "sleeps, or awaits" in days.page("jobs", q=f"state:{record.state.name.lower()}")
+    days.rig.store.cancel(job_id)
+    assert (days.why(job_id).code, due_ms_of(days.rig.record(job_id))) == ("cancelled", None)
+    assert buttons(days.page("job", id=job_id)) == []
+
+
+def test_the_command_is_quoted_for_a_shell_and_names_for_a_page(days: Shown):
+    name = f"-it's `paid`; {EVIL}"
+    days.queue.push(ask.bind(name), id="a", expires=5 * DAY_S)
+    days.work()
+    told = days.why("a").sentence
+    assert "but it expires in 5 days" in told
+    assert shlex.split(re.search("`(callboard send.*)` sends it", told)[1]) == ["callboard", "send", "--", "a", name]
+    page = days.page("job", id="a")
+    assert "<script>alert" not in page
+    assert heading(page).endswith("without a deadline, but it expires in 5 days.")
+    assert buttons(page) == [f"{name}: yes", f"{name}: no"]
+
+
+def test_a_life_of_weeks_is_told_by_time_and_a_typo_shows(days: Shown):
+    job_id = days.queue.push(fulfil.bind())
+    days.work()
+    for name in ("aproved", "approved"):
+        days.rig.clock.advance(HOUR_S)
+        days.queue.send(job_id, name, {"by": "ada"})
+    days.work(HOUR_S)
+    days.work(DAY_S)
+    days.work(3 * DAY_S)
+    assert days.why(job_id) == ("asleep", "it has slept for 3 days ('until the review'), and wakes up in 27 days")
+    days.work(27 * DAY_S)
+    entries = days.history(job_id).entries
+    assert sorted((one.what, one.name, one.state) for one in entries[:2]) == [
+        ("event", "approved", "awaited"), ("step", "charge", "done")]
+    assert [(one.name, one.state, one.value) for one in entries[2:5]] == [
+        ("aproved", "unawaited", {"by": "ada"}), ("approved", "came", {"by": "ada"}), ("paid", "awaited", None)]
+    assert {(one.name, one.state) for one in entries[5:]} == {
+        ("paid", "missed"), ("until the review", "begun"), ("review", "begun")}
+    child = entries[-1].child
+    assert days.why(job_id).code == "run"
+    assert f"`callboard why {child}`" in days.why(job_id).sentence
+    assert f"`callboard send {child} stars` sends it. Job {job_id} runs this workflow" in days.why(child).sentence
+    page = days.page("job", id=job_id)
+    for said in ("came, and is not awaited so far: {&#34;by&#34;: &#34;ada&#34;}", "none came in time",
+                 "ran until it had to sleep or wait", f'href="/workflow?id={child}"'):
+        assert said in page
+    hidden = days.board_for("read", seeing=Role.OPERATE).page("job", id=job_id)
+    assert ("ada&" in hidden, "came: hidden" in hidden) == (False, True)
+
+
+def test_the_buttons_answer_once_and_only_for_who_may(days: Shown):
+    job_id = days.queue.push(ask.bind())
+    days.work()
+    fields = {"job": job_id, "event": "approved", "answer": "no"}
+    reader = days.board_for("read")
+    assert buttons(reader.page("job", id=job_id)) == []
+    assert reader.give("send", sure="yes", **fields).status_code == 403
+    assert days.board.give("send", {"sec-fetch-site": "cross-site"}, sure="yes", **fields).status_code == 403
+    assert "Answer approved with no?" in days.board.give("send", **fields).text
+    for wrong, status in (({"answer": "maybe"}, 400), ({"event": "other"}, 409), ({"job": "nobody"}, 404)):
+        assert days.board.give("send", sure="yes", **fields | wrong).status_code == status
+    assert [one.state for one in days.history(job_id).entries] == ["awaited"]
+    assert days.board.give("send", sure="yes", **fields).headers["location"] == f"/job?id={job_id}"
+    again = days.board.give("send", sure="yes", **fields | {"answer": "yes"})
+    assert (again.status_code, "Nothing was sent" in again.text) == (409, True)
+    days.work()
+    assert days.result(job_id) is False
+
+
+def test_a_workflow_says_which_step_waits_and_has_the_buttons(days: Shown):
+    flow = callboard.Workflow("article").add("chief", ask.bind()).add("all", [ask.bind() for _ in range(3)])
+    flow_id = days.queue.push(flow.add("last", ask.bind("printed"), after=["chief", "all"]), id="f")
+    days.work()
+    assert (". Step chief has waited for the event approved for " in days.why(flow_id).sentence)
+    assert "`callboard send f approved` sends it" in days.why("f~all~2").sentence
+    page = days.page("workflow", id=flow_id)
+    assert heading(page) == "article waits for the event approved."
+    assert buttons(page) == ["approved: yes", "approved: no"]
+    assert (page.count('class="step running asks"'), "callboard send" in page) == (2, False)
+    assert buttons(days.board_for("read").page("workflow", id=flow_id)) == []
+    sent = days.board.give("send", sure="yes", job="f~chief", event="approved", answer="yes", flow=flow_id)
+    assert sent.headers["location"] == "/workflow?id=f"
+    days.work()
+    assert buttons(days.page("workflow", id=flow_id)) == ["printed: yes", "printed: no"]
+    assert [(one.name, one.state, one.value) for one in days.history(flow_id).entries] == [("approved", "shared", True)]
+
+
+def test_damaged_notes_are_said(days: Shown):
+    job_id = days.queue.push(ask.bind())
+    days.work()
+    puts = [put_steps(job_id, b"\xc1"), Put(EVENT, event_id(job_id, "x"), b"\x01", job_id),
+            Put(AWAITS, job_id, b"\xc1", job_id)]
+    assert days.rig.store.note([Change(puts, owner=job_id)]).done == (True,)
+    assert days.why(job_id).sentence == "it sleeps until it is woken; the store does not say what it waits for"
+    assert [sentence.partition(":")[0] for sentence in days.history(job_id).left_out] == [
+        "its steps, sleeps and runs can't be read", "an event can't be read"]
+    assert "An event can&#39;t be read" in days.page("job", id=job_id)
+
+
+def test_sleepers_are_no_backlog_and_nothing_is_behind(days: Shown):
+    checker = HealthChecker(days.queue, on_alert=lambda *_: None, thresholds=callboard.Thresholds(pending=1))
+    days.queue.push_many([ask.bind() for _ in range(3)])
+    days.queue.push(callboard.chain(ask.bind(), ask.bind("then")))
+    assert [alert.kind for _, alert in checker.check_now()] == ["backlog"]
+    days.work()
+    days.work(DAY_S)
+    assert checker.check_now() == []
+    assert "behind" not in heading(days.page(""))
+    days.queue.push_many([ask.bind() for _ in range(2)])
+    assert [(alert.kind, alert.count) for _, alert in checker.check_now()] == [("backlog", 2)]
