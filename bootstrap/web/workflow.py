@@ -214,7 +214,7 @@ def _row(look: Look, found: Details, step: StepPlan) -> Row:
     asleep = None if step.count(At.FAILED) else _sleeper(look, found, step)
     said = waits.brief(look, asleep) if asleep else "" if record is None else _said(look, step, record)
     return Row(
-        step.name, _href(look, found, step), _state(found, step),
+        step.name, _href(look, found, step), "delayed" if asleep else _state(found, step),
         _listed(step.after) if step.after else "",
         f"{step.count(At.DONE):,} of {len(step.jobs):,}" if step.many else "",
         "" if step.many or record is None else _took(look, record), said,
