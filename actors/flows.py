@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.gates import Gating
 from callboard.actors.waking import call_parents, wake
+from callboard.core.notes.anew import fit_for_anew
 from callboard.core.records import FlowEnd
 from callboard.core.storing.news import GATE
 from callboard.core.workflows.flows import AGAIN_S, all_to_look_at, moves_of
@@ -15,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
     from callboard.actors.base import Parts
-    from callboard.core.ports import FlowStore
+    from callboard.core.ports import FlowStore, JobStore
     from callboard.core.records import Epoch, FlowNews, JobState
 
 FLOWS_TOPIC: Final = "flows"
@@ -73,7 +75,10 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
 def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowNews) -> Advanced:
     if not found.flows:
         return Advanced(0, frozenset(), goes_on=found.more)
-    moves = moves_of(found, _states(store, all_to_look_at(found)), limit, min(_LEAST, limit))
+    decide = partial(moves_of, found, _states(store, all_to_look_at(found)), limit, min(_LEAST, limit))
+    moves = decide()
+    if asked := [job_id for move in moves for job_id in move.asks]:
+        moves = decide(fit_for_anew(cast("JobStore", store), asked))
     receipt = store.advance_flows(epoch, moves)
     unfinished = frozenset(move.flow for move in moves if move.look_s == AGAIN_S)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
@@ -115,7 +120,7 @@ class Flows:
         done = advance(self._parts.store, epoch, limit, again, self._gating)
         self._again = done.again
         for flow, end in done.ended:
-            if end is not FlowEnd.REOPEN:
+            if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
         next_s = min(one for one in (self._gating.next_s, done.next_s, LOOK_S) if one is not None)

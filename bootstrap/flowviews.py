@@ -6,9 +6,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import CodecError, NotFound
+from callboard.core.notes.flowresults import results_of
+from callboard.core.records import JobState
 from callboard.core.storing.ids import FLOW_NAME, MEMBER
-from callboard.core.workflows.additions import MORE, all_results, more_of
-from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.additions import more_of
+from callboard.core.workflows.flowplan import MORE, At
 from callboard.core.workflows.flows import Stage, first_plan, plan_of, stages
 from callboard.core.workflows.inputs import Source, value_of
 
@@ -90,9 +92,25 @@ def flow_result(store: JobStore, record: JobRecord) -> Any:
 
 
 def _result(store: JobStore, flow_id: str, plan: FlowPlan, name: str) -> Any:
-    step, found = plan.step(name), all_results(plan, name, lambda one: store.step_results(f"{flow_id}{MEMBER}{one}"))
-    source = Source(f"{flow_id}{MEMBER}{name}", step is None or step.many, 0 if step is None else len(step.jobs))
-    return value_of(source, found)
+    step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"
+    source = Source(step_id, step is None or step.many, 0 if step is None else len(step.jobs))
+    return value_of(source, results_of(store, step_id))
+
+
+def cause_of(store: JobStore, record: JobRecord) -> JobRecord | None:
+    """The first job that did not complete of a workflow that has failed, where that is still known.
+
+    The leader does not copy what it said into the workflow's own error: that is not sealed.
+    """
+    row = store.flow(record.id) if is_flow(record) and record.state is JobState.FAILED else None
+    if row is None:
+        return None
+    plan = plan_of(row)
+    found = stages(plan)
+    ids = (step.job_id(record.id, place) for step in plan.steps if found[step.name] is Stage.FAILED
+           for at in (At.FAILED, At.NEVER) for place in step.places(at))
+    first = next(ids, None)
+    return None if first is None else store.job(first)
 
 
 def is_flow(record: JobRecord) -> bool:

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import threading
 from dataclasses import replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from callboard.core.body import read_body
 from callboard.core.errors import (
     CodecError,
     Conflict,
@@ -78,10 +80,12 @@ class RunningWorkflow:
         self._lock = threading.Lock()
         self._before: dict[str, Counter[bytes]] = {}  # marks of earlier attempts that this one has not come to yet
         self._alone: set[str] = set()
+        self._added = Workflow()
         self._unsure = False  # the store was away while something was added
         self._unheard: list[StepPlan] = []  # added here; the leader may not have heard of them
 
-    def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob], **options: Any) -> None:
+    def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow],
+            **options: Any) -> None:
         """Add jobs that begin now. What waits for the step of this job waits for them, too.
 
         A list can be added to a step that has one, as long as nothing that waits for that can have begun. Its results
@@ -89,7 +93,8 @@ class RunningWorkflow:
 
         Args:
             name: of the step.
-            jobs: as for `Workflow.add`; what a list has of `result()` is among the jobs added here.
+            jobs: as for `Workflow.add`. They may take the results of, or wait for, what this run has added before:
+                then they begin once that is done, and the step of this job, which may add more.
             options: as for `Workflow.add`.
 
         Raises:
@@ -97,15 +102,31 @@ class RunningWorkflow:
             PermanentError: Raised when a name comes twice in this run, and not with lists.
             StaleToken: Raised when the job runs elsewhere by now.
         """
-        flow = Workflow().add(name, jobs, **options)
-        _, *new = flow.jobs(self.id, self._context.queue, {})
-        new = [replace(job, delay_s=0.0, waits=True, result_ttl_s=job.result_ttl_s or RESULT_TTL_S) for job in new]
-        steps = flow.plan(waits=True)
         with self._lock:
-            if isinstance(jobs, Workflow) or not steps[0].many:
-                self._add_alone(name, steps, new)
-            else:
+            flow = self._added.following(name).add(name, jobs, **options)
+            _, *new = flow.jobs(self.id, self._context.queue, self._of_all)
+            new = [replace(job, delay_s=0.0, waits=True, result_ttl_s=job.result_ttl_s or RESULT_TTL_S) for job in new]
+            steps = flow.plan(waits=True)
+            own = {step.name for step in steps}
+            steps = [step if own.issuperset(step.after) else replace(step, after=(*step.after, self._by))
+                     for step in steps]
+            if own == {name} and steps[0].many:
                 self._add_list(name, steps[0], new)
+            elif steps:
+                self._add_alone(name, steps, new)
+            self._added = flow
+
+    @cached_property
+    def _body(self) -> bytes:
+        """Of the workflow's own job; empty where that is gone."""
+        job = self._notes.until_back(lambda: self._store.job(self.id))
+        return b"" if job is None else job.body
+
+    @cached_property
+    def _of_all(self) -> dict[str, Any]:
+        """What the push of the workflow said for all its jobs, and holds for these."""
+        options = read_body(self._body).options if self._body else {}
+        return {name: options[name] for name in ("tenant", "limit") if name in options}
 
     def _add_alone(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
         """One job or workflow: by its name alone it is the same at a later attempt."""
@@ -115,10 +136,11 @@ class RunningWorkflow:
         if self._notes.added(name) is None:
             plan = self._plan()
             check_room(plan, len(steps), len(jobs))
-            is_new = all(plan.step(step.name) is None for step in steps) and self._push(steps, jobs)
+            is_new = all(plan.step(one) is None for one in (name, *(step.name for step in steps)))
+            is_new = is_new and self._push(steps, jobs)
             if not is_new and len(self._known(jobs)) < len(jobs):
                 raise InvalidArgument(f"the workflow has a step {name!r} already: give this one another name; to a "
-                                      "step with a list of jobs a running job can add() a list")
+                                      "step with a list of jobs a running job can add() a list of single jobs")
             self._notes.note_added(name, _ALONE)
         self._alone.add(name)
 
@@ -186,8 +208,7 @@ class RunningWorkflow:
 
     def _first_plan(self) -> FlowPlan:
         """The workflow as it was pushed."""
-        job = self._store.job(self.id)
         try:
-            return FlowPlan() if job is None else first_plan(job.body)
+            return first_plan(self._body)
         except CodecError:
             return FlowPlan()

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.errors import Conflict
 from callboard.core.lifecycle import Event
-from callboard.core.notes.runs import WAKES
+from callboard.core.notes.runs import AWAITS, PROGRESS, STEP, WAKES
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
 from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
@@ -32,7 +32,8 @@ LOOKS_MAX: Final = 10
 """Workflows that one read names because they are to be looked at."""
 CALLS_MAX: Final = 200
 _RECORDS_MAX: Final = 1_000
-_ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN}
+_ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN,
+                FlowEnd.RESUME: Event.RESUME}
 
 
 class FlowStore(NoteStore, Protocol):
@@ -137,6 +138,7 @@ def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
 def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
     moves = [
         *(Move(job_id, Event.BEGIN, delay_s) for job_id, delay_s in move.begin),
+        *(Move(job_id, Event.RERUN) for job_id in move.anew),
         *(Move(job_id, Event.OPERATOR_RETRY) for job_id in move.retry),
         *(Move(job_id, Event.CANCEL, stops=move.stop) for job_id in move.cancel),
         *([] if move.end is None else [Move(move.flow, _ENDS[move.end], error=move.error)]),
@@ -153,4 +155,6 @@ def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop |
         put_plan(move.flow, move.plan, round(move.look_s * 1000))._replace(from_now=True),
         *(put_result(job_id, Heard(n)) for n, job_id in move.keep),
         *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
+        *(Drop(kind, job_id) for job_id in move.anew for kind in (RESULT, AWAITS, PROGRESS)),  # the last write counts
+        *(Sweep(STEP, job_id) for job_id in move.anew),
     ]

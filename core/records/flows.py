@@ -12,8 +12,8 @@ class News(NamedTuple):
     Attributes:
         n: grows; what happened to one job has growing numbers.
         job_id: a workflow's, or one of its jobs'.
-        state: what the job became. RUNNING: it adds steps.
-        data: what it returned, or the steps that it adds.
+        state: what the job became. RUNNING: it adds steps; of a workflow: a step is to be done once more.
+        data: what it returned, the steps that it adds, or that step's name.
     """
 
     n: int
@@ -60,6 +60,7 @@ class FlowEnd(Enum):
     CONCLUDE = "conclude"
     GIVE_UP = "give up"
     REOPEN = "reopen"
+    RESUME = "resume"
 
 
 class FlowMove(NamedTuple):
@@ -80,6 +81,8 @@ class FlowMove(NamedTuple):
         stop: of these, ask those to stop that run; else they are left alone.
         end: what becomes of the workflow's own job.
         error: for GIVE_UP: msgpack of an ErrorRecord.
+        anew: jobs that are over and wait for their turn once more, without what they did and returned.
+        asks: jobs of which the leader has to know first whether they can.
     """
 
     flow: str
@@ -96,6 +99,8 @@ class FlowMove(NamedTuple):
     stop: bool = False
     end: FlowEnd | None = None
     error: bytes | None = None
+    anew: tuple[str, ...] = ()
+    asks: tuple[str, ...] = ()
 
 
 class FlowReceipt(NamedTuple):

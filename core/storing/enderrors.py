@@ -10,6 +10,8 @@ from callboard.core.records import ErrorRecord, OutcomeKind
 
 EXPIRED: Final = encode_error(ErrorRecord("Expired", "no node had got it when its time was up (`expires`)"))
 """Why a job was cancelled that expired."""
+FLOW_EXPIRED: Final = encode_error(ErrorRecord("Expired", "its steps were not all done by its deadline (`expires`)"))
+"""The same of a workflow."""
 CLOSED: Final = "it closed its session with the job still running"
 """Why a job was lost whose node said that it ends."""
 PROCESS_ENDED: Final = "its process has ended"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.lifecycle import Event, isolated
 from callboard.core.limits.lines import first_line
@@ -13,6 +13,10 @@ from callboard.core.storing.rank import rank
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob
+
+UNBEGUN_MS: Final = 10**14
+"""Added to when a job expires whose step has not begun, so that no time reaches it: some 3,000 years."""
+_BACK_IN: Final = {Event.REOPEN: FLOW, Event.RESUME: FLOW, Event.RERUN: STEP}
 
 
 class Spot(NamedTuple):
@@ -45,6 +49,25 @@ def ready_at_once(job: NewJob) -> bool:
 def pushed_due_ms(job: NewJob, now_ms: int) -> int:
     """When a new job is due; 0: at no time, for it waits for something else."""
     return 0 if job.gate is not None or waits_for_others(job) else now_ms + max(0, round(job.delay_s * 1000))
+
+
+def pushed_expiry_ms(job: NewJob, now_ms: int) -> int | None:
+    """When a new job expires. For one that waits for other steps, that is settled by `begun_expiry_ms`."""
+    if job.expires_s is None:
+        return None
+    return now_ms + round(job.expires_s * 1000) + (UNBEGUN_MS if is_member(job.id) and waits_for_others(job) else 0)
+
+
+def begun_expiry_ms(event: Event, expires_ms: int | None, pushed_ms: int, now_ms: int) -> int | None:
+    """When a job expires whose step begins by this event; None: that stays as it is."""
+    if expires_ms is None or expires_ms < UNBEGUN_MS or event not in {Event.BEGIN, Event.ASK}:
+        return None
+    return expires_ms - UNBEGUN_MS - pushed_ms + now_ms
+
+
+def known_expiry_ms(expires_ms: int | None) -> int | None:
+    """As people see it: before its step begins, nobody knows."""
+    return None if expires_ms is None or expires_ms >= UNBEGUN_MS else expires_ms
 
 
 def pushed_spot(job: NewJob, now_ms: int, aging_s: float) -> Spot:
@@ -82,4 +105,5 @@ def spot_after(
         return Spot(ordered.line, job.pushed_ms) if event is Event.SHELVE else ordered
     if to is JobState.DELAYED:
         return Spot(LATER, job.due_ms)
-    return Spot(FLOW + job.queue, job.pushed_ms) if event is Event.REOPEN else Spot(GATE_LATER, asks_ms)
+    line = _BACK_IN.get(event)
+    return Spot(GATE_LATER, asks_ms) if line is None else Spot(line + job.queue, job.pushed_ms)

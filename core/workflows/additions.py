@@ -12,8 +12,8 @@ from hashlib import blake2s
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.workflows.flowplan import JOBS_EVER_MAX, STEP_NAME_MAX, STEPS_MAX
-from callboard.core.workflows.flows import Stage, stages
+from callboard.core.workflows.flowplan import JOBS_EVER_MAX, MORE, STEP_NAME_MAX, STEPS_MAX
+from callboard.core.workflows.stages import Stage, ahead, stages
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
     from callboard.core.workflows.flowplan import FlowPlan, StepPlan
 
-MORE: Final = ","
-"""Stands in a step's name behind that of the one to which it belongs, and in no name that people give."""
 MARK_BYTES: Final = 6
 """Of each job that a running one has added, so many bytes are remembered."""
 _SPARE: Final = 100
@@ -68,6 +66,8 @@ def all_results(plan: FlowPlan, name: str, results: Callable[[str], Mapping[int,
         returned = results(more.name)
         found.update((place + at, returned.get(at, b"")) for at in range(len(more.jobs)))
         place += len(more.jobs)
+    if place and (step is None or step.many):
+        found.setdefault(place - 1, b"")  # so that the list has its length, whichever jobs failed
     return found
 
 
@@ -104,7 +104,7 @@ def check_room(plan: FlowPlan, steps: int, jobs: int) -> None:
                               f"has {STEPS_MAX - _SPARE:,}; each call of add() makes one: give it many jobs at once")
     if (there := sum(len(step.jobs) for step in plan.steps)) + jobs > JOBS_EVER_MAX:
         raise InvalidArgument(f"the workflow has {there:,} jobs, and {jobs:,} more don't fit: it may have "
-                              f"{JOBS_EVER_MAX:,}; let a job do more, or push another workflow")
+                              f"{JOBS_EVER_MAX:,}; give jobs workflows of their own, by job.run(name, workflow)")
 
 
 def check_more(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
@@ -123,23 +123,16 @@ def check_more(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
     if step is None or not step.many:
         raise InvalidArgument(f"the workflow has a step {name!r} already, and no list of jobs in it: give this one "
                               "another name")
-    before = _before(plan, by)
+    before = ahead(plan, [by])
     declared = first.step(name)
     for one in first.steps if declared is not None else ():
-        if name in one.after and by not in _before(plan, one.name):
+        if name in one.after and by not in ahead(plan, [one.name]) - {one.name}:
             raise InvalidArgument(f"step {one.name!r} waits for {name!r} and not for {by!r}, whose job adds to it: it "
                                   f"may begin, or have begun, without what is added; give it after={by!r}, too")
     found = stages(plan)
     for other in () if declared is None else declared.after:
-        if other != by and other not in before and found.get(other) is not Stage.DONE:
+        if other not in before and found.get(other) is not Stage.DONE:
             raise InvalidArgument(f"step {name!r} waits for {other!r}, and what a running job adds begins at once: "
                                   f"give it a name of its own, or add it in a job of {other!r}")
 
 
-def _before(plan: FlowPlan, name: str) -> set[str]:
-    """All steps that this one waits for, however far before it."""
-    found: set[str] = set()
-    for step in reversed(plan.steps):  # none waits for a later one
-        if step.name == name or step.name in found:
-            found.update(step.after)
-    return found

@@ -6,10 +6,11 @@ Steps stand in an order in which none waits for a later one. A step has one job,
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.storing.ids import LONE, MEMBER, id_in_step
@@ -20,8 +21,11 @@ if TYPE_CHECKING:
 STEPS_MAX: Final = 1_000
 """Steps of one workflow."""
 JOBS_MAX: Final = 10_000
-"""Jobs of one workflow, at its push; running ones may add as many."""
+"""Jobs in the lists of one workflow, at its push."""
 JOBS_EVER_MAX: Final = 2 * JOBS_MAX
+"""All its jobs, with those that running ones add."""
+MORE: Final = ","
+"""Stands in a step's name behind that of the one to which it belongs, and in no name that people give."""
 STEP_NAME_MAX: Final = 100
 """Characters of a step's name."""
 PLAN_MAX_BYTES: Final = 1 << 20
@@ -60,6 +64,10 @@ class StepPlan:
         many: its jobs have places in their ids, also where there is one, or none.
         delay_s: each job's, from when the step begins.
         jobs: of each job how far it is (`At`).
+        each: it is a column: each job waits for the one at its place in the first of `after`, not for all of these.
+        may_fail: so many jobs may fail (an int), or this part of them (a float), and it is done all the same.
+        start_s: the workflow's own delay, where this is a first step.
+        anew: it is to be done once more; see `core/workflows/anew.py`.
     """
 
     name: str
@@ -68,6 +76,15 @@ class StepPlan:
     many: bool
     delay_s: float
     jobs: bytearray
+    each: bool = False
+    may_fail: float = 0
+    start_s: float = 0.0
+    anew: bool = False
+
+    @property
+    def family(self) -> str:
+        """Its name, or that of the step to which it was added."""
+        return self.name.partition(MORE)[0]
 
     def job_id(self, flow: str, place: int) -> str:
         """The id of one of its jobs."""
@@ -115,36 +132,58 @@ class FlowPlan:
 def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
     """Plain data of steps whose jobs are all as their step's first."""
     return [[step.name, list(step.after), step.always, step.many, step.delay_s, len(step.jobs),
-             step.jobs[0] if step.jobs else 0] for step in steps]
+             step.jobs[0] if step.jobs else 0, *_pack_more(step)] for step in steps]
 
 
-def unpack_steps(found: object) -> list[StepPlan]:
-    """The steps that `pack_steps` was given.
+def _pack_more(step: StepPlan) -> list[object]:
+    """Nothing for most steps: theirs are plans that each version reads."""
+    more = [step.each, step.may_fail, step.start_s, step.anew]
+    return more if any(more) else []
+
+
+def _with_more(step: StepPlan, more: Sequence[Any]) -> StepPlan:
+    match more:
+        case []:
+            return step
+        case [bool(each), float() | int() as may_fail, float() | int() as start_s, bool(anew), *_] if (
+                may_fail >= 0 and 0 <= start_s <= DELAY_MAX_S):
+            return replace(step, each=each, may_fail=may_fail, start_s=float(start_s), anew=anew)
+        case _:
+            raise CodecError("a step of a workflow can't be read")
+
+
+def unpack_steps(found: object, before: Sequence[StepPlan] = ()) -> list[StepPlan]:
+    """The steps that `pack_steps` was given; before: others that they may wait for.
 
     Raises:
         CodecError: Raised when it is something else, or beyond the limits.
     """
     if not isinstance(found, list) or len(found) > STEPS_MAX:  # pyright: ignore[reportUnknownArgumentType]
         raise CodecError("the steps of a workflow can't be read")
-    return _checked([_unpack_step(one) for one in found])  # pyright: ignore[reportUnknownVariableType]
+    return _checked([_unpack_step(one) for one in found], before)  # pyright: ignore[reportUnknownVariableType]
 
 
 def _unpack_step(found: Any) -> StepPlan:
     match found:
-        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, int(count), int(at)] if (
-                0 <= count <= JOBS_EVER_MAX and at in set(At)):
-            return StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray([at]) * count)
+        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, int(count), int(at),
+              *more] if 0 <= count <= JOBS_EVER_MAX and at in set(At):
+            jobs = bytearray([at]) * count
+            return _with_more(StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), jobs), more)
         case _:
             raise CodecError("a step of a workflow can't be read")
 
 
-def _checked(steps: list[StepPlan]) -> list[StepPlan]:
+def _checked(steps: list[StepPlan], before: Sequence[StepPlan] = ()) -> list[StepPlan]:
     """Steps that wait for earlier ones only. Raises CodecError."""
     names: set[str] = set()
+    jobs = {step.name: len(step.jobs) for step in before}
     for step in steps:
-        if step.name in names or not names.issuperset(step.after) or not 0 < len(step.name) <= STEP_NAME_MAX:
+        if step.name in names or not jobs.keys() >= set(step.after) or not 0 < len(step.name) <= STEP_NAME_MAX:
             raise CodecError("a workflow's steps wait for each other in a circle, or for none of its own")
+        if step.each and (not step.after or jobs[step.after[0]] != len(step.jobs)):
+            raise CodecError("a column of a workflow has not as many jobs as the one before it")
         names.add(step.name)
+        jobs.setdefault(step.name, len(step.jobs))
     if len(steps) > STEPS_MAX or sum(len(step.jobs) for step in steps) > JOBS_EVER_MAX:
         raise CodecError("a workflow has more steps or jobs than any has")
     return steps
@@ -152,7 +191,7 @@ def _checked(steps: list[StepPlan]) -> list[StepPlan]:
 
 def encode_plan(plan: FlowPlan) -> bytes:
     """A plan as bytes."""
-    steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs)]
+    steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs), *_pack_more(step)]
              for step in plan.steps]
     return encode([_VERSION, int(plan.root), steps], max_bytes=PLAN_MAX_BYTES, what="a workflow's plan", flat=True)
 
@@ -168,8 +207,9 @@ def decode_plan(data: bytes) -> FlowPlan:
 
 def _decode_step(found: Any) -> StepPlan:
     match found:
-        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, bytes(jobs)] if (
+        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, bytes(jobs), *more] if (
                 set(jobs) <= set(At)):
-            return StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray(jobs))
+            step = StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray(jobs))
+            return _with_more(step, more)
         case _:
             raise CodecError("a step of a workflow can't be read")

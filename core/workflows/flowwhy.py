@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import Stage, stages
+from callboard.core.workflows.stages import Stage, stages
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -25,12 +25,19 @@ def told_waiting(job_id: str, plan: FlowPlan | None) -> tuple[str, str]:
     place = plan.place(job_id)
     if place is None:
         return "no_workflow", f"it waits, and workflow {flow_of(job_id)} has no such step"
-    step, _ = place
+    return _member(job_id, plan, found, *place)
+
+
+def _member(job_id: str, plan: FlowPlan, found: Mapping[str, Stage], step: StepPlan, at: int) -> tuple[str, str]:
     before = [plan.step(name) for name in step.after]
     if found[step.name] is Stage.BLOCKED:
         bad = [one.name for one in before if one is not None and found[one.name] in (Stage.FAILED, Stage.BLOCKED)]
         return "step_failed", (f"it waits for {_named(bad)}, which did not complete; `callboard failed retry "
                                f"{flow_of(job_id)}` begins anew what failed, and then goes on")
+    if step.anew:
+        return "steps", "it waits for steps that are to be done once more, and for those of them that still run"
+    if step.each and (column := before[0]) is not None and column.jobs[at] != At.DONE:
+        return "steps", f"it waits for {column.job_id(flow_of(job_id), at)}, the job before it in its chain"
     left = [_progress(one) for one in before if one is not None and found[one.name] is not Stage.DONE]
     if left:
         return "steps", f"it waits for {'; '.join(left[:5])}"
@@ -40,6 +47,8 @@ def told_waiting(job_id: str, plan: FlowPlan | None) -> tuple[str, str]:
 def told_step(flow: str, step: StepPlan, plan: FlowPlan) -> tuple[str, str]:
     """The same of a step with a list of jobs."""
     stage = stages(plan)[step.name]
+    if stage is Stage.DONE and (bad := step.count(At.FAILED, At.NEVER)):
+        return "completed", f"it does not wait: it is done, without {bad:,} of its {len(step.jobs):,} jobs, as it may"
     if stage is Stage.DONE:
         return "completed", f"it does not wait: all of its {len(step.jobs):,} jobs are done"
     if stage not in (Stage.OPEN, Stage.FAILED):

@@ -10,7 +10,7 @@ from callboard.backends.store.memory.table import Table
 from callboard.core.notes import flows as composed
 from callboard.core.notes.values import Heard
 from callboard.core.records import JobState
-from callboard.core.workflows import flows
+from callboard.core.workflows import flows, mover
 from callboard.core.workflows.flowplan import At
 from callboard.testing.simulation import Simulation
 
@@ -89,7 +89,7 @@ def rule_6_jobs_are_pushed_without_their_workflow(patch):
 
 
 def cancelled_workflows_go_on(patch):
-    patch(flows._Mover, "_call_off", lambda _self, **_: None)
+    patch(mover.Mover, "_call_off", lambda _self, **_: None)
 
 
 def failed_steps_are_done(patch):

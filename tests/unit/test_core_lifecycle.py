@@ -53,9 +53,10 @@ def test_groups_of_states_cover_all_and_do_not_meet():
     assert HELD < LIVE
 
 
-def test_what_completed_or_was_cancelled_stays_so():
+def test_what_completed_or_was_cancelled_stays_so_unless_its_step_is_done_once_more():
     ends = {JobState.COMPLETED, JobState.CANCELLED, JobState.FORGOTTEN}
-    assert not [row for row in ROWS if row.state in ends]
+    assert {(row.state, row.event) for row in ROWS if row.state in ends} == {
+        (JobState.COMPLETED, Event.RERUN), (JobState.CANCELLED, Event.RERUN), (JobState.COMPLETED, Event.RESUME)}
 
 
 def test_a_job_holds_a_token_exactly_while_a_session_holds_it():

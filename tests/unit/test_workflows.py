@@ -120,7 +120,7 @@ def test_a_failure_is_told_and_a_retry_goes_on_from_there(queue):
     queue.failed.retry(flow_id)
     testing.drain(queue)
     assert queue.result(flow_id, 0) == 10
-    assert ran[3:] == ["fetch 1", "total [0, 10]"]
+    assert ran[3:] == ["fetch 1", "total [0, 10]", "tell 10"]
 
 
 def test_a_workflow_in_another_one_is_flat(queue):
@@ -184,8 +184,8 @@ def test_what_can_not_be_is_refused_at_once(build, said):
 
 def test_a_push_of_it_takes_options_of_a_workflow(queue):
     flow = chain(fetch.bind(1))
-    with pytest.raises(InvalidArgument, match="a workflow takes no delay="):
-        queue.push(flow, delay=5)
+    with pytest.raises(InvalidArgument, match="a workflow takes no timeout="):
+        queue.push(flow, timeout=5)
     flow_id = queue.push(flow, queue="other", priority=5, headers={"x": "y"}, id="mine")
     assert flow_id == "mine"
     job = queue.job("mine~flowtest.fetch")

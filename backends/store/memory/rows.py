@@ -20,6 +20,7 @@ from callboard.core.records import (
 )
 from callboard.core.storing.history import add_run, decode_history
 from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storing.placing import known_expiry_ms, pushed_expiry_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence
@@ -53,7 +54,7 @@ class JobRow:
         self.finished_ms: int | None = None
         self.cancel_asked = False
         self.done: OutcomeKind | None = None
-        self.expires_ms = None if job.expires_s is None else now_ms + round(job.expires_s * 1000)
+        self.expires_ms = pushed_expiry_ms(job, now_ms)
         self.node: str | None = None
         self.assigned_ms: int | None = None
         self.taken_ms: int | None = None
@@ -126,7 +127,7 @@ class JobRow:
             attempts=self.attempts, losses=self.losses, max_attempts=job.max_attempts, pushed_ms=self.pushed_ms,
             due_ms=self.due_ms, finished_ms=self.finished_ms, token=self.token, node=self.node, body=job.body,
             error=self.error, unique=job.unique, doubts=self.doubts, at_most_once=job.at_most_once,
-            expires_ms=self.expires_ms, assigned_ms=self.assigned_ms, taken_ms=self.taken_ms,
+            expires_ms=known_expiry_ms(self.expires_ms), assigned_ms=self.assigned_ms, taken_ms=self.taken_ms,
             started_ms=self.started_ms, result=None if over else self.result, result_until_ms=self.result_until_ms,
             progress=progress, history=decode_history(self.history), ref=self.ref, stored_name=job.name,
             line=self.line, place=self.place,

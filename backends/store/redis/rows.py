@@ -16,6 +16,7 @@ from callboard.core.storing.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storing.ids import split_id
 from callboard.core.storing.options import PackOptions, unpack_options
 from callboard.core.storing.packs import ref_of, split_pieces
+from callboard.core.storing.placing import known_expiry_ms
 
 from .values import ID_AT, part_of, shown_text, span_of
 
@@ -148,7 +149,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             attempts=attempts, losses=losses, max_attempts=options.max_attempts, pushed_ms=int(pushed_ms),
             due_ms=due_ms, finished_ms=finished_ms or None, token=token, node=shown_text(node) or None,
             body=body if isinstance(body, bytes) else apart, error=error or None, unique=shown_text(unique) or None,
-            doubts=doubts, at_most_once=options.at_most_once, expires_ms=expires_ms or None,
+            doubts=doubts, at_most_once=options.at_most_once, expires_ms=known_expiry_ms(expires_ms or None),
             assigned_ms=assigned_ms or None, taken_ms=taken_ms or None, started_ms=started_ms or None,
             result=result or None, result_until_ms=kept_ms or None,
             progress=progress_in(progress[0], int(progress[1]), token) if progress else None,

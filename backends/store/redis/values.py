@@ -11,7 +11,7 @@ from callboard.core.storing.hands import HAND_PLACES
 from callboard.core.storing.ids import COUNTS, HEAD, MEMBER, split_id
 from callboard.core.storing.options import options_of, pack_options, shared_of
 from callboard.core.storing.packs import join_pieces
-from callboard.core.storing.placing import pushed_spot
+from callboard.core.storing.placing import pushed_expiry_ms, pushed_spot
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -77,7 +77,7 @@ def _pack_group(pack: NewPack) -> list[object]:
 def _group(jobs: list[NewJob]) -> list[object]:
     first = jobs[0]
     line, place = pushed_spot(first, 0, 0.0)  # the script adds the store's time, and knows the queue's aging
-    expires_ms = 0 if first.expires_s is None else max(1, round(first.expires_s * 1000))
+    expires_ms = 0 if first.expires_s is None else max(1, pushed_expiry_ms(first, 0) or 0)
     period_ms = max(1, round((first.unique_period_s or 0.0) * 1000)) if first.unique_until is UniqueUntil.PERIOD else 0
     return [first.queue, first.priority, line, place, expires_ms, period_ms, [job.id for job in jobs],
             [job.body for job in jobs], first.unique is not None and [job.unique for job in jobs],

@@ -10,7 +10,7 @@ from callboard.core.storing.ids import HEAD
 from callboard.core.storing.lines import state_in
 from callboard.core.storing.options import options_of, pack_options, shared_of
 from callboard.core.storing.packs import join_pieces
-from callboard.core.storing.placing import pushed_due_ms, pushed_spot, waits_for_others
+from callboard.core.storing.placing import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -91,7 +91,7 @@ def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
 
 
 def _group(first: NewJob, own: Sequence[Own], now_ms: int, aging_s: float) -> Alike:
-    expires_ms = None if first.expires_s is None else now_ms + round(first.expires_s * 1000)
+    expires_ms = pushed_expiry_ms(first, now_ms)
     common = Common(first.queue, first.name, first.priority, pushed_due_ms(first, now_ms), now_ms, expires_ms,
                     first.gate, pack_options(options_of(first)))
     return Alike(pushed_spot(first, now_ms, aging_s), common, own)

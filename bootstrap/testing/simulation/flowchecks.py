@@ -84,6 +84,8 @@ class FlowChecks:
             self._need(flow in self.flows, "{} exists, and its workflow was never pushed", job_id)
             if not is_member(job_id):
                 self._ended(flow, new.state)
+            elif old is not None and old.state in OVER and new.state is S.WAITING:
+                self._anew(flow, job_id, old.state, gated=new.gated)
             elif old is not None and old.state is S.WAITING and new.state is not S.CANCELLED:
                 begun[flow, step_of(job_id)[0].partition("~")[2]].append(job_id)
         for (flow, name), ids in begun.items():
@@ -93,6 +95,16 @@ class FlowChecks:
         self.flows[flow] = steps = self.offered[flow]
         missing = [job_id for step in steps.values() for job_id in step.ids if job_id not in self._rows]
         self._need(not missing, "{} was pushed without {}", flow, missing)
+
+    def _anew(self, flow: str, job_id: str, was: JobState, *, gated: bool) -> None:
+        """A job that was over waits again: it asks for its keys after a retry, or has told of a failure."""
+        steps = self.flows[flow]
+        names = {step_of(job_id)[0].partition("~")[2]}
+        while more := {one for name in names for one in steps[name].after} - names:
+            names |= more
+        told = any(steps[name].always for name in names)
+        self._need(told or (gated and was is S.FAILED), "{} is done once more, behind no always step", job_id)
+        self._begun.discard(job_id)
 
     def _begins(self, flow: str, name: str, ids: list[str]) -> None:
         """Jobs that waited do so no more."""

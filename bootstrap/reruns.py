@@ -1,0 +1,82 @@
+"""An operator has a step of a workflow done once more. `core/workflows/anew.py` says what the leader makes of it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.checks import did_you_mean, text
+from callboard.core.errors import Conflict, NotFound
+from callboard.core.lifecycle import Event
+from callboard.core.notes import anew
+from callboard.core.notes.events import event_id
+from callboard.core.notes.runs import AWAITS, EVENT
+from callboard.core.notes.values import Change, Drop, Move
+from callboard.core.records import JobState
+from callboard.core.running import memory
+from callboard.core.workflows.anew import ENDED, following
+from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.flows import plan_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from callboard.core.ports import JobStore
+    from callboard.core.workflows.flowplan import StepPlan
+
+
+def rerun(store: JobStore, flow_id: str, step: str) -> None:
+    """Have a step done once more, and all that follows from it, each in its turn; durable when this returns.
+
+    Their jobs forget what they did, and events that they got or waited for are asked for anew.
+
+    Raises:
+        NotFound: Raised when there is no such workflow or step, or a job of these steps is not kept any more.
+        Conflict: Raised when the workflow was cancelled, or a job of these steps is under way or has added to it.
+        CodecError: Raised when what their jobs did can't be read: for want of the payload key, say.
+    """
+    state = store.job_states([text(flow_id, "a workflow's id", 400)]).get(flow_id, JobState.FORGOTTEN)
+    row = None if state is JobState.FORGOTTEN else store.flow(flow_id)
+    plan = None if row is None else plan_of(row)
+    if plan is None or not plan.steps:
+        raise _unknown(flow_id)
+    if state is JobState.CANCELLED:
+        raise Conflict(f"workflow {flow_id} was cancelled, and stays so: push it anew", job=flow_id)
+    steps = following(plan, text(step, "a step's name"))
+    if not steps:
+        names = [one.family for one in plan.steps]
+        raise NotFound(f"workflow {flow_id} has no step {step!r}{did_you_mean(step, names)}", flow_id)
+    drops = list(_drops(store, flow_id, _ended_jobs(store, flow_id, steps)))
+    change = Change(drops, moves=[Move(flow_id, Event.RESUME)], tells=[(flow_id, JobState.RUNNING, step.encode())],
+                    owner=flow_id)
+    if not store.note([change], durable=True).done[0]:
+        raise _unknown(flow_id)
+
+
+def _unknown(flow_id: str) -> NotFound:
+    return NotFound(f"no workflow with steps has the id {flow_id!r}: it was never pushed here, or was pruned, purged "
+                    "or forgotten", flow_id)
+
+
+def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> list[str]:
+    """The jobs that are done once more. Their states count: the leader may not have heard of the last ones."""
+    ids = [step.job_id(flow_id, place) for step in steps for place in step.places(*ENDED, At.OPEN, At.STOPS)]
+    over = anew.ended(store, ids)
+    other = next((job_id for job_id in ids if job_id not in over), None)
+    if other is None:
+        return ids
+    if store.job_states([other]).get(other, JobState.FORGOTTEN) is JobState.FORGOTTEN:
+        raise NotFound(f"job {other} is not kept any more, and can't be done once more: push the workflow anew", other)
+    raise Conflict(f"job {other} would be done once more, and is under way: wait for it, or `callboard cancel {other}` "
+                   "first", job=other)
+
+
+def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Drop]:
+    """Events go now, so that one which is sent right after this is the new one."""
+    for job_id in anew.remembering(store, job_ids):
+        names = anew.names_of(store, job_id)
+        if anew.has_added(names):
+            raise Conflict(f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
+                           "added, or push the workflow anew", job=job_id)
+        yield Drop(AWAITS, job_id)
+        yield from (Drop(EVENT, event_id(flow_id, name.removeprefix(memory.EVENT))) for name in names
+                    if name.startswith(memory.EVENT))

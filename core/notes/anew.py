@@ -1,0 +1,56 @@
+"""What the jobs of a workflow have left in the store that matters when they are done once more."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import CodecError
+from callboard.core.lifecycle import FINISHED
+from callboard.core.notes.runs import STEP
+from callboard.core.notes.values import These
+from callboard.core.running.memory import read_pages, whole
+from callboard.core.running.steps import ADDED
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from callboard.core.ports import JobStore
+
+_PART: Final = 200  # each may have a page of steps
+
+
+def ended(store: JobStore, job_ids: Sequence[str]) -> set[str]:
+    """Those that are over, and not pruned."""
+    return {job_id for part in _parts(job_ids) for job_id, state in store.job_states(part).items() if state in FINISHED}
+
+
+def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
+    """Those that have done something under a name."""
+    return [note.id for part in _parts(job_ids) for note in store.notes([These(STEP, part)]).notes[0]]
+
+
+def names_of(store: JobStore, job_id: str) -> list[str]:
+    """The names of all that a job remembers. Raises CodecError."""
+    return list(whole(read_pages(partial(store.remembered, job_id))))
+
+
+def has_added(names: Iterable[str]) -> bool:
+    """Whether a job with this memory has added to its workflow: without it, it would add the same again."""
+    return any(name.startswith(ADDED) for name in names)
+
+
+def fit_for_anew(store: JobStore, job_ids: Sequence[str]) -> dict[str, bool]:
+    """Whether each can be done once more. One whose memory can't be read may have added, and can't."""
+    fit = ended(store, job_ids)
+    for job_id in remembering(store, sorted(fit)):
+        try:
+            if has_added(names_of(store, job_id)):
+                fit.remove(job_id)
+        except CodecError:
+            fit.remove(job_id)
+    return {job_id: job_id in fit for job_id in job_ids}
+
+
+def _parts(job_ids: Sequence[str]) -> Iterator[Sequence[str]]:
+    return (job_ids[start : start + _PART] for start in range(0, len(job_ids), _PART))

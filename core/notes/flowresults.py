@@ -1,0 +1,45 @@
+"""What the jobs of a workflow returned, as those behind them get it: whole, however large."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.notes.flows import RESULT
+from callboard.core.notes.large import whole
+from callboard.core.notes.values import These
+from callboard.core.storing.ids import LONE, MEMBER
+from callboard.core.storing.seals import sealing_of
+from callboard.core.workflows.additions import all_results
+from callboard.core.workflows.flows import plan_of
+from callboard.core.workflows.inputs import read_inputs
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.ports import JobStore
+    from callboard.core.workflows.inputs import Input
+
+
+def read_from(store: JobStore, inputs: Mapping[str, Input]) -> dict[str, Any]:
+    """The arguments of a job. Raises as `read_inputs`."""
+    return read_inputs(inputs, partial(results_of, store), partial(_result_of, store))
+
+
+def results_of(store: JobStore, step_id: str) -> dict[int, bytes]:
+    """What a step returned, by its jobs' places, with what running jobs added to it. Raises as `whole`."""
+    own = store.step_results(step_id)
+    flow, _, name = step_id.partition(MEMBER)
+    row = None if LONE in own else store.flow(flow)  # to an only job nothing is added
+    found = own if row is None else all_results(
+        plan_of(row), name, lambda one: own if one == name else store.step_results(f"{flow}{MEMBER}{one}"))
+    return {place: data and whole(store, data) for place, data in found.items()}
+
+
+def _result_of(store: JobStore, job_id: str) -> bytes | None:
+    """Of one job: a column's thousands don't each read all of the column before."""
+    (found,) = store.notes([These(RESULT, [job_id])]).notes
+    if not found or not found[0].data:
+        return None
+    sealing = sealing_of(store)
+    return whole(store, found[0].data if sealing is None else sealing.open(found[0].data, "result", job_id))
