@@ -138,7 +138,7 @@ def _records(store: FlowStore, job_ids: Sequence[str]) -> dict[str, JobRecord]:
 def _change(move: FlowMove, found: Mapping[str, JobRecord]) -> Change:
     moves = [
         *(Move(job_id, Event.BEGIN, delay_s) for job_id, delay_s in move.begin),
-        *(Move(job_id, Event.RERUN) for job_id in move.anew),
+        *(Move(job_id, Event.RERUN, needed=True) for job_id in move.anew),  # pruned meanwhile: it is decided again
         *(Move(job_id, Event.OPERATOR_RETRY) for job_id in move.retry),
         *(Move(job_id, Event.CANCEL, stops=move.stop) for job_id in move.cancel),
         *([] if move.end is None else [Move(move.flow, _ENDS[move.end], error=move.error)]),

@@ -15,7 +15,7 @@ from servers import shared
 from webkit import ask
 
 import callboard
-from callboard import Workflow, chain, chord, result
+from callboard import Workflow, chain, chord, event, result
 
 APP = Path(__file__).with_name("flows_app.py")
 
@@ -64,6 +64,9 @@ def test_results_reach_jobs_of_each_executor(place, jobs, executor):
         found = Workflow().add("pages", []).add("find", jobs.finds_pages.bind())
         found.add("all", jobs.total.bind(numbers=result("pages")), after="find")
         assert queue.result(queue.push(found), 60) == 6
+        asked = queue.push(chain(event("page"), jobs.fetch.bind(page=result())))
+        queue.send(asked, "page", 7)
+        assert queue.result(asked, 60) == 7, "no app defines the job that waits"
 
 
 def test_the_commands_name_steps_and_what_each_waits_for(place, jobs):
