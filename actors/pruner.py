@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.actors.base import DISPATCHER
+from callboard.actors.largeresults import LargeResults
 from callboard.core.leading import pace
 
 if TYPE_CHECKING:
@@ -21,6 +22,7 @@ class Pruner:
         self._most = pace.FIRST
         self._pruned = 0
         self._told_s = 0.0
+        self._large = LargeResults(parts)
 
     def prune(self, epoch: Epoch) -> float:
         """Remove one batch; in how many seconds to go on. Raises as `LeaderStore.prune`."""
@@ -34,4 +36,4 @@ class Pruner:
         if self._pruned and (went < most or now_s - self._told_s >= config.prune_s):
             self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
             self._pruned, self._told_s = 0, now_s
-        return pace.prune_pause_s(went, most, now_s - started_s, config.prune_s)
+        return min(pace.prune_pause_s(went, most, now_s - started_s, config.prune_s), self._large.remove(epoch))

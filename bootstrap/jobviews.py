@@ -11,7 +11,7 @@ from callboard.core.codec import DEPTH_MAX, is_deep
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, InvalidArgument, Unsealed
 from callboard.core.records import ErrorRecord, JobState
-from callboard.core.running.result import decode_result, is_lost
+from callboard.core.running.result import decode_result, is_lost, reference_in
 from callboard.core.storing.storeclock import instant
 
 if TYPE_CHECKING:
@@ -38,10 +38,12 @@ class JobView:
         attempts, losses: how often it was tried, and how often its node died under it.
         progress: what it last said: a fraction from 0.0 to 1.0 or None, and a message.
         error_kind, error, traceback: of its last attempt that failed; empty where none did.
-        result: what it returned, as long as that is kept; None where it returned None, or nothing is kept or readable.
+        result: what it returned, as plain data, as long as that is kept; None where it returned None, where nothing is
+            kept or readable, and where it is large.
         due_at: the earliest instant at which it may start; None where it waits for something else than time.
         started_at, finished_at: of its last run; None before.
         node: the one that has it, or had it last.
+        large_result_bytes: the size of a result beyond 64 KiB, which `Queue.result` reads; else None.
     """
 
     id: str
@@ -65,6 +67,7 @@ class JobView:
     started_at: datetime | None
     finished_at: datetime | None
     node: str | None
+    large_result_bytes: int | None = None
 
 
 class JobPage(list[JobView]):
@@ -133,6 +136,7 @@ def view_of(record: JobRecord) -> JobView:
         pushed_at=instant(record.pushed_ms), due_at=instant(record.due_ms) if record.due_ms else None,
         started_at=None if record.started_ms is None else instant(record.started_ms),
         finished_at=None if record.finished_ms is None else instant(record.finished_ms), node=record.node,
+        large_result_bytes=_large_bytes(record),
     )
 
 
@@ -147,6 +151,12 @@ def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:
         return {"(sealed)": error.message}, {}
     except CodecError:
         return {"(unreadable)": record.body[:200]}, {}
+
+
+def shown_result(view: JobView) -> Any:
+    """What it returned; of a large result, which is not read, how large it is."""
+    size_bytes = view.large_result_bytes
+    return view.result if size_bytes is None else f"(a large result of {size_bytes:,} bytes: not shown)"
 
 
 def shown_value(value: Any) -> Any:
@@ -177,3 +187,11 @@ def _result(record: JobRecord) -> Any:
         return decode_result(record.result)
     except CodecError:
         return None
+
+
+def _large_bytes(record: JobRecord) -> int | None:
+    try:
+        reference = reference_in(record.result or b"")
+    except CodecError:
+        return None
+    return None if reference is None else reference.size_bytes

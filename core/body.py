@@ -6,6 +6,7 @@ Plain arguments are `{"a": {name: value}}`. Whatever is more than that has keys 
 |---|---|
 | `c` | how many arguments came by place, of a function below a decorator (`Callee.bind`) |
 | `y` | the types that arguments are made of plain data again by, by name |
+| `u` | of these, which fields of pydantic's models nobody has set (`core/defining/unset.py`) |
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | of a Job class: what it was made with, where its `__post_init__` changed it; a body itself |
 | `r` | arguments that are what steps of its workflow returned (`core/workflows/inputs.py`) |
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 """Values of these types can be read back once they are encoded; of a dict, that has to be seen."""
 _ELEMENTS_MAX: Final = 1 << 20  # an element takes a byte at least: the limit of bytes is the one that bites
-_HOW: Final = frozenset("cyzir")
+_HOW: Final = frozenset("cyuzir")
 _OPTIONS: Final = {option.body: option for option in CARRIED}
 _ALIKE_MAX: Final = 256
 _NO_LIMIT: Final = 1 << 40  # of a part; the whole has one
@@ -62,6 +63,7 @@ class Body(NamedTuple):
         types: by argument, of those that are no plain data.
         first: arguments that the job was made with, if they were others.
         inputs: arguments that are still to be read, by name.
+        unset: by argument, of those that have fields which nobody has set.
     """
 
     arguments: dict[str, Any]
@@ -70,6 +72,7 @@ class Body(NamedTuple):
     types: dict[str, str] = _NOTHING
     first: Body | None = None
     inputs: dict[str, Input] = _NO_INPUTS
+    unset: dict[str, Any] = _NOTHING
 
 
 def body_packer() -> msgpack.Packer:
@@ -182,24 +185,29 @@ def _packed(job: str, arguments: Mapping[str, Any], annotations: Annotations | N
     known = {} if annotations is None else annotations.types
     plain: dict[str, Any] = {}
     kinds: dict[str, str] = {}
+    unset: dict[str, Any] = {}
     for name, value in arguments.items():
-        plain[name], kind = _packed_one(job, name, value, known.get(name))
+        plain[name], kind, tree = _packed_one(job, name, value, known.get(name))
         if kind:
             kinds[name] = kind
+        if tree:
+            unset[name] = tree
     packer = ZonedPacker(naive=True)
     packer.pack(plain)
     found: dict[str, Any] = {"a": plain}
     if kinds:
         found["y"] = kinds
+    if unset:
+        found["u"] = unset
     if any(packer.zones):
         found["z"] = packer.zones
     return found
 
 
-def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, str]:
+def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
     why = _unsendable(value, exact=True)
     if why is None:
-        return value, ""
+        return value, "", _NOTHING
     if isinstance(why, Unserialisable):  # it is nested too deeply
         raise Unserialisable(f"job {job!r}: {name}{why.message.removeprefix('it')}", job=job)
     from callboard.core.defining.typedvalues import as_itself, to_plain  # noqa: PLC0415 - for such values alone
@@ -211,7 +219,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
             why = error
     lax = _unsendable(value, exact=False)
     if lax is None:  # as ever: a tuple arrives as a list, a subclass of str as a str
-        return value, ""
+        return value, "", _NOTHING
     kind = type(value).__name__
     if annotation is None and as_itself(value):
         remedy = f"annotate it ({name}: {kind}), and it arrives as it is"
@@ -276,16 +284,18 @@ def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
     if _HOW.isdisjoint(found):
         return Body(arguments, options)
     by_place, types, zones, first = found.get("c", 0), found.get("y", {}), found.get("z", []), found.get("i")
-    if not (isinstance(by_place, int) and isinstance(types, dict) and isinstance(zones, list)):
+    unset = found.get("u", _NOTHING)
+    if not (isinstance(by_place, int) and isinstance(types, dict) and isinstance(zones, list)
+            and isinstance(unset, dict)):
         raise CodecError("the job's body says how to read its arguments, and that can't be read")
     made_of = None
     if first is not None:
         if not isinstance(first, dict) or not isinstance(first.get("a"), dict):
             raise CodecError("the job's body says what the job was made of, and that can't be read")
-        made_of = _read_more({key: first[key] for key in ("y", "z") if key in first}, first["a"])
+        made_of = _read_more({key: first[key] for key in ("y", "u", "z") if key in first}, first["a"])
     return Body(with_zones(arguments, zones) if zones else arguments, options, by_place,
                 {str(name): str(kind) for name, kind in types.items()}, made_of,
-                inputs_of(found["r"]) if "r" in found else _NO_INPUTS)
+                inputs_of(found["r"]) if "r" in found else _NO_INPUTS, unset)
 
 
 def decode_body(body: bytes) -> tuple[dict[str, Any], dict[str, str]]:

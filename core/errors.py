@@ -73,7 +73,7 @@ class Unserialisable(InvalidArgument):
 
 
 class PayloadTooLarge(InvalidArgument):
-    """Raised when a job's encoded arguments exceed the limit (1 MiB by default), or what it returned exceeds 64 KiB."""
+    """Raised when a job's encoded arguments exceed the limit (1 MiB by default), or what it returned exceeds 64 MiB."""
 
 
 class InvalidSchedule(UsageError):

@@ -6,6 +6,7 @@ import os
 import threading
 import time
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -14,6 +15,7 @@ from callboard.backends.executors.jobwaits import JobWaits, Sleeping, is_asleep
 from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
+from callboard.core.running.result import reference_in
 from callboard.core.running.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
 from callboard.core.storing.ids import LONE, MEMBER
 
@@ -55,10 +57,10 @@ class JobSteps:
         self._begin(name)
         try:
             self.until_back(self._memory.read)
-            if self._memory.find(name) is None:
-                self._did(name, function, _plain(name, function(*args, **kwargs)))
+            data = self._memory.find(name) or self._did(name, function, _plain(name, function(*args, **kwargs)))
             self.until_back(self._memory.write)
-            return self._value(name, function)
+            self._memory.find(name)  # raises where it was refused meanwhile
+            return decode_step(name, function, self.until_back(lambda: whole_result(data)))
         except BaseException:
             self._names.discard(name)
             raise
@@ -77,11 +79,14 @@ class JobSteps:
         self._tasks.add(ended)
         try:
             await self._until_back_async(self._memory.read)
-            if self._memory.find(name) is None:
+            if (data := self._memory.find(name)) is None:
                 value: Any = function(*args, **kwargs)
-                self._did(name, function, await value if hasattr(value, "__await__") else value)
+                data = self._did(name, function, await value if hasattr(value, "__await__") else value)
             await self._until_back_async(self._memory.write)
-            return self._value(name, function)
+            self._memory.find(name)  # as in `call`
+            if reference_in(data) is not None:
+                data = await self._until_back_async(partial(whole_result, data))
+            return decode_step(name, function, data)
         except BaseException:
             self._names.discard(name)
             raise
@@ -141,15 +146,14 @@ class JobSteps:
             self._names.add(name)
             self._threads += threads
 
-    def _did(self, name: str, function: Callable[..., Any], value: object) -> None:
+    def _did(self, name: str, function: Callable[..., Any], value: object) -> bytes:
         try:
-            self._memory.add(name, encode_step(name, function, value), timed=True)
+            data = encode_step(name, function, value)
+            self._memory.add(name, data, timed=True)
         except InvalidArgument as error:
             self._memory.refuse(name, error)
             raise
-
-    def _value(self, name: str, function: Callable[..., Any]) -> Any:
-        return decode_step(name, function, self._memory.find(name) or b"")
+        return data
 
     def until_back(self, ask: Callable[[], T]) -> T:
         """Ask the store, again and again while it is away, for as long as the job may run; in an event loop once."""
@@ -161,7 +165,7 @@ class JobSteps:
                     raise
             time.sleep(_PAUSE_S)  # nothing tells that a server is back
 
-    async def _until_back_async(self, ask: Callable[[], None]) -> None:
+    async def _until_back_async(self, ask: Callable[[], T]) -> T:
         from asyncio import sleep, to_thread  # noqa: PLC0415 - as in acall
 
         while True:
@@ -255,6 +259,22 @@ def steps_of_run(context: JobContext) -> JobSteps:
 def steps_begun(context: JobContext) -> JobSteps | None:
     """The same, if the run has any."""
     return cast("JobSteps | None", getattr(context.report, "steps", None))
+
+
+def whole_result(data: bytes) -> bytes:
+    """See `callboard.core.notes.large.whole`."""
+    if reference_in(data) is None:
+        return data
+    from callboard.core.notes.large import whole  # noqa: PLC0415 - for such results alone
+
+    return whole(store_of_jobs(), data)
+
+
+def result_aside(context: JobContext, data: bytes) -> bytes:
+    """Keep a job's large result beside it, once the store is there; the reference. Raises as `large.put_aside`."""
+    from callboard.core.notes.large import put_aside  # noqa: PLC0415 - as above
+
+    return steps_of_run(context).until_back(lambda: put_aside(store_of_jobs(), (context.job_id, context.token), data))
 
 
 def results_of(step_id: str) -> Mapping[int, bytes]:

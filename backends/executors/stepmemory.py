@@ -7,8 +7,9 @@ import threading
 from typing import TYPE_CHECKING, cast
 
 from callboard.backends.system import boot_ns
-from callboard.core.errors import InvalidArgument, StaleToken
+from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.running.memory import DONE_AT, Begun, read_pages, whole, with_entries
+from callboard.core.running.result import RESULT_MAX_BYTES
 from callboard.core.running.steps import OURS, pack_steps
 
 if TYPE_CHECKING:
@@ -19,6 +20,10 @@ if TYPE_CHECKING:
 def store_of_jobs() -> JobStore:
     """The one that this process's jobs come from, by the package's public way: no backend knows how."""
     return cast("JobStore", sys.modules["callboard"].driver().store)
+
+
+def _is_large(name: str, data: bytes) -> bool:
+    return len(data) > RESULT_MAX_BYTES and not name.startswith(OURS)
 
 
 class StepMemory:
@@ -38,7 +43,7 @@ class StepMemory:
         self._pages: list[dict[str, bytes]] = []
         self.read_ms = self._read_ns = 0
         self._new: dict[str, bytes] = {}
-        self._refused: dict[str, InvalidArgument] = {}
+        self._refused: dict[str, QueueError] = {}
 
     def read(self) -> None:
         """Ask the store, once. Raises as that."""
@@ -62,13 +67,14 @@ class StepMemory:
 
     def add(self, name: str, data: bytes, *, timed: bool = False) -> None:
         """It was done; `write` is to follow. Raises PayloadTooLarge where no page has room for it."""
-        pack_steps({name: data}, name)
+        if not _is_large(name, data):
+            pack_steps({name: data}, name)
         with self._lock:
             if timed:
                 self._new[DONE_AT + name] = Begun(self.now_ms()).pack()
             self._new[name] = data
 
-    def refuse(self, name: str, error: InvalidArgument) -> None:
+    def refuse(self, name: str, error: QueueError) -> None:
         """It was done, and this is why what it returned can't be kept."""
         with self._lock:
             self._refused[name] = error
@@ -78,6 +84,8 @@ class StepMemory:
         with self._store_lock:
             with self._lock:
                 new, kept = dict(self._new), self._kept or {}
+            for name in [name for name, data in new.items() if _is_large(name, data)]:
+                self._put_aside(name, new)
             if not new:  # another thread's write had it
                 return
             name = next(reversed(new))
@@ -90,6 +98,24 @@ class StepMemory:
             with self._lock:
                 self._kept = {**kept, **new}
                 self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}
+
+    def _put_aside(self, name: str, new: dict[str, bytes]) -> None:
+        """Let a reference stand for a large step from now on. One that can't be kept holds up no other."""
+        from callboard.core.notes.large import put_aside  # noqa: PLC0415 - for such steps alone
+
+        try:
+            new[name] = put_aside(store_of_jobs(), (self._job_id, self._token), new[name], name)
+        except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+            raise
+        except QueueError as error:
+            with self._lock:
+                self._refused[name] = error
+                for entry in (name, DONE_AT + name):
+                    new.pop(entry, None)
+                    self._new.pop(entry, None)
+        else:
+            with self._lock:
+                self._new[name] = new[name]
 
     @property
     def undone(self) -> list[str]:

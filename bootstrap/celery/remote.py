@@ -5,12 +5,13 @@ from __future__ import annotations
 import ast
 import builtins
 import json
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.celery import states
 from callboard.celery.exceptions import TaskError, TaskRevokedError, WorkerLostError
 from callboard.celery.values import original
-from callboard.core.errors import NotFound, TimeLimitExceeded
+from callboard.core.errors import NotFound, ResultLost, TimeLimitExceeded
 from callboard.core.storing.ids import FLOW_NAME, LONE, MEMBER, id_in_step
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import plan_of
@@ -48,6 +49,9 @@ def meta_of(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:  # noqa:
         return _of_flow(queue, view)
     match view.state:
         case "completed":
+            if view.large_result_bytes is not None:
+                with suppress(ResultLost):  # as of any result that is not kept: `get` says why
+                    return Meta(states.SUCCESS, original(queue.result(task_id, 0)), None, view)
             if view.result != IGNORED:
                 return Meta(states.SUCCESS, original(view.result), None, view)
             state, said = _said(view) or (states.IGNORED, None)

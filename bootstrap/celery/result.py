@@ -99,7 +99,7 @@ class AsyncResult:
 
         Raises:
             TimeoutError: Raised when it has not ended in time, or no task has this id.
-            ResultLost: Raised when it has returned what is no plain data, or so long ago that it is not kept.
+            ResultLost: Raised when it has returned what can't be kept, or so long ago that it is not kept.
             RuntimeError: Raised within a task.
         """
         if self.ignored:

@@ -73,7 +73,7 @@ class TaskBackend(BaseTaskBackend):
         known = None if record is None else known_job(record.name)
         if record is None or known is None:
             raise TaskResultDoesNotExist(result_id)
-        return result_from(record, known.task, store.store_now_ms())
+        return result_from(store, record, known.task)
 
     def check(self, **kwargs: Any) -> list[Any]:
         """What is wrong with OPTIONS."""

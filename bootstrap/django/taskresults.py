@@ -25,6 +25,7 @@ from callboard.reads.results import result_of
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
+    from callboard.core.ports import JobStore
     from callboard.core.records import ErrorRecord, JobRecord
 
 BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER = "task-backend", "task-enqueued-at", "task-priority", "task-run-after"
@@ -73,7 +74,7 @@ def enqueued_at(headers: Mapping[str, str], otherwise: datetime) -> datetime:
     return datetime.fromisoformat(given) if given else otherwise
 
 
-def result_from(record: JobRecord, task: Any, now_ms: int) -> TaskResult:
+def result_from(store: JobStore, record: JobRecord, task: Any) -> TaskResult:
     """The result of this job, which is one of this task."""
     body = read_body(record.body)
     headers = body.options.get("headers", {})
@@ -88,7 +89,7 @@ def result_from(record: JobRecord, task: Any, now_ms: int) -> TaskResult:
         args=body.arguments.get("args", []), kwargs=body.arguments.get("kwargs", {}), backend=task.backend,
         errors=[_error(run.error) for run in runs if run.error is not None], worker_ids=[run.node for run in runs])
     if record.state is JobState.COMPLETED:
-        changed(result, _return_value=_returned(record, now_ms))
+        changed(result, _return_value=_returned(store, record))
     elif record.state in _STATUS and record.finished_ms is not None and not result.errors:
         result.errors.append(_error(record.error))
     return result
@@ -119,9 +120,9 @@ def _at(ms: int) -> datetime:
     return found if settings.USE_TZ else timezone.make_naive(found, timezone.get_default_timezone())
 
 
-def _returned(record: JobRecord, now_ms: int) -> Any:
+def _returned(store: JobStore, record: JobRecord) -> Any:
     try:
-        return result_of(record, now_ms)
+        return result_of(store, record, store.store_now_ms())
     except ResultLost as lost:
         return lost
 

@@ -12,7 +12,6 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, JobFailed, NotFound, QueueError, ResultLost, ResultTimeout
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
-from callboard.core.running.result import decode_result
 from callboard.core.text.printable import printable_lines
 from callboard.flowviews import flow_result, is_flow
 
@@ -107,17 +106,19 @@ def returned_by(store: JobStore, record: JobRecord) -> Any:
     """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
     if is_flow(record) and record.state is JobState.COMPLETED:
         return flow_result(store, record)
-    return result_of(record, store.store_now_ms())
+    return result_of(store, record, store.store_now_ms())
 
 
-def result_of(record: JobRecord, now_ms: int) -> Any:
+def result_of(store: JobStore, record: JobRecord, now_ms: int) -> Any:
     """What an ended job returned that is no workflow. Raises as `returned_by`."""
     if record.state is not JobState.COMPLETED:
         raise _failure(record)
     if record.result_until_ms is None:
         raise ResultLost(f"job {record.id} completed and keeps no result: it was pushed with result_ttl=0", record.id)
     if record.result is not None:
-        return decode_result(record.result)
+        from callboard.core.running.taken import returned_in  # noqa: PLC0415 - who only pushes needs none of it
+
+        return returned_in(store, record.result)
     if now_ms >= record.result_until_ms:
         raise ResultLost(f"job {record.id} completed, and its result was kept for its result_ttl only, which is over",
                          record.id)

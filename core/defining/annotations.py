@@ -6,6 +6,7 @@ import functools
 import inspect
 import types
 import typing
+from collections import abc
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
@@ -26,7 +27,11 @@ KNOWN: Final[Mapping[str, tuple[type, ...]]] = {**PLAIN, "list": (list, tuple), 
 """And what else is plain data, though not checked."""
 AS_ANNOTATED: Final = "*"
 """Instead of a type's name in a job's body: what came is read as whichever of the annotation's types it fits."""
+LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
+MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
+"""What a list is, and what a dict."""
 _ANYTHING: Final = (Any, object, inspect.Parameter.empty)
+_SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
 
 
 class Annotations:
@@ -58,6 +63,12 @@ class Annotations:
                 read = dict[str, read]  # type: ignore[valid-type]  # as above
             found[one.name] = read
         return found
+
+    @cached_property
+    def returned(self) -> Any:
+        """Of the result, which is that of `handle` in a class; see `returned_by`."""
+        target: Any = self._callee.target
+        return returned_by(getattr(target, "handle", target) if isinstance(target, type) else target)
 
     @cached_property
     def kinds(self) -> dict[str, str]:
@@ -150,6 +161,18 @@ def members(annotation: Any) -> Iterator[Any]:
         yield annotation
 
 
+def says_more(annotation: Any) -> bool:
+    """Whether it names a type that is no plain data, however deep."""
+    for member in members(annotation):
+        origin, args = typing.get_origin(member) or member, typing.get_args(member)
+        if origin not in LISTS and origin not in MAPS:
+            if member not in _SCALARS and not isinstance(member, typing.TypeVar):
+                return True
+        elif any(map(says_more, args)) or (origin in MAPS and args and args[0] not in (str, Any)):
+            return True
+    return False
+
+
 def label(member: Any) -> str:
     """By what a type is named in a job's body."""
     return member.__qualname__ if isinstance(member, type) and not typing.get_args(member) else str(member)
@@ -171,16 +194,16 @@ def _read(annotation: Any, names: dict[str, Any]) -> Any:
 
 
 def returned_by(function: Any) -> Any:
-    """The annotation, or the class that is called; None: nothing that can be read here."""
+    """The annotation, or the class that is called; None: nothing that can be read here, or only plain data."""
     while isinstance(function, functools.partial):
         function = function.func
     if isinstance(function, type):
         return function
     plain = inspect.unwrap(function)
-    if not hasattr(plain, "__globals__"):  # an object that can be called
-        plain = getattr(type(plain), "__call__", None)  # noqa: B004 - the method itself is wanted
     try:
-        found = typing.get_type_hints(plain, include_extras=True).get("return")
+        if not hasattr(plain, "__globals__"):  # an object that can be called
+            plain = inspect.unwrap(type(plain).__call__)
+        found = _read(plain.__annotations__["return"], plain.__globals__)  # those of parameters need not be readable
+        return found if says_more(found) else None
     except Exception:  # noqa: BLE001 - a name that is imported for type checkers alone, or anything else
         return None
-    return None if found in (Any, object) or isinstance(found, typing.TypeVar) else found

@@ -152,7 +152,7 @@ class JobDefinition(NamedTuple):
         arguments = dict(body.arguments)
         for name, kind in body.types.items():
             try:
-                arguments[name] = from_plain(arguments[name], self.annotations.types[name], kind)
+                arguments[name] = from_plain(arguments[name], self.annotations.types[name], kind, body.unset.get(name))
             except TimeLimitExceeded:
                 raise
             except Exception as error:

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from callboard.core.codec import decode
-from callboard.core.defining.annotations import AS_ANNOTATED, label, members
+from callboard.core.defining.annotations import AS_ANNOTATED, label, members, says_more
+from callboard.core.defining.unset import unset_in, with_unset
 from callboard.core.defining.zoned import ZonedPacker, with_zones
+from callboard.core.errors import TimeLimitExceeded
 from callboard.core.text.printable import quoted
 from callboard.core.text.typed import duration_s
 
@@ -23,11 +25,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 _NATIVE: Final = (bytes, datetime)  # of to_builtins: convert takes a datetime as it is, and reads one from text, too
-_ELEMENTS_MAX: Final = 1 << 20
 
 
-def to_plain(value: Any, annotation: Any) -> tuple[Any, str]:
-    """Plain data, and the name of that type of the annotation by which it becomes the same value again.
+def to_plain(value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
+    """Plain data, the name of that type of the annotation by which it becomes the same value again, and what is unset.
 
     Raises:
         TypeError: Raised when none does; says why.
@@ -37,28 +38,51 @@ def to_plain(value: Any, annotation: Any) -> tuple[Any, str]:
         try:
             plain = _plain(value)
             packer = ZonedPacker(naive=True)
-            sent = with_zones(decode(packer.pack(plain), array_max=_ELEMENTS_MAX), packer.zones)
+            data = packer.pack(plain)
+            sent = with_zones(decode(data, max_bytes=len(data), array_max=len(data)), packer.zones)
             back = _back(sent, member)
             arrives = _same(back, value)
+            unset = unset_in(value) if arrives else {}
+        except TimeLimitExceeded:
+            raise
         except Exception as error:  # noqa: BLE001 - of the user's own type: its code may raise anything
             why = str(error)
             continue
         if arrives:
-            return plain, label(member)
+            return plain, label(member), unset
         why = f"as {label(member)} it would arrive as {quoted(back)}"
     raise TypeError(why)
 
 
-def from_plain(value: Any, annotation: Any, name: str) -> Any:
+def from_plain(value: Any, annotation: Any, name: str, unset: object = None) -> Any:
     """The value that was pushed. Raises what its type raises, or TypeError where the annotation has no such type."""
     told: Exception | None = None
     for member in members(annotation):
         if name in (AS_ANNOTATED, label(member)) and member is not type(None):
             try:
-                return _back(value, member, text=name == AS_ANNOTATED)
+                return with_unset(_back(value, member, text=name == AS_ANNOTATED), unset)
             except Exception as error:  # noqa: BLE001 - the next one may take it; the first one's error is told
                 told = told or error
     raise told or TypeError(f"it was pushed as {name}, and here it is annotated with something else")
+
+
+def as_fitting(value: Any, annotation: Any, name: str, unset: object) -> Any:
+    """A result as the first type of an annotation that it fits, which need not be the one that it was packed by.
+
+    The type of this name is tried first; then plain ones where it has no name, as it was plain, and else the others.
+
+    Raises:
+        TypeError: Raised when it fits none.
+    """
+    told: Exception | None = None
+    for member in sorted(members(annotation), key=lambda one: (label(one) != name, says_more(one) != bool(name))):
+        try:
+            return with_unset(_back(value, member), unset)
+        except TimeLimitExceeded:
+            raise
+        except Exception as error:  # noqa: BLE001 - as in from_plain
+            told = told or error
+    raise TypeError(str(told)) from told
 
 
 def as_itself(value: Any) -> bool:
@@ -131,7 +155,7 @@ def _made(kind: Any, value: Any) -> Any:
     if hasattr(kind, "__fspath__"):
         return kind(value.decode(errors="surrogateescape") if isinstance(value, bytes) else value)
     if hasattr(kind, "model_validate_json"):
-        return kind.model_validate_json(json.dumps(value))
+        return kind.model_validate_json(json.dumps(value, default=datetime.isoformat))
     if hasattr(kind, "parse_obj"):
         return kind.parse_obj(value)
     raise TypeError(f"{kind.__name__} can't be made of plain data")

@@ -1,34 +1,210 @@
-"""Results and steps beyond 64 KiB: they lie beside their job in parts, and what stands in their place says where."""
+"""Results and steps beyond 64 KiB: they lie beside their job, and what stands in their place says where.
+
+They are notes of the kind `data`, which go with the job of their line, or a file. What does not go by itself in time
+has a note of the kind `large`, by which the leader removes it (`core/notes/largeends.py`): each file, and the result of
+a job that is in no workflow.
+
+Each result and each step of a job has one name through all attempts, so a later attempt writes over an earlier one.
+"""
 
 from __future__ import annotations
 
 from hashlib import sha256
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
-from callboard.core.errors import ResultLost
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost, StaleToken
 from callboard.core.notes.runs import DATA
-from callboard.core.notes.values import These
-from callboard.core.running.result import reference_in
+from callboard.core.notes.values import Change, Drop, Put, These
+from callboard.core.running.result import LARGE_MAX_BYTES, Reference, is_name, reference_in
+from callboard.core.storing.ids import flow_of
+from callboard.core.storing.seals import sealing_of
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.core.notes.store import NoteStore
+    from callboard.core.notes.values import Note
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Token
+
+LARGE: Final = "large"
+"""Says what the leader has to remove; its place is when to look whether it is time."""
+PART_BYTES: Final = 512 << 10
+EXPIRING: Final = -1
+"""The place of parts that go before their job."""
+SOON_MS: Final = 60_000
+"""After so long the job that writes has mostly ended."""
+_SEALED_MAX_BYTES: Final = (1 << 31) - 1024  # what the cipher takes at once
+_SEAL_MAX_BYTES: Final = 1024
+_FILE: Final = "large result"
+"""What a file is sealed as."""
+
+
+class ResultFiles(Protocol):
+    """The place that CALLBOARD_RESULTS names. Names are 32 hexadecimal digits; each method raises Unavailable."""
+
+    def new_name(self) -> str:
+        """One that no file has, of whichever store."""
+        ...
+
+    def write(self, name: str, data: bytes) -> None:
+        """Durably."""
+
+    def read(self, name: str, max_bytes: int) -> bytes | None:
+        """The first bytes; None: there is no such file."""
+        ...
+
+    def remove(self, name: str) -> None:
+        """If it is there."""
+
+
+class Kept(NamedTuple):
+    """What a note of the kind `large` says.
+
+    Attributes:
+        owner: the job or workflow with which it goes.
+        expires: it is that job's result, and goes when its `result_ttl` is over.
+        parts_bytes: what lies in notes.
+        files: those that may be there.
+    """
+
+    owner: str
+    expires: bool
+    parts_bytes: int = 0
+    files: Sequence[str] = ()
+
+
+def files_of(store: NoteStore) -> ResultFiles | None:
+    """Of a store that was opened with CALLBOARD_RESULTS."""
+    found: ResultFiles | None = getattr(store, "result_files", None)
+    return found
+
+
+def kept_in(note: Note) -> Kept | None:
+    """What the note says; None: another program has written it."""
+    try:
+        found = decode(note.data)
+    except CodecError:
+        return None
+    match found:
+        case [str(owner), bool(expires), int(parts_bytes), list(), *_] if all(map(is_name, found[3])):
+            return Kept(owner, expires, parts_bytes, found[3])
+        case _:
+            return None
+
+
+def put_aside(store: NoteStore, run: tuple[str, Token], data: bytes, step: str = "") -> bytes:
+    """Keep what a running job, or a step of it, returned; the reference to it. It may be called again after an error.
+
+    Raises:
+        PayloadTooLarge: Raised when it is too large for the store, and there are no files.
+        StaleToken: Raised when the run is over, or its workflow is gone.
+        Unavailable: Raised when the store or the files can't be reached.
+    """
+    job_id, files = run[0], files_of(store)
+    name = sha256(f"{job_id}\0{step}".encode("utf-8", "surrogatepass")).hexdigest()[:32]
+    owner = job_id if step else flow_of(job_id)  # a workflow has its jobs' results for longer than their rows
+    kept = Kept(owner, expires=not step and owner == job_id)
+    if files is None:
+        _put_parts(store, run, name, kept, data)
+    else:
+        name = _put_file(store, run, name, kept, data, files=files)
+    return Reference(name, len(data), sha256(data).digest(), in_file=files is not None).pack()
+
+
+def _put_parts(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes) -> None:
+    if len(data) > LARGE_MAX_BYTES:
+        raise PayloadTooLarge(f"it is {len(data):,} bytes encoded, the limit is {LARGE_MAX_BYTES:,}; name a folder or "
+                              "an address in CALLBOARD_RESULTS, or store the data elsewhere and return where")
+    parts = _parts(len(data))
+    first: list[Put | Drop] = [Drop(DATA, f"{name} {number}") for number in range(parts, _parts(LARGE_MAX_BYTES))]
+    if kept.expires:
+        first.append(_put_kept(name, kept._replace(parts_bytes=len(data), files=_files_before(store, name))))
+    for number in range(parts):  # one at a time: a store serves nobody else meanwhile
+        part = Put(DATA, f"{name} {number}", data[number * PART_BYTES : (number + 1) * PART_BYTES], kept.owner,
+                   EXPIRING if kept.expires else 0)
+        _write(store, run, kept, [part] if number else [part, *first])
+
+
+def _put_file(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes, *,
+              files: ResultFiles) -> str:
+    """The store knows of each file before it is there, so none is left behind where the process dies."""
+    before, new = _files_before(store, name), files.new_name()
+    if (sealing := sealing_of(cast("JobStore", store))) is not None:
+        if len(data) > _SEALED_MAX_BYTES:
+            raise PayloadTooLarge(f"it is {len(data):,} bytes encoded, and with a payload key the limit is "
+                                  f"{_SEALED_MAX_BYTES:,}; store the data elsewhere and return where")
+        data = sealing.seal(data, _FILE, new)
+    _write(store, run, kept, [_put_kept(name, kept._replace(files=[*before, new]))])
+    for old in before:
+        files.remove(old)
+    files.write(new, data)
+    try:
+        _write(store, run, kept, [_put_kept(name, kept._replace(files=[new]))])
+    except StaleToken:  # who came after this run may have looked for the file before it was there
+        files.remove(new)
+        raise
+    return new
+
+
+def _files_before(store: NoteStore, name: str) -> list[str]:
+    """Those of earlier attempts."""
+    (found,) = store.notes([These(LARGE, [name])]).notes
+    return [file for note in found if (kept := kept_in(note)) is not None for file in kept.files]
+
+
+def _put_kept(name: str, kept: Kept) -> Put:
+    return Put(LARGE, name, encode(list(kept)), place=SOON_MS, from_now=True)
+
+
+def _write(store: NoteStore, run: tuple[str, Token], kept: Kept, writes: Sequence[Put | Drop]) -> None:
+    change = Change(writes, run=run, owner="" if kept.owner == run[0] else kept.owner)
+    if not store.note([change], durable=True).done[0]:
+        raise StaleToken(f"job {run[0]} runs elsewhere by now, or its workflow is gone: what it returned is not kept")
+
+
+def _parts(size_bytes: int) -> int:
+    return -(-size_bytes // PART_BYTES)
 
 
 def whole(store: NoteStore, data: bytes) -> bytes:
-    """The result that a reference stands for, read part by part; any other bytes as they are.
+    """The result that a reference stands for; any other bytes as they are.
 
     Raises:
-        ResultLost: Raised when it is not there any more.
+        ResultLost: Raised when it is not there any more, or this process does not know where files are.
         CodecError: Raised when it can't be read.
+        Unavailable: Raised when the store or the files can't be reached.
     """
     reference = reference_in(data)
     if reference is None:
         return data
-    parts: list[bytes] = []
-    for number in range(reference.parts):
-        (found,) = store.notes([These(DATA, [f"{reference.name} {number}"])]).notes
-        parts += [note.data for note in found]
-    data = b"".join(parts)
+    data = _read_file(store, reference) if reference.in_file else _read_parts(store, reference)
     if sha256(data).digest() != reference.digest:
-        raise ResultLost("a large result is gone: it goes with its job or workflow")
+        raise CodecError(f"a large result of {reference.size_bytes:,} bytes is not what was written: it was changed, "
+                         "or its job has run again since")
     return data
+
+
+def _read_parts(store: NoteStore, reference: Reference) -> bytes:
+    parts: list[bytes] = []
+    for number in range(_parts(reference.size_bytes)):
+        (found,) = store.notes([These(DATA, [f"{reference.name} {number}"])]).notes
+        if not found:
+            raise ResultLost(f"a large result of {reference.size_bytes:,} bytes is gone: it goes with its job or "
+                             "workflow, or when its result_ttl is over")
+        parts.append(found[0].data)
+    return b"".join(parts)
+
+
+def _read_file(store: NoteStore, reference: Reference) -> bytes:
+    what, files = f"a large result of {reference.size_bytes:,} bytes", files_of(store)
+    if files is None:
+        raise ResultLost(f"{what} lies in a file, and this process does not know where: set CALLBOARD_RESULTS as on "
+                         "the nodes")
+    data = files.read(reference.name, reference.size_bytes + _SEAL_MAX_BYTES)
+    if data is None:
+        raise ResultLost(f"{what} is not where CALLBOARD_RESULTS says (file {reference.name}): it has gone with its "
+                         "job or its result_ttl, or the node that wrote it has another place")
+    sealing = sealing_of(cast("JobStore", store))
+    return data if sealing is None else sealing.open(data, _FILE, reference.name)

@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.core.codec import decode, encode
 from callboard.core.defining.annotations import returned_by
-from callboard.core.defining.zoned import ZonedPacker, with_zones
 from callboard.core.errors import CodecError, InvalidArgument, PermanentError, Unserialisable
-from callboard.core.running.result import RESULT_MAX_BYTES, decode_result, encode_result
+from callboard.core.running.result import encode_returned, packed_in
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
@@ -87,42 +86,31 @@ def step_name(name: object) -> str:
 
 
 def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes:
-    """What a step's function returned. Raises Unserialisable, PayloadTooLarge."""
-    what = f"what step {name!r} returned"
+    """What a step's function returned, of any size. Raises Unserialisable."""
+    what, annotation = f"what step {name!r} returned", returned_by(function)
     try:
-        return encode_result(value, what)
+        return encode_returned(value, annotation, what=what)
     except Unserialisable as error:
-        annotation, why = returned_by(function), error.cause or error
-    from callboard.core.defining.typedvalues import as_itself, to_plain  # noqa: PLC0415 - for such values alone
+        from callboard.core.defining.typedvalues import as_itself  # noqa: PLC0415 - for such values alone
 
-    kind = type(value).__name__
-    try:
-        plain, label = to_plain(value, annotation)
-    except TypeError as error:
-        called = getattr(function, "__name__", "the function")
+        kind, called = type(value).__name__, getattr(function, "__name__", "the function")
         remedy = (f"annotate it (`def {called}(...) -> {kind}`)" if annotation is None and as_itself(value) else
                   "return plain data (numbers, strings, bytes, lists, dicts, aware datetimes), such as an id")
-        raise Unserialisable(f"{what} can't be kept, a {kind}: {why if annotation is None else error}; {remedy}",
+        raise Unserialisable(f"{what} can't be kept, a {kind}: {error.cause or error}; {remedy}",
                              cause=error) from error
-    packer = ZonedPacker(naive=True)
-    packer.pack(plain)
-    zones = packer.zones.copy() if any(packer.zones) else []
-    return encode([0, plain, zones, label], max_bytes=RESULT_MAX_BYTES, what=what, packer=packer)
 
 
 def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
     """The same value again. Raises PermanentError where the function does not say any more what that is."""
-    match decode(data, max_bytes=RESULT_MAX_BYTES, array_max=RESULT_MAX_BYTES):
-        case [0, value, list(zones), str(label)]:
-            pass
-        case _:
-            return decode_result(data)
+    one = packed_in(data)
+    if not one.label:
+        return one.value
     from callboard.core.defining.typedvalues import from_plain  # noqa: PLC0415 - as above
 
     try:
-        return from_plain(with_zones(value, zones) if zones else value, returned_by(function), label)
+        return from_plain(one.value, returned_by(function), one.label, one.unset)
     except Exception as error:
-        raise PermanentError(f"step {name!r} was done by an earlier attempt and returned a {label}, which can't be "
+        raise PermanentError(f"step {name!r} was done by an earlier attempt and returned a {one.label}, which can't be "
                              f"read by what its function is annotated with now: {error}", cause=error) from error
 
 

@@ -28,7 +28,7 @@ class Slow(dict):  # type: ignore[type-arg]  # of anything
 
 
 RETURNS = {
-    "plain": {"a": [1, "two"]}, "object": object(), "keys": {1: 2}, "large": b"x" * 100_000, "odd": Odd(a=1),
+    "plain": {"a": [1, "two"]}, "object": object(), "keys": {1: 2}, "odd": Odd(a=1),
     "slow": Slow(a=1), "none": None,
 }
 

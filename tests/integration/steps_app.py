@@ -43,7 +43,7 @@ async def asettle(order: int):
 
 @callboard.job(max_attempts=1)
 def too_much():
-    callboard.current_job().step("big", bytes, 100_000)
+    callboard.current_job().step("big", bytes, 64 << 20)
 
 
 def gone_soon(word):
@@ -117,3 +117,13 @@ def threads():
         found[1].result()
         raise ConnectionError("once")
     return [one.result() for one in found]
+
+
+@callboard.job(max_attempts=1)
+def much(size):
+    return callboard.current_job().step("big", bytes, size)
+
+
+@callboard.job(max_attempts=1)
+async def amuch(size):
+    return await callboard.current_job().astep("big", bytes, size)

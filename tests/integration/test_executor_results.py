@@ -34,7 +34,7 @@ def test_what_a_job_returns_comes_with_its_end(rig, name):
 
 
 @pytest.mark.parametrize(("what", "why"), [
-    ("object", "Unserialisable"), ("keys", "keys of a dict must be strings"), ("large", "100,00"),
+    ("object", "Unserialisable"), ("keys", "keys of a dict must be strings"),
     ("odd", "RuntimeError: no items"),
 ])
 @pytest.mark.parametrize("name", ["returns", "returns_async"])

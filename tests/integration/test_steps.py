@@ -47,6 +47,16 @@ def test_on_a_server_too(place):
         assert done(place) == ["charge 9"]
 
 
+@pytest.mark.parametrize(("executor", "in_files"), [("process", True), ("thread", False), ("asyncio", True)])
+def test_large_steps_and_results_are_kept(place, executor, in_files, monkeypatch):
+    folder = place.folder / "results"
+    monkeypatch.setenv("CALLBOARD_RESULTS", setting := str(folder) if in_files else "")
+    with place.node("--executor", executor, app="steps_app", CALLBOARD_RESULTS=setting):
+        ids = [place.client.push_named(name, {"size": 600_000}) for name in ("much", "amuch")]
+        assert place.client.queue.results(ids, 60) == [bytes(600_000)] * 2
+    assert len(list(folder.glob("*"))) == 4 * in_files
+
+
 def test_a_step_that_returns_too_much_says_so(place):
     with place.node(app="steps_app"):
         job_id = place.client.push_named("too_much", {})

@@ -15,6 +15,7 @@ import pytest
 import callboard
 from callboard import testing
 from callboard.core.errors import InvalidArgument, PermanentError
+from callboard.core.running.result import LARGE_MAX_BYTES
 from callboard.core.running.steps import decode_step, encode_step
 
 done: Counter[str] = Counter()
@@ -50,7 +51,7 @@ def thing() -> object:
 
 def large() -> str:
     done["large"] += 1
-    return "x" * 70_000
+    return "x" * LARGE_MAX_BYTES
 
 
 def some(n: int) -> str:
@@ -107,7 +108,7 @@ def test_async_steps_keep_types_too_and_take_plain_functions():
 @pytest.mark.parametrize(("function", "said"), [
     (unannotated, r"annotate it \(`def unannotated\(...\) -> Decimal`\)"),
     (thing, r"can't be kept, a type: .*; return plain data"),
-    (large, r"returned is 70,\d+ bytes encoded, the limit is 65,536"),
+    (large, r"it is 67,108,\d+ bytes encoded, the limit is 67,108,864; name a folder"),
 ])
 @pytest.mark.parametrize("goes_on", [False, True])
 def test_what_can_not_be_kept_fails_the_job_at_once(function, said, goes_on):

@@ -148,10 +148,13 @@ class Ran(WithQueue):
         result = self.ran(tasks.no_json.enqueue())
         self.assertEqual((result.status, result.attempts, result.errors[0].exception_class), (FAILED, 1, TypeError))
 
+    def test_a_large_result_is_kept(self):
+        self.assertEqual(self.ran(tasks.much.enqueue(100_000)).return_value, "x" * 100_000)
+
     def test_a_result_that_is_not_kept_is_no_none(self):
-        result = self.ran(tasks.much.enqueue())
+        result = self.ran(tasks.much.enqueue(64 << 20))
         self.assertEqual(result.status, SUCCESSFUL)
-        with self.assertRaisesMessage(ValueError, "the limit is 65,536"):
+        with self.assertRaisesMessage(ValueError, "the limit is 67,108,864"):
             _ = result.return_value
 
     def test_a_cancelled_one_failed(self):

@@ -74,8 +74,8 @@ def no_json():
 
 
 @task
-def much():
-    return "x" * 100_000
+def much(size):
+    return "x" * size
 
 
 @task

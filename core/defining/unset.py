@@ -1,0 +1,56 @@
+"""Fields of pydantic's models that nobody has set: their values travel as all others, and their names beside them.
+
+A value of `default_factory` must arrive as it is, and still be left out by `model_dump(exclude_unset=True)`. The names
+stand in a tree: under "" those of a model, and under a field's name or an element's place the tree of that part.
+"""
+
+from __future__ import annotations
+
+from dataclasses import fields, is_dataclass
+from typing import TYPE_CHECKING, Any, Final, cast
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+_SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
+
+
+def unset_in(value: Any) -> dict[str, Any]:
+    """The tree of a value that is known to hold no circle; empty where all is set."""
+    tree: dict[str, Any] = {key: found for key, part in _parts(value) if (found := unset_in(part))}
+    if (given := _fields_set(value)) is not None and (names := [name for name in vars(value) if name not in given]):
+        tree[""] = names
+    return tree
+
+
+def with_unset(value: Any, tree: object) -> Any:
+    """The value, changed in place. What the tree says of parts that it does not have is passed over."""
+    if not tree or not isinstance(tree, dict):
+        return value
+    found = cast("dict[str, object]", tree)
+    if (given := _fields_set(value)) is not None and isinstance(names := found.get(""), list):
+        given.difference_update(map(str, cast("list[object]", names)))
+    for key, part in _parts(value):
+        with_unset(part, found.get(key))
+    return value
+
+
+def _fields_set(value: Any) -> set[str] | None:
+    """A model's own set of them, of pydantic 2 or 1; None of anything else."""
+    name = "__pydantic_fields_set__" if hasattr(type(value), "__pydantic_fields_set__") else "__fields_set__"
+    return cast("set[str]", getattr(value, name)) if hasattr(type(value), name) else None
+
+
+def _parts(value: Any) -> list[tuple[str, Any]]:
+    named: Iterable[tuple[object, Any]]
+    if isinstance(value, dict):
+        named = enumerate(cast("dict[object, Any]", value).values())
+    elif isinstance(value, (list, tuple)):
+        named = enumerate(cast("Iterable[Any]", value))
+    elif isinstance(value, (set, frozenset)):
+        named = enumerate(sorted(cast("Iterable[Any]", value), key=repr))
+    elif is_dataclass(value):
+        named = ((field.name, getattr(value, field.name, None)) for field in fields(value))
+    else:
+        named = () if _fields_set(value) is None else vars(value).items()
+    return [(str(key), part) for key, part in named if type(part) not in _SCALARS]

@@ -1,0 +1,109 @@
+"""When large results go that don't go with a row of the store; `core/notes/large.py` has how they are kept."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.lifecycle import LIVE
+from callboard.core.notes.large import EXPIRING, LARGE, SOON_MS, kept_in
+from callboard.core.notes.runs import DATA
+from callboard.core.notes.values import Change, Drop, Expect, InLine, Put, Sweep
+from callboard.core.records import JobState
+from callboard.core.running.result import LARGE_MAX_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.notes.large import Kept, ResultFiles
+    from callboard.core.notes.values import Note
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Epoch, JobRecord
+
+LATER_MS: Final = 3_600_000
+"""Between two looks whether a job or workflow is still there."""
+LOOKS_MAX: Final = 100
+
+
+class Over(NamedTuple):
+    """Files that nobody needs any more, and the note that names them."""
+
+    note_id: str
+    version: int
+    files: Sequence[str]
+
+
+class Looked(NamedTuple):
+    """What a look found.
+
+    Attributes:
+        over: to be given to `remove_files`; else a later look finds them again.
+        more: there may be more that are due.
+    """
+
+    over: Sequence[Over]
+    more: bool
+
+
+def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
+    """For how long the large result of a job that is in no workflow stays at least; 0: it goes now."""
+    if record is None:
+        return 0
+    if record.state is JobState.COMPLETED:
+        left_ms = 0 if record.result is None else (record.result_until_ms or 0) - now_ms
+        return max(0, min(left_ms, LATER_MS))
+    if record.state in (JobState.ASSIGNED, JobState.RUNNING):
+        return SOON_MS
+    return LATER_MS if record.state in LIVE else 0  # its node may yet report the run that wrote it
+
+
+def look(store: JobStore, epoch: Epoch) -> Looked:
+    """See to the first notes whose time has come: parts that are over go at once. Raises as a leader's act."""
+    found = store.notes([InLine(LARGE, limit=LOOKS_MAX, last=None)], epoch)
+    due = _first(found.notes[0])
+    if not due:
+        return Looked((), more=False)
+    # Jobs are read after the notes, and a run that writes changes its note first: so nothing new is taken for old.
+    every = [kept for _, kept in due if kept is not None]
+    records = {record.id: record for record in store.records([kept.owner for kept in every if kept.expires])}
+    states = store.job_states([kept.owner for kept in every if not kept.expires])
+
+    def stays_ms(kept: Kept | None) -> int:
+        if kept is None:  # a newer version may know what it means
+            return LATER_MS
+        if kept.expires:
+            return result_stays_ms(records.get(kept.owner), found.now_ms)
+        return 0 if states.get(kept.owner) in (None, JobState.FORGOTTEN) else LATER_MS
+
+    noted = store.note([_change(note, kept, stays_ms(kept)) for note, kept in due], epoch)
+    over = [Over(note.id, noted.version, kept.files) for (note, kept), done in zip(due, noted.done, strict=True)
+            if done and kept is not None and kept.files and not stays_ms(kept)]
+    return Looked(over, more=len(due) == LOOKS_MAX or len(due) < len(found.notes[0]))
+
+
+def _first(notes: Sequence[Note]) -> list[tuple[Note, Kept | None]]:
+    """As many as one act may remove."""
+    taken: list[tuple[Note, Kept | None]] = []
+    room_bytes = LARGE_MAX_BYTES
+    for note in notes:
+        if room_bytes <= 0:
+            break
+        taken.append((note, kept := kept_in(note)))
+        room_bytes -= 0 if kept is None else kept.parts_bytes
+    return taken
+
+
+def _change(note: Note, kept: Kept | None, stays_ms: int) -> Change:
+    writes: list[Put | Drop | Sweep] = [Put(LARGE, note.id, None, place=stays_ms or LATER_MS, from_now=True)]
+    if kept is not None and not stays_ms:
+        writes = writes if kept.files else [Drop(LARGE, note.id)]  # files are known until they are gone
+        if kept.expires:
+            writes.append(Sweep(DATA, kept.owner, EXPIRING))
+    return Change(writes, [Expect(LARGE, note.id, note.version)])
+
+
+def remove_files(store: JobStore, files: ResultFiles, over: Sequence[Over]) -> None:
+    """Remove them, and then their notes. Raises Unavailable."""
+    for one in over:
+        for name in one.files:
+            files.remove(name)
+    store.note([Change([Drop(LARGE, one.note_id)], [Expect(LARGE, one.note_id, one.version)]) for one in over])

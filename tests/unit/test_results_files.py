@@ -1,0 +1,110 @@
+"""CALLBOARD_RESULTS: what it may name, what is made of names from the store, and the leader's removal."""
+
+from __future__ import annotations
+
+import math
+from types import SimpleNamespace
+
+import pytest
+
+import callboard
+from callboard import testing
+from callboard.actors.largeresults import LOOK_S, LargeResults
+from callboard.backends import resultfiles
+from callboard.backends.clock import SystemClock
+from callboard.backends.resultfiles import result_files
+from callboard.core.codec import encode
+from callboard.core.errors import CodecError, InvalidArgument, UsageError
+from callboard.core.notes.large import LARGE, files_of, kept_in, whole
+from callboard.core.notes.values import Change, Note, Put
+from callboard.stores import open_store
+
+NAME = "0123456789abcdef" * 2
+
+
+@callboard.job(name="files.much")
+def much() -> bytes:
+    return bytes(70_000)
+
+
+def test_the_variable_names_the_folder_of_a_store_that_is_opened(tmp_path, monkeypatch):
+    monkeypatch.setenv("CALLBOARD_RESULTS", str(tmp_path / "kept"))
+    monkeypatch.setenv("CALLBOARD_PAYLOAD_KEY", "a payload key of 32 characters!!")
+    store = open_store(f"sqlite:///{tmp_path}/jobs.db", SystemClock())
+    try:
+        files_of(store).write(NAME, b"data")
+    finally:
+        store.close()
+    assert (tmp_path / "kept" / f"{NAME}.result").read_bytes() == b"data"
+
+
+@pytest.mark.parametrize("scheme", ["", "file://", "memory://"])
+def test_a_file_is_written_read_and_removed(tmp_path, scheme):
+    files = result_files(f"{scheme}{tmp_path}/deep/down")
+    assert files.read(NAME, 10) is None
+    files.write(NAME, b"data")
+    assert (files.read(NAME, 1 << 60), files.read(NAME, 2)) == (b"data", b"da")
+    files.remove(NAME)
+    files.remove(NAME)
+    assert files.read(NAME, 10) is None
+
+
+def test_what_is_no_place_is_refused(monkeypatch):
+    with pytest.raises(InvalidArgument, match="whole path"):
+        result_files("results")
+    monkeypatch.setattr(resultfiles, "find_spec", lambda _: None)
+    with pytest.raises(UsageError, match="needs fsspec, which is not installed"):
+        result_files("memory://results")
+
+
+@pytest.mark.parametrize("name", ["../other", "../" * 10 + "ab", "a" * 15 + "/" + "a" * 16, NAME + "\n", ""])
+def test_no_name_from_the_store_leads_elsewhere(tmp_path, name):
+    store = SimpleNamespace(result_files=result_files(str(tmp_path)))
+    with pytest.raises(CodecError, match="another program"):
+        whole(store, encode([2, name, 5, b"", True]))
+    assert kept_in(Note("id", 1, "", 0, encode(["job", True, 0, [name]]))) is None
+    with pytest.raises(InvalidArgument):
+        store.result_files.read(name, 10)
+
+
+def test_a_reference_asks_for_no_more_parts_than_there_can_be():
+    with pytest.raises(CodecError, match="another program"):
+        whole(None, encode([2, NAME, 1 << 40, b"", False]))
+
+
+def leader_of(store, told):
+    epoch = store.engine._epoch
+    large = LargeResults(SimpleNamespace(store=store, clock=store.clock, emit=lambda *what, **_: told.append(what[1])))
+
+    def remove(after_s):
+        store.clock.advance(after_s)
+        pause_s = large.remove(epoch)
+        if large._removing is not None:
+            large._removing.join(10)
+        return pause_s
+
+    return remove
+
+
+def test_the_leader_removes_files_or_says_why_not_and_tries_again(tmp_path):
+    queue, told = testing.memory_queue(), []
+    queue.store.result_files = files = result_files(str(tmp_path))
+    queue.push(much.bind(), result_ttl=10)
+    testing.drain(queue)
+    remove = leader_of(queue.store, told)
+    del queue.store.result_files
+    remove(LOOK_S)
+    assert (told, len(list(tmp_path.iterdir()))) == (["dispatcher.files_stay"], 1)
+    queue.store.result_files = files
+    remove(3_600)
+    assert (len(told), list(tmp_path.iterdir())) == (1, [])
+
+
+def test_the_leader_goes_on_soon_while_there_are_more():
+    queue = testing.memory_queue()
+    testing.drain(queue)
+    queue.store.note([Change([Put(LARGE, str(n), encode(["gone", True, 70_000, []])) for n in range(150)])])
+    remove = leader_of(queue.store, [])
+    assert remove(LOOK_S) < 1
+    assert remove(0) == math.inf
+    assert queue.store.notes([], lengths_of=LARGE).lengths == {}
