@@ -1,4 +1,4 @@
-"""The Scheduler actor: fires cron entries, only in a trusted term, at most once a tick."""
+"""The Scheduler actor: fires cron entries, at most once a tick, and pushes debounced jobs; only in a trusted term."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import ELECTOR, Parts, handles
 from callboard.actors.leading import Leading
-from callboard.core.errors import Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
+from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
+from callboard.core.notes.debounce import release_due
 from callboard.core.scheduling.schedule import Decision, due, ticks_of
 
 if TYPE_CHECKING:
@@ -22,6 +23,8 @@ TICKS_MAX: Final = 100
 """Ticks that the store carries out in one act: each act waits for the disk."""
 NOTHING_S: Final = 60.0
 """The same where there are no entries."""
+DEBOUNCED_S: Final = 0.02
+"""Between two looks for debounced jobs that are not due yet, at least: those of a moment share an act."""
 
 
 class Scheduler(Leading):
@@ -32,6 +35,7 @@ class Scheduler(Leading):
         super().__init__(name, parts)
         self._invalid: set[tuple[str, int]] = set()
         self._full: set[str] = set()
+        self._stuck_told_s = -NOTHING_S
         self._store_away = False
         self._holding = False
 
@@ -64,7 +68,7 @@ class Scheduler(Leading):
             return
         wait_s = self.parts.config.schedule_poll_s
         try:
-            wait_s = self._fire_due()
+            wait_s = min(self._fire_due(), self._release_due())
             self._store_away = False
         except (Fenced, StoreError):
             self._epoch = None  # the Dispatcher meets the same refusal and reports it; StepDown follows
@@ -85,19 +89,35 @@ class Scheduler(Leading):
         ticks: list[Tick] = []
         for row in rows:
             try:
-                decision = decisions[row.name] = due(row, now_ms)
-            except InvalidSchedule as error:
+                decision = due(row, now_ms)
+                ticks += ticks_of(row, decision)
+            except (InvalidSchedule, CodecError) as error:  # the second: the jobs of its workflow are none of ours
                 self._say_invalid(row, error)
                 continue
-            ticks += ticks_of(row, decision)
+            decisions[row.name] = decision
             if decision.next_ms is not None:
                 wait_s = min(wait_s, (decision.next_ms - now_ms) / 1000)
-        parts = [ticks[start : start + TICKS_MAX] for start in range(0, len(ticks), TICKS_MAX)]
+        flows = {row.name for row in rows if row.steps}  # each has an act of its own: it may have thousands of jobs
+        plain = [tick for tick in ticks if tick.schedule not in flows]
+        parts = [plain[start : start + TICKS_MAX] for start in range(0, len(plain), TICKS_MAX)]
+        parts += [[tick] for tick in ticks if tick.schedule in flows]
         void = {schedule for part in parts for schedule in self._fire(epoch, part)}
         for schedule, decision in decisions.items():
             if decision.missed and schedule not in void:
                 self.emit("scheduler.skipped", schedule=schedule, ticks=decision.missed)
         return min(wait_s, self.parts.config.schedule_poll_s) if void else wait_s
+
+    def _release_due(self) -> float:
+        if not self._trusted():
+            return self.parts.config.schedule_poll_s
+        next_s, stuck = release_due(self.parts.store, self._begin())
+        if stuck and self.now() - self._stuck_told_s >= NOTHING_S:
+            self._stuck_told_s = self.now()
+            key, error = next(iter(stuck.items()))
+            self.emit("scheduler.debounced_waits", key=key, error=error.message)
+        if next_s is None:
+            return NOTHING_S
+        return next_s and min(max(next_s, DEBOUNCED_S), REST_S)
 
     def _fire(self, epoch: Epoch, ticks: Sequence[Tick]) -> set[str]:
         """Carry them out, each entry's one after the other; the entries of which some were not."""
@@ -112,7 +132,7 @@ class Scheduler(Leading):
             return {ticks[0].schedule}
         for tick in compress(ticks, fired):
             self._full.discard(tick.schedule)
-            for job in tick.jobs:
+            for job in tick.jobs[:1]:
                 self.emit("scheduler.fired", schedule=tick.schedule, tick_ms=tick.tick_ms, job=job.id, queue=job.queue)
         return {tick.schedule for tick, done in zip(ticks, fired, strict=True) if not done}
 
@@ -128,7 +148,7 @@ class Scheduler(Leading):
             self.emit("scheduler.queue_full", schedule=tick.schedule, tick_ms=tick.tick_ms, queue=tick.jobs[0].queue,
                       error=error.message)
 
-    def _say_invalid(self, row: ScheduleRow, error: InvalidSchedule) -> None:
+    def _say_invalid(self, row: ScheduleRow, error: InvalidSchedule | CodecError) -> None:
         if (row.name, row.version) not in self._invalid:
             self._invalid.add((row.name, row.version))
             self.emit("scheduler.invalid", schedule=row.name, error=error.message)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.records import ScheduleRow
-from callboard.core.scheduling.schedule import overdue
+from callboard.core.scheduling.schedule import job_name, overdue
 from callboard.pushes.pushing import job_of_spec
 
 if TYPE_CHECKING:
@@ -40,14 +40,14 @@ def sync_entries(store: JobStore, program: str, rows: Sequence[ScheduleRow],
 def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[ScheduleRow]) -> None:
     """Push what is due by lines that are about to go, in a leader's place: the ids are those that it would give."""
     new = {row.name: row for row in rows}
-    jobs = {row.job.name for row in rows}
+    jobs = {job_name(row.job) for row in rows}
     due: list[NewJob] = []
     for old in stored:
         after = new.get(old.name)
         if after is None:  # its line was edited, and with it the name that we made, or it is gone from the code
-            due += overdue(old, rows[0].last_tick_ms) if old.job.name in jobs else ()
+            due += overdue(old, rows[0].last_tick_ms) if job_name(old.job) in jobs else ()
         elif (old.cron, old.timezone) != (after.cron, after.timezone):
-            due += overdue(old._replace(job=after.job), after.last_tick_ms)
+            due += overdue(old._replace(job=after.job, steps=after.steps), after.last_tick_ms)
     if due:
         store.push(due)
 

@@ -17,7 +17,7 @@ from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import NewJobs, NewPack
 from callboard.core.storing.cutting import cut_into_packs
 from callboard.pushes.ids import new_job_ids, new_pack_ids
-from callboard.pushes.pushing import id_of
+from callboard.pushes.pushing import id_of, refuse_debounced
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -199,6 +199,8 @@ class Batches:
         found = self._templates.get(id(definition))
         if found is None:
             found = self._templates[id(definition)] = self._template(definition), definition
+            if found[0].debounce_s is not None:
+                raise refuse_debounced(definition.name, "in push_many", "push each by itself")
             self.delays_s.add(found[0].delay_s)
         return found[0]
 

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import fields
 from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
-from callboard.core.body import body_packer, carried, encode_alike, encode_body, encode_instance, read_body
+from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
 from callboard.core.defining.namedarguments import named_arguments
-from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options
+from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options, patterns_in
+from callboard.core.errors import InvalidArgument
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.storing.packs import SHARES_MAX_BYTES, packable
 from callboard.pushes.ids import new_job_id
 
@@ -24,6 +27,7 @@ if TYPE_CHECKING:
     from callboard.core.defining.definition import BoundJob, JobDefinition
     from callboard.core.defining.jobspec import JobSpec
     from callboard.core.defining.options import JobOptions
+    from callboard.core.ports import JobStore
 
 
 def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
@@ -44,13 +48,22 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
     """
     found, kinds = named_arguments(spec, arguments, texts)
     check_options(spec.options, (*STORED, *CARRIED))
-    options = parse_options(given).over(spec.options)
+    said = parse_options(given)
+    options = said.over(spec.options)
+    if (patterns := patterns_in(spec.options, said)) is not None:
+        from callboard.core.defining.argumentkeys import filled, key_defaults  # noqa: PLC0415 - for such jobs alone
+
+        defaults = spec.key_defaults if definition is None else key_defaults(definition)
+        options = filled(spec.name, patterns, Body(found), defaults).over(options)
     template = JobTemplate(spec.name, options, "default", has_failed_hook=spec.has_failed_hook)
     more = {**carried(options), "y": kinds} if kinds else carried(options)
     body = encode_body(spec.name, found, more)
     if definition is not None:
         definition.typed(read_body(body))
-    return template.job(id_of(given.get("id")), body)
+    job = template.job(id_of(given.get("id")), body)
+    if isinstance(job, Debounced) and given.get("id") is not None:
+        raise refuse_id(spec.name)
+    return job
 
 
 @runtime_checkable
@@ -65,6 +78,31 @@ class JobsTogether(Protocol):
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
         """What a push writes: the workflow's own job, and behind it all others."""
         ...
+
+
+class Debounced(NewJob):
+    """A job that no store may be given as it is: `push_debounced` takes it. Its key is in `unique`."""
+
+    __slots__ = ("debounce_s",)
+    debounce_s: float
+
+
+def push_debounced(store: JobStore, job: Debounced) -> str:
+    """Make it the last of the pushes with its key; the id that all of them get."""
+    from callboard.core.notes.debounce import push  # noqa: PLC0415 - for such jobs alone
+
+    plain = NewJob(**{one.name: getattr(job, one.name) for one in fields(NewJob)} | {"unique": None})
+    return push(store, str(job.unique), plain, job.debounce_s)
+
+
+def refuse_debounced(job: str, where: str, remedy: str) -> InvalidArgument:
+    """What is raised where a debounced job can't be pushed."""
+    return InvalidArgument(f"job {job!r} is debounced, which does not work {where}: {remedy}", job=job)
+
+
+def refuse_id(job: str) -> InvalidArgument:
+    """The same for a push that gives it an id."""
+    return refuse_debounced(job, "with id=", "all its pushes get one id, and to push it again does no harm")
 
 
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
@@ -84,6 +122,7 @@ class JobTemplate:
         self._carried = carried(options)
         self._annotations = annotations
         self.delay_s = options.delay_s or 0.0
+        self.debounce_s = None if unique is None or unique.debounce is None else _debounce_s(name, options)
         self._rest = (  # in the order of NewJob's fields: by name they take twice as long
             options.priority or 0,
             self.delay_s,
@@ -137,11 +176,25 @@ class JobTemplate:
         body = self.body(job, packer)
         if len(body) <= SHARES_MAX_BYTES:  # a packer keeps the room that it has needed
             _spare_packers.append(packer)
+        if self.debounce_s is not None:
+            return self.job(job_id, body)
         return NewJob(job_id, self._name, self._queue, body, *self._rest)
 
     def job(self, job_id: str, body: bytes) -> NewJob:
         """A job for the store."""
-        return NewJob(job_id, self._name, self._queue, body, *self._rest)
+        if self.debounce_s is None:
+            return NewJob(job_id, self._name, self._queue, body, *self._rest)
+        job = Debounced(job_id, self._name, self._queue, body, *self._rest)
+        job.debounce_s = self.debounce_s
+        return job
+
+
+def _debounce_s(name: str, options: JobOptions) -> float | None:
+    if name == FLOW_NAME:
+        raise InvalidArgument("a workflow can't be debounced: debounce a job that pushes or runs it")
+    if options.delay_s:
+        raise refuse_debounced(name, "with a delay or an eta", "both say when it may start, so leave one out")
+    return None if options.unique is None else options.unique.debounce_s
 
 
 def id_of(given: object) -> str:

@@ -32,6 +32,7 @@ class JobSpec:
         cron: when it is pushed by itself.
         types: what arguments are annotated with: `int|None`, or another type's name.
         meets: what its function is like beside the names of its fields: see `core/defining/fitting.py`.
+        key_defaults: what stands in its keys for arguments that are left out: see `core/defining/argumentkeys.py`.
     """
 
     name: str
@@ -44,6 +45,7 @@ class JobSpec:
     cron: tuple[CronEntry, ...] = ()
     types: dict[str, str] = field(default_factory=dict[str, str])
     meets: tuple[str, ...] = ()
+    key_defaults: dict[str, str] = field(default_factory=dict[str, str])
 
     if not TYPE_CHECKING:
 

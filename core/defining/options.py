@@ -50,6 +50,8 @@ class Unique:
         key: 1 to 200 printable characters; one for all queues of the store.
         until: "done" (until the job has ended, however), or "started" (until a node has it: then the next may wait).
         period: instead of both, seconds or timedelta from the push on, also when the job has ended.
+        debounce: instead of both, seconds or timedelta: of many pushes the last one runs, so long after it, and at most
+            ten times as long after the first. The key is held until then, and only against other such pushes.
 
     Raises:
         InvalidArgument: Raised when a value is of the wrong type or out of range.
@@ -58,6 +60,7 @@ class Unique:
     key: str
     until: Literal["done", "started"] = "done"
     period: float | timedelta | None = None
+    debounce: float | timedelta | None = None
 
     def __post_init__(self) -> None:
         """Check the values."""
@@ -69,6 +72,16 @@ class Unique:
             seconds(self.period, "Unique(period=...)", above_zero=True)
             if self.until != "done":
                 raise InvalidArgument("Unique takes until= or period=, not both")
+        if self.debounce is not None:
+            seconds(self.debounce, "Unique(debounce=...)", above_zero=True)
+            if self.until != "done" or self.period is not None:
+                raise InvalidArgument("Unique takes debounce= without until= and period=: the key is held until the "
+                                      "job is due")
+
+    @property
+    def debounce_s(self) -> float | None:
+        """Seconds after the last push; None: the first push is the one that counts."""
+        return None if self.debounce is None else seconds(self.debounce, "debounce", above_zero=True)
 
     @property
     def holds(self) -> UniqueUntil:
@@ -122,6 +135,28 @@ class JobOptions:
 _values: Final[Callable[[JobOptions], tuple[Any, ...]]] = attrgetter(*(field.name for field in fields(JobOptions)))
 
 
+def keys_in(options: JobOptions) -> tuple[str, ...]:
+    """Its limit keys, its unique key and its tenant's name."""
+    unique, tenant = options.unique, options.tenant
+    return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []))
+
+
+def has_patterns(own: JobOptions) -> bool:
+    """Whether a job's own options have keys that are made of its arguments: `core/defining/argumentkeys.py`."""
+    if own.limit is None and own.unique is None and own.tenant is None:
+        return False
+    return any("{" in key or "}" in key for key in keys_in(own))
+
+
+def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
+    """Those of a job's own keys that a push with these options leaves in force, if they are made of its arguments."""
+    if not has_patterns(own):
+        return None
+    left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
+                      tenant=None if given.tenant else own.tenant)
+    return left if has_patterns(left) else None
+
+
 def once_or_more(max_attempts: int | None) -> None:
     """Refuse more attempts than one of an at_most_once job.
 
@@ -168,13 +203,15 @@ def headers_of(value: object) -> dict[str, str] | None:
 
 
 def unique_of(value: object) -> Unique:
-    """A Unique from a key or a Unique; its period is in seconds.
+    """A Unique from a key or a Unique; its times are in seconds.
 
     Raises:
         InvalidArgument: Raised when it is anything else.
     """
     if not isinstance(value, Unique):
         return Unique(text(value, "unique"))
+    if isinstance(value.debounce, timedelta):
+        return replace(value, debounce=value.debounce_s)
     return replace(value, period=value.period_s) if isinstance(value.period, timedelta) else value
 
 
@@ -280,8 +317,11 @@ OPTIONS: Final = {option.name: option for option in (
 PUSH_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_push)
 JOB_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_job)
 """What the decorator or a class's attributes may give."""
-NEVER_OF_CLASSES: Final = frozenset({"limit", "tenant"})
-"""Options that came later: job classes may have such names of their own. They say `job_limit`, `job_tenant`."""
+NOT_RESERVED: Final = frozenset({"limit", "tenant"})
+"""Options whose names a job class may use for itself: for a field, or for a value of another type, as `limit = 100`.
+
+Such a class says the option as `job_limit` or `job_tenant`.
+"""
 STORED: Final = tuple(option for option in OPTIONS.values() if option.field and not option.body)
 CARRIED: Final = tuple(option for option in OPTIONS.values() if option.body)
 

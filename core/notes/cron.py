@@ -9,7 +9,7 @@ from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
-from callboard.core.errors import CodecError
+from callboard.core.errors import CodecError, PayloadTooLarge
 from callboard.core.notes.guarded import ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Put, These
@@ -23,16 +23,24 @@ if TYPE_CHECKING:
 
 CRON: Final = "cron"
 WRITTEN: Final = "cron"
-"""The guard that moves when an entry is written, paused or removed. Stores hand its version on as `Look.entries`."""
+"""The guard that moves when an entry is written, paused or removed, and when a debounced job is new or due sooner.
+
+Stores hand its version on as `Look.entries`.
+"""
+DEBOUNCED: Final = "debounced"
+"""The other jobs that a leader pushes when their time has come: see `core/notes/debounce.py`."""
 _SYNCED: Final = "cron-sync"
 """The guard of all syncs, for two programs may name the same entries."""
-_MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body, and what stands around it
+FLOW_MAX_BYTES: Final = FRAME_MAX_BYTES
+"""All jobs of an entry's workflow, encoded."""
+_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES  # a body or a workflow, what stands around it, and the seal of each job
+_ELEMENTS_MAX: Final = 1 << 16
 _NUMBER, _NONE = (int, float), type(None)
 _ENTRY: Final[Mapping[str, tuple[type, ...]]] = {
     "cron": (str,), "timezone": (str,), "missed": (str,), "window_s": _NUMBER, "version": (int,), "unreadable": (str,),
     "program": (str,), "fired_ms": (int, _NONE), "paused": (bool,),
 }
-"""The fields of ScheduleRow that a note's data have by name, beside "job"."""
+"""The fields of ScheduleRow that a note's data have by name, beside "job" and a workflow's "steps"."""
 _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "id": (str,), "name": (str,), "queue": (str,), "body": (bytes,), "priority": (int,), "delay_s": _NUMBER,
     "max_attempts": (int, _NONE), "timeout_s": (*_NUMBER, _NONE), "backoff": (list, _NONE), "unique": (str, _NONE),
@@ -40,22 +48,45 @@ _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "gate": (bytes, _NONE), "waits": (bool,),
 }
 _JOB_FIELDS: Final = tuple(field.name for field in fields(NewJob))
+_DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}
 
 
 def entry_put(row: ScheduleRow) -> Put:
     """The note of an entry."""
-    job = {name: getattr(row.job, name) for name in _JOB_FIELDS}
-    return _put(row, {name: getattr(row, name) for name in _ENTRY} | {"job": job})
+    data = {name: getattr(row, name) for name in _ENTRY} | {"job": job_data(row.job)}
+    return _put(row, data | {"steps": _steps_data(row.steps)} if row.steps else data)
+
+
+def check_flow(name: str, jobs: Sequence[NewJob]) -> None:
+    """Raise PayloadTooLarge unless an entry has room for these jobs of a workflow."""
+    try:
+        encode(_steps_data(jobs), max_bytes=FLOW_MAX_BYTES, flat=True)
+    except PayloadTooLarge as error:
+        raise PayloadTooLarge(f"the {len(jobs) - 1:,} jobs of workflow {name!r} have more than the {FLOW_MAX_BYTES:,} "
+                              "bytes that a cron entry keeps: schedule a job that pushes or runs the workflow",
+                              cause=error) from error
+
+
+def _steps_data(jobs: Sequence[NewJob]) -> list[dict[str, Any]]:
+    """There may be thousands: what is as the default is left out."""
+    return [{name: value for name, value in job_data(job).items() if value != _DEFAULTS[name]} for job in jobs]
+
+
+def job_data(job: NewJob) -> dict[str, Any]:
+    """A job as plain data."""
+    return {name: getattr(job, name) for name in _JOB_FIELDS}
 
 
 def entry_of(note: Note) -> ScheduleRow:
     """The entry in a note, or what stands for one that can't be read. What a newer version added is left out."""
     program = ""
     try:
-        found = decode(note.data, max_bytes=_MAX_BYTES)
+        found = _data(note)
         program = found["program"] if isinstance(found["program"], str) else ""
         _check(found, _ENTRY)
-        return ScheduleRow(name=note.id, job=_job(found["job"]), last_tick_ms=note.place,
+        return ScheduleRow(name=note.id, job=job_in(found["job"]), last_tick_ms=note.place,
+                           steps=tuple(job_in({"unique_until": UniqueUntil.DONE, **one})
+                                       for one in found.get("steps", ())),
                            **{name: found[name] for name in _ENTRY})
     except (CodecError, AttributeError, TypeError, LookupError, ValueError) as error:
         return ScheduleRow.not_read(note.id, f"it can't be read from the store: {error!r}", program)
@@ -181,14 +212,19 @@ def _change(writes: Sequence[Put | Drop], notes: Mapping[str, Note]) -> Change |
 
 def _moved(note: Note, row: ScheduleRow) -> Put:
     """A readable note with this row's ticks and pause. The rest stays whole: a newer version may have written more."""
-    return _put(row, decode(note.data, max_bytes=_MAX_BYTES) | {"fired_ms": row.fired_ms, "paused": row.paused})
+    return _put(row, _data(note) | {"fired_ms": row.fired_ms, "paused": row.paused})
+
+
+def _data(note: Note) -> Any:
+    return decode(note.data, max_bytes=_MAX_BYTES, array_max=_ELEMENTS_MAX)
 
 
 def _put(row: ScheduleRow, data: Mapping[str, object]) -> Put:
     return Put(CRON, row.name, encode(data, max_bytes=_MAX_BYTES, what="a schedule's job"), place=row.last_tick_ms)
 
 
-def _job(found: dict[str, Any]) -> NewJob:
+def job_in(found: dict[str, Any]) -> NewJob:
+    """What `job_data` made. Raises CodecError, TypeError, LookupError or ValueError for anything else."""
     known = {name: found[name] for name in _JOB_FIELDS if name in found}
     _check(known, _JOB)
     if known.get("backoff") is not None:

@@ -2,6 +2,7 @@
 
 Five fields: minute, hour, day of month, month, day of week; with `*`, lists, ranges, steps, names (`MON`, `JAN`), and
 `L` (last day; `5L` last Friday), `LW` (last weekday), `MON#2` (second Monday). `@hourly`, `@daily` and their like work.
+`@every 30s` (`s`, `m`, `h`) fires at the whole multiples of that time since 1970, in whatever zone: all leaders agree.
 Ranges of hours, months and days of the week go round: `FRI-SUN`, `22-2`.
 Where neither day field starts with `*`, either may match; otherwise both must.
 
@@ -11,7 +12,7 @@ Where clocks change, the rule is:
   time that comes twice fires the first time only (2026-10-25: 02:30 CEST).
 - A line whose minute or hour starts with `*` (`*/30 * * * *`, `0 * * * *`) follows real time: what is jumped over does
   not fire, what comes twice fires twice.
-Ticks are instants: strictly ascending, on whole minutes. Two times that fall on one instant are one tick.
+Ticks are instants: strictly ascending, on whole seconds. Two times that fall on one instant are one tick.
 Known limit: where a clock changes by half an hour (Australia/Lord_Howe alone), a line that starts with `*` can lose
 its ticks in the first half hour after the change.
 
@@ -45,6 +46,9 @@ ALIASES: Final = {
     "@hourly": "0 * * * *",
 }
 
+_EVERY: Final = re.compile(r"@every ([0-9]{1,9})([smh])")
+_UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600}
+_EVERY_MAX_S: Final = 366 * 86_400
 _FIELDS: Final = 5
 _DAYS: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
 _MONTHS: Final = ("", "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
@@ -65,7 +69,7 @@ class CronLine(NamedTuple):
     """A checked cron line.
 
     Attributes:
-        line: five fields, an alias resolved.
+        line: five fields, an alias resolved; or `@every 30s`.
         timezone: an IANA name.
     """
 
@@ -84,10 +88,12 @@ def parse(line: str, timezone: str) -> CronLine:
     if len(line) > LINE_MAX:
         raise InvalidSchedule(f"a cron line has at most {LINE_MAX} characters, not {len(line):,}")
     text = line.strip()
+    if text.lower().startswith("@every"):
+        return CronLine(_every(text), timezone)
     if text.startswith("@"):
         if text.lower() not in ALIASES:
             raise InvalidSchedule(f"cron line {line!r} is no known alias{did_you_mean(text.lower(), ALIASES)}; "
-                                  f"they are {', '.join(ALIASES)}")
+                                  f"they are {', '.join(ALIASES)}, and such as '@every 30s'")
         text = ALIASES[text.lower()]
     fields = text.split()
     if len(fields) != _FIELDS:
@@ -108,12 +114,29 @@ def parse(line: str, timezone: str) -> CronLine:
     return CronLine(text, timezone)
 
 
+def _every(text: str) -> str:
+    """The line as it is kept. Raises InvalidSchedule."""
+    line = " ".join(text.lower().split())
+    if not 0 < _period_s(line) <= _EVERY_MAX_S:
+        raise InvalidSchedule(f"cron line {text!r} can't be read: @every takes a whole number with s, m or h, from a "
+                              "second to a year, for example '@every 30s' or '@every 90m'")
+    return line
+
+
+def _period_s(line: str) -> int:
+    """Of an `@every` line; 0 of others."""
+    found = _EVERY.fullmatch(line)
+    return 0 if found is None else int(found[1]) * _UNITS_S[found[2]]
+
+
 def check_steps(cron: CronLine) -> None:
     """Refuse a step that its field can't hold: `*/90` would fire each hour. Only for new lines: old ones go on.
 
     Raises:
         InvalidSchedule: Raised when there is one; says why.
     """
+    if _period_s(cron.line):
+        return
     for field, (size, units, whole) in zip(cron.line.split(), _STEPS, strict=True):
         for step in _STEP.findall(field):
             if int(step) > size:
@@ -166,6 +189,8 @@ def next_after(cron: CronLine, after_ms: int) -> int | None:
     """
     if not 0 <= after_ms <= _LATEST_MS:
         return None
+    if period_ms := _period_s(cron.line) * 1000:
+        return (after_ms // period_ms + 1) * period_ms
     start = datetime.fromtimestamp(after_ms // 1000, zone(cron.timezone))
     try:
         for tick in CronSim(cron.line, start):

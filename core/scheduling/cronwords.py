@@ -8,12 +8,19 @@ from typing import Final
 _DAYS: Final = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _MONTHS: Final = ("", "January", "February", "March", "April", "May", "June", "July", "August", "September", "October",
                   "November", "December")
+_UNITS: Final = {"S": "second", "M": "minute", "H": "hour"}
 _TIMES_MAX: Final = 6
 
 
 def in_words(line: str) -> str:
     """What a checked cron line says, such as "At 08:00, on Monday"; the line itself where words would be longer."""
     fields = line.upper().split()
+    match fields:
+        case ["@EVERY", period] if period[:-1].isdecimal() and period[-1] in _UNITS:
+            count, unit = int(period[:-1]), _UNITS[period[-1]]
+            return f"Every {unit}" if count == 1 else f"Every {count} {unit}s"
+        case _:
+            pass
     if len(fields) != 5:  # noqa: PLR2004 - minute, hour, day, month, day of the week
         return line
     minute, hour, day, month, weekday = fields

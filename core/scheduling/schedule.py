@@ -16,11 +16,13 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.body import read_body
 from callboard.core.checks import DELAY_MAX_S, did_you_mean
 from callboard.core.codec import SEALED
-from callboard.core.errors import InvalidSchedule
+from callboard.core.errors import CodecError, InvalidSchedule
 from callboard.core.records import Tick
 from callboard.core.scheduling.cron import newest_tick, next_after, parse, ticks_between
+from callboard.core.storing.ids import FLOW_NAME
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob, ScheduleRow
@@ -28,7 +30,7 @@ if TYPE_CHECKING:
 DEFAULT_WINDOW_S: Final = {"skip": 60.0, "once": 86_400.0, "all": 86_400.0}
 """Policies for missed ticks, and the window of each where none is given, in seconds."""
 STEPS_MAX: Final = 100
-"""Ticks that one decision fires at most; the rest come with the next, at once."""
+"""Ticks that one decision fires at most; the rest come with the next, at once. Of a workflow it fires one."""
 MISSED_MAX: Final = 1_000
 """Missed ticks are counted up to here, for the event."""
 NAME_PLAIN_MAX: Final = 150
@@ -102,7 +104,7 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
         fires: tuple[int, ...] = () if newest is None else (newest,)
         passed_until = now_ms if newest is None else newest - 1
     else:
-        fires = ticks_between(cron, too_late, now_ms, STEPS_MAX)
+        fires = ticks_between(cron, too_late, now_ms, 1 if row.steps else STEPS_MAX)
         passed_until = too_late
     missed = len(ticks_between(cron, last, passed_until, MISSED_MAX))
     passed = newest_tick(cron, last, passed_until) if missed and not fires else None
@@ -123,9 +125,9 @@ def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
     jobs: list[NewJob] = []
     try:
         while steps := due(row, now_ms).steps:
-            jobs += [tick_job(row, step.tick_ms) for step in steps if step.fires]
+            jobs += [job for step in steps if step.fires for job in tick_jobs(row, step.tick_ms)]
             row = row._replace(last_tick_ms=steps[-1].tick_ms)
-    except InvalidSchedule:
+    except (InvalidSchedule, CodecError):
         return ()
     return tuple(jobs)
 
@@ -135,14 +137,33 @@ def pushed_job(row: ScheduleRow, job_id: str) -> NewJob:
     return replace(row.job, id=job_id)
 
 
-def tick_job(row: ScheduleRow, tick_ms: int) -> NewJob:
-    """The job that a tick pushes."""
-    return pushed_job(row, tick_job_id(row.name, tick_ms))
+def pushed_jobs(row: ScheduleRow, job_id: str) -> tuple[NewJob, ...]:
+    """The entry's job for the store, or all jobs of its workflow, whose own one is the first."""
+    if row.job.name != FLOW_NAME:
+        return (replace(row.job, id=job_id),)
+    from callboard.core.workflows.copies import with_id  # noqa: PLC0415 - for such entries alone
+
+    return tuple(with_id([row.job, *row.steps], job_id))
+
+
+def tick_jobs(row: ScheduleRow, tick_ms: int) -> tuple[NewJob, ...]:
+    """What a tick pushes."""
+    return pushed_jobs(row, tick_job_id(row.name, tick_ms))
+
+
+def job_name(job: NewJob) -> str:
+    """The name of an entry's job, or that of its workflow where that can be read."""
+    if job.name != FLOW_NAME:
+        return job.name
+    try:
+        return str(read_body(job.body).arguments.get("name", job.name))
+    except CodecError:
+        return job.name
 
 
 def ticks_of(row: ScheduleRow, decision: Decision) -> list[Tick]:
     """The decision for the store, which carries it out tick by tick."""
-    return [Tick(row.name, step.last_tick_ms, step.tick_ms, (tick_job(row, step.tick_ms),) if step.fires else ())
+    return [Tick(row.name, step.last_tick_ms, step.tick_ms, tick_jobs(row, step.tick_ms) if step.fires else ())
             for step in decision.steps]
 
 

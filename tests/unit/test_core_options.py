@@ -13,7 +13,7 @@ from callboard.core.cluster.commandcheck import check_job
 from callboard.core.defining.options import (
     CARRIED,
     JOB_OPTIONS,
-    NEVER_OF_CLASSES,
+    NOT_RESERVED,
     OPTIONS,
     STORED,
     JobOptions,
@@ -40,8 +40,8 @@ def test_each_part_has_every_option():
     assert {option.field for option in STORED} <= {field.name for field in fields(NewJob)}
     assert not {option.body for option in CARRIED} & {"a"}
     assert set(JobSettings.__annotations__) == set(JOB_OPTIONS)
-    assert set(JOB_OPTIONS) - NEVER_OF_CLASSES <= RESERVED
-    assert not NEVER_OF_CLASSES & RESERVED, "programs may have fields of these names"
+    assert set(JOB_OPTIONS) - NOT_RESERVED <= RESERVED
+    assert not NOT_RESERVED & RESERVED, "programs may have fields of these names"
 
 
 @pytest.mark.parametrize("change", [

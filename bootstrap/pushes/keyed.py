@@ -1,0 +1,60 @@
+"""Pushing jobs whose keys are made of their arguments: each has options of its own."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.body import read_body
+from callboard.core.defining.argumentkeys import filled, key_defaults
+from callboard.pushes.pushing import JobTemplate
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from msgpack import Packer
+
+    from callboard.core.defining.definition import BoundJob, JobDefinition
+    from callboard.core.defining.options import JobOptions
+    from callboard.core.records import NewJob
+
+
+class KeyedTemplate(JobTemplate):
+    """Stands for a template for each job."""
+
+    def __init__(self, definition: JobDefinition, options: JobOptions, patterns: JobOptions, queue: str) -> None:
+        """`patterns`: those of the merged options that are to be filled."""
+        super().__init__(definition.name, options, queue, has_failed_hook=definition.has_failed_hook,
+                         annotations=definition.annotations)
+        self._has_failed_hook = definition.has_failed_hook
+        self._options = options
+        self._patterns = patterns
+        self._defaults = key_defaults(definition)
+
+    @cached_property
+    def packable(self) -> bool:
+        """No job with a key shares a pack."""
+        return False
+
+    def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
+        """The `body` of each. Raises InvalidArgument."""
+        return [self.body(job, packer) for job in jobs]
+
+    def body(self, job: BoundJob, packer: Packer | None = None,
+             also: Mapping[str, Any] = MappingProxyType({})) -> bytes:
+        """The body of one job, with its own keys in it. Raises InvalidArgument."""
+        return self._own(super().body(job, packer, also)).body(job, packer, also)
+
+    def lone(self, job: BoundJob, job_id: str) -> NewJob:
+        """A job that is pushed by itself. Raises InvalidArgument."""
+        return self._own(super().body(job)).lone(job, job_id)
+
+    def job(self, job_id: str, body: bytes) -> NewJob:
+        """A job for the store."""
+        return self._own(body).job(job_id, body)
+
+    def _own(self, body: bytes) -> JobTemplate:
+        keys = filled(self._name, self._patterns, read_body(body), self._defaults)
+        return JobTemplate(self._name, keys.over(self._options), self._queue, has_failed_hook=self._has_failed_hook,
+                           annotations=self._annotations)

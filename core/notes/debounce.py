@@ -1,0 +1,210 @@
+"""Of many pushes with a key the last one runs, later. Until then it is two notes, and no row.
+
+| kind | id | line | place | data |
+|---|---|---|---|---|
+| `debounce` | key | | when it is due | the job's id, name and queue, and when the first push was |
+| `debounced` | job | key | | the job as the last push gave it; sealed |
+
+Whoever writes or drops them expects the version of the first, and the act that drops them pushes the job. So a push is
+either part of that job or the first of the next, whoever leads.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from itertools import compress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.errors import CodecError, QueueFull
+from callboard.core.notes.cron import DEBOUNCED, WRITTEN, job_data, job_in
+from callboard.core.notes.guarded import decide_and_write, move_guard
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.records import CancelResult, JobRecord, JobState
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.notes.store import NoteStore
+    from callboard.core.notes.values import Found, Note
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Epoch, NewJob
+
+DEBOUNCE: Final = "debounce"
+PUT_OFF_MAX: Final = 10
+"""A job is due at most so many times its `debounce` after the first push."""
+LINE: Final = "~debounce"
+"""As `JobRecord.line` of what is no row yet."""
+_MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body, and what stands around it
+_PART: Final = 50
+"""Jobs in one act: each may carry a megabyte."""
+_AGAIN_MS: Final = 5_000
+"""What can't be pushed is put off for so long, so that it holds up no others."""
+_CANCEL_S: Final = 60.0
+"""The delay of a job that is pushed to be cancelled: no node gets it between the two acts."""
+
+
+class Head(NamedTuple):
+    """The data of a key's note."""
+
+    job_id: str
+    name: str
+    queue: str
+    first_ms: int
+
+
+class Released(NamedTuple):
+    """What a leader's look did.
+
+    Attributes:
+        next_s: seconds until the next one is due; None: there is none.
+        stuck: by key, why its job was not pushed.
+    """
+
+    next_s: float | None
+    stuck: dict[str, CodecError | QueueFull]
+
+
+def due_ms(first_ms: int, now_ms: int, debounce_s: float) -> int:
+    """When a job is due that is pushed once more just now."""
+    return min(now_ms + round(debounce_s * 1000), first_ms + round(PUT_OFF_MAX * debounce_s * 1000))
+
+
+def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
+    """Make this the key's job, durably; its id, which is that of the first push."""
+    def decide(found: Found) -> tuple[Change, str]:
+        (own,) = found.notes
+        before = _head(own[0]) if own else None
+        head = Head(job.id, job.name, job.queue, found.now_ms)
+        if before is not None:
+            head = head._replace(job_id=before.job_id, first_ms=before.first_ms)
+        at_ms = due_ms(head.first_ms, found.now_ms, debounce_s)
+        data = encode([job_data(replace(job, id=head.job_id))], max_bytes=_MAX_BYTES, what="a job", flat=True)
+        writes = [Put(DEBOUNCE, key, encode(list(head)), place=at_ms), Put(DEBOUNCED, head.job_id, data, key)]
+        if not own or at_ms < own[0].place:  # else the leader looks in time, and finds the new instant then
+            writes.append(move_guard(WRITTEN))
+        return Change(writes, [Expect(DEBOUNCE, key, own[0].version if own else ABSENT)]), head.job_id
+
+    return decide_and_write(store, [These(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)
+
+
+def release_due(store: NoteStore, epoch: Epoch) -> Released:
+    """Push the first of those whose time has come. Raises as the leader's acts."""
+    found = store.notes([InLine(DEBOUNCE, limit=_PART)])
+    (first,) = found.notes
+    due = [note for note in first if note.place <= found.now_ms]
+    if not due:
+        return Released((first[0].place - found.now_ms) / 1000 if first else None, {})
+    stuck: dict[str, CodecError | QueueFull] = {}
+    changes: dict[str, Change] = {}
+    for note, kept in zip(due, store.notes([InLine(DEBOUNCED, one.id) for one in due]).notes, strict=True):
+        try:
+            changes[note.id] = _end(note, kept)._replace(jobs=[_job(note, kept)])
+        except CodecError as error:
+            stuck[note.id] = error
+    stuck |= _carry_out(store, epoch, changes)
+    if not (left := [note for note in due if note.id in stuck]):
+        return Released(0.0, {})
+    done = store.note([Change([Put(DEBOUNCE, note.id, None, place=_AGAIN_MS, from_now=True)],
+                              [Expect(DEBOUNCE, note.id, note.version)]) for note in left], epoch).done
+    return Released(0.0, {note.id: stuck[note.id] for note in compress(left, done)})  # others have changed the rest
+
+
+def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> dict[str, QueueFull]:
+    """The keys of those that found no room."""
+    try:
+        if changes:
+            store.note(list(changes.values()), epoch, durable=True)
+    except QueueFull as error:
+        if len(changes) == 1:
+            return dict.fromkeys(changes, error)
+        return {key: full for key, one in changes.items() for full in _carry_out(store, epoch, {key: one}).values()}
+    return {}
+
+
+def waiting_in(store: NoteStore, queues: Sequence[str] | None) -> list[Note]:
+    """The keys' notes of the jobs for these queues, the earliest first; None: for any."""
+    return [note for note in store.notes([InLine(DEBOUNCE)]).notes[0]
+            if (head := _head(note)) is not None and (queues is None or head.queue in queues)]
+
+
+def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
+    """A job that `row` did not find: as it is while it is debounced, else as `row` finds it by now."""
+    (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
+    own = store.notes([These(DEBOUNCE, [kept[0].line])]).notes[0] if kept else ()
+    head = _head(own[0]) if own else None
+    if head is None or head.job_id != job_id:
+        return row(job_id)
+    at_ms = own[0].place
+    record = JobRecord(job_id, head.name, head.queue, JobState.DELAYED, 0, 0, 0, None, head.first_ms, at_ms, None, None,
+                       None, kept[0].data, None, unique=own[0].id, stored_name=head.name, line=LINE, place=at_ms)
+    try:
+        job = _job(own[0], kept)
+    except CodecError:
+        return record  # whoever decodes its body hears why
+    return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,
+                           at_most_once=job.at_most_once)
+
+
+def cancel(store: JobStore, job_id: str) -> CancelResult:
+    """As `JobStore.cancel`, for a job that this did not find: one that is debounced becomes a cancelled row.
+
+    Where it can't, for its queue is full or this process can't open it, it is forgotten.
+    """
+    (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
+    if kept:
+        key = kept[0].line
+        try:
+            _take_out(store, key, job_id, pushes=True)
+        except (CodecError, QueueFull):
+            if _take_out(store, key, job_id, pushes=False):
+                return CancelResult.CANCELLED
+    return store.cancel(job_id)
+
+
+def purge(store: NoteStore, queue: str) -> int:
+    """Forget the debounced jobs of a queue; how many. It goes before the purge of rows, which they might become."""
+    return sum(_take_out(store, note.id, head.job_id, pushes=False)
+               for note in waiting_in(store, [queue]) if (head := _head(note)) is not None)
+
+
+def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool) -> bool:
+    """End a key's notes before their time, if they are still this job's; whether they were."""
+    def decide(found: Found) -> tuple[Change | None, bool]:
+        own, kept = found.notes
+        if not own or [one.id for one in kept] != [job_id]:
+            return None, False
+        jobs = [replace(_job(own[0], kept), delay_s=_CANCEL_S, expires_s=None)] if pushes else []
+        return _end(own[0], kept)._replace(jobs=jobs), True
+
+    return decide_and_write(store, [These(DEBOUNCE, [key]), These(DEBOUNCED, [job_id])], decide,
+                            f"the debounced job of {key!r}", durable=True)
+
+
+def _end(note: Note, kept: Sequence[Note]) -> Change:
+    """`kept` was read after `note`: if it is of a later push, this is not carried out."""
+    return Change([Drop(DEBOUNCE, note.id), *(Drop(DEBOUNCED, one.id) for one in kept)],
+                  [Expect(DEBOUNCE, note.id, note.version)])
+
+
+def _head(note: Note) -> Head | None:
+    """None: another program has written it. The next push replaces it."""
+    try:
+        found = decode(note.data)
+    except CodecError:
+        return None
+    match found:
+        case [str(job_id), str(name), str(queue), int(first_ms), *_]:
+            return Head(job_id, name, queue, first_ms)
+        case _:
+            return None
+
+
+def _job(note: Note, kept: Sequence[Note]) -> NewJob:
+    """The job that a key's note names. Raises CodecError."""
+    head = _head(note)
+    try:
+        (data,) = (one.data for one in kept if head is not None and one.id == head.job_id)
+        return job_in(decode(data, max_bytes=_MAX_BYTES)[0])
+    except (AttributeError, TypeError, LookupError, ValueError) as error:
+        raise CodecError(f"another program has written it: {error!r}", cause=error) from error

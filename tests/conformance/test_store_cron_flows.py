@@ -1,0 +1,93 @@
+"""Workflows that cron entries push: real jobs' code on each store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from dayskit import Days
+
+import callboard
+from callboard import Workflow, result
+from callboard.actors.commands import act_on
+from callboard.core.errors import PayloadTooLarge
+from callboard.core.messages import RunSchedule
+from callboard.core.notes.cron import CRON
+from callboard.core.notes.values import InLine
+from callboard.core.scheduling.schedule import due, ticks_of
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+
+@callboard.job(name="cronflow.word")
+def word(text: str) -> str:
+    return text
+
+
+@callboard.job(name="cronflow.join")
+def join(words: list[str]) -> str:
+    return " ".join(words)
+
+
+def night(first: str = "good") -> Workflow:
+    flow = Workflow("night").add("words", [word.bind(first), word.bind("a secret")])
+    return flow.add("join", join.bind(words=result("words")))
+
+
+@pytest.fixture
+def days(rig: Rig) -> Days:
+    return Days(rig)
+
+
+def tick(rig: Rig, after_s: float) -> list[str]:
+    """The workflows that are fired."""
+    rig.clock.advance(after_s)
+    (row,) = rig.store.schedules()
+    ticks = ticks_of(row, due(row, rig.store.store_now_ms()))
+    assert all(rig.store.fire_ticks(rig.epoch, ticks))
+    return [one.jobs[0].id for one in ticks]
+
+
+def test_each_tick_and_each_run_now_is_a_workflow_of_its_own(days: Days):
+    with callboard.Scheduler(days.queue) as scheduler:
+        assert scheduler.add(night(), "@every 30s") == "night@every_30s"
+        assert [(one.job, one.arguments) for one in scheduler.list()] == [("night", {})]
+    ids = [*tick(days.rig, 60), *tick(days.rig, 0), "now"]
+    act_on(days.rig.store, RunSchedule("night@every_30s", "now"))
+    assert days.work() == 9
+    assert [days.result(flow_id) for flow_id in ids] == ["good a secret"] * 3
+
+
+def test_with_a_unique_key_a_tick_pushes_nothing_beside_the_one_before(days: Days):
+    with callboard.Scheduler(days.queue) as scheduler:
+        scheduler.add(night(), "@every 30s", unique="night")
+    tick(days.rig, 30)
+    tick(days.rig, 30)
+    assert days.work() == 3
+
+
+def test_it_is_written_when_a_step_changes_and_sealed_where_there_is_a_key(days: Days):
+    store = days.rig.store
+
+    def synced(flow: Workflow):
+        scheduler = callboard.Scheduler(days.queue)
+        scheduler.add(flow, "@every 1h")
+        scheduler.sync("shop")
+        return store.notes([InLine(CRON)]).notes[0][0]
+
+    first = synced(night())
+    assert synced(night()) == first != synced(night("bad"))
+    assert (b"a secret" in first.data) is not hasattr(store, "sealing")
+
+
+def test_an_entry_keeps_a_mebibyte(days: Days):
+    def flow(jobs: int) -> Workflow:
+        return Workflow("large").add("words", [word.bind("x" * 10_000)] * jobs)
+
+    with callboard.Scheduler(days.queue) as scheduler:
+        with pytest.raises(PayloadTooLarge, match="schedule a job that pushes"):
+            scheduler.add(flow(105), "@every 30s")
+        scheduler.add(flow(103), "@every 30s")
+    assert len(tick(days.rig, 30)) == 1
+    assert days.rig.counts().ready == 103

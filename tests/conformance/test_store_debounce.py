@@ -1,0 +1,165 @@
+"""Of many pushes the last one runs: real jobs' code on each store."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from typing import TYPE_CHECKING
+
+import pytest
+from dayskit import Days
+
+import callboard
+from callboard import Unique
+from callboard.actors.commands import act_on
+from callboard.core.errors import CodecError, StaleEpoch
+from callboard.core.messages import CancelJob, PurgeQueue
+from callboard.core.notes import debounce
+from callboard.core.notes.cron import DEBOUNCED, WRITTEN
+from callboard.core.notes.guarded import ask_guard
+from callboard.core.notes.values import Change, Put, These
+from callboard.core.records import CancelResult, QueueLimits
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+
+@callboard.job(name="debounce.index", unique=Unique("index:{page}", debounce=30))
+def index(page: str, text: str) -> str:
+    del page  # it is for the key
+    return text
+
+
+class Debouncing(Days):
+    def lead(self) -> None:
+        debounce.release_due(self.rig.store, self.rig.epoch)
+        super().lead()
+
+
+class Overtaken:
+    """A store on which something else happens just before the first write."""
+
+    def __init__(self, store, meanwhile) -> None:
+        self._store, self._meanwhile = store, [meanwhile]
+
+    def __getattr__(self, name: str):
+        if name == "note" and self._meanwhile:
+            self._meanwhile.pop()()
+        return getattr(self._store, name)
+
+
+@pytest.fixture
+def days(rig: Rig) -> Days:
+    return Debouncing(rig)
+
+
+def left(rig: Rig) -> int:
+    return sum(sum(rig.store.notes([], lengths_of=kind).lengths.values()) for kind in (debounce.DEBOUNCE, DEBOUNCED))
+
+
+def test_the_last_push_runs_once_after_the_pause_and_reads_tell_the_truth(days: Days):
+    job_id, other = days.queue.push(index.bind("a", "first")), days.queue.push(index.bind("b", "other"))
+    assert days.work(20) == 0
+    assert days.queue.push(index.bind("a", "last"), priority=5) == job_id != other
+    view = days.queue.job(job_id)
+    assert (view.state, view.name, view.arguments["text"], view.priority) == ("delayed", "debounce.index", "last", 5)
+    assert (view.due_at - view.pushed_at).total_seconds() == pytest.approx(50, abs=0.01)
+    with pytest.raises(callboard.ResultTimeout, match="delayed"):
+        days.result(job_id)
+    with pytest.raises(callboard.ResultTimeout):
+        days.queue.results([job_id], timeout=0, return_exceptions=True)
+    assert (days.work(29), days.result(other)) == (1, "other")
+    assert (days.work(2), days.result(job_id)) == (1, "last")
+    assert (days.work(600), left(days.rig)) == (0, 0)
+    assert days.queue.push(index.bind("a", "next")) != job_id
+
+
+def test_it_is_put_off_for_ten_times_as_long_at_most(days: Days):
+    ids = set()
+    for n in range(11):
+        assert days.work(29 if n else 0) == 0
+        ids.add(days.queue.push(index.bind("a", str(n))))
+    assert (days.work(9), days.work(2)) == (0, 1)
+    assert [days.result(job_id) for job_id in ids] == ["10"]
+
+
+def test_a_push_that_overtakes_the_leader_is_not_lost(days: Days):
+    job_id, rig = days.queue.push(index.bind("a", "first")), days.rig
+    rig.clock.advance(31)
+    debounce.release_due(Overtaken(rig.store, lambda: days.queue.push(index.bind("a", "last"))), rig.epoch)
+    assert (days.work(), days.work(31), days.result(job_id)) == (0, 1, "last")
+
+
+def test_a_push_that_the_leader_overtakes_is_the_first_of_the_next_job(days: Days):
+    first = days.queue.push(index.bind("a", "first"))
+    days.rig.clock.advance(31)
+    second = callboard.Queue(Overtaken(days.rig.store, days.lead), "memory://", "q").push(index.bind("a", "second"))
+    assert (days.work(31), days.result(first), days.result(second)) == (2, "first", "second")
+
+
+def test_pushes_at_one_time_get_one_id(days: Days):
+    with ThreadPoolExecutor(4) as pool:
+        ids = set(pool.map(lambda n: days.queue.push(index.bind("a", str(n))), range(12)))
+    assert (len(ids), days.work(31), left(days.rig)) == (1, 1, 0)
+
+
+def test_only_who_leads_pushes_it(days: Days):
+    job_id, rig = days.queue.push(index.bind("a", "text")), days.rig
+    old = rig.depose()
+    rig.clock.advance(31)
+    with pytest.raises(StaleEpoch):
+        debounce.release_due(rig.store, old)
+    assert days.queue.job(job_id).state == "delayed"
+    debounce.release_due(rig.store, rig.epoch)
+    assert days.queue.job(job_id).state == "ready"
+
+
+def test_the_leader_is_told_only_of_what_is_new_or_due_sooner(days: Days):
+    def told(page: str, **options) -> bool:
+        before = days.rig.store.notes([ask_guard(WRITTEN)]).notes
+        days.queue.push(index.bind(page, ""), **options)
+        return days.rig.store.notes([ask_guard(WRITTEN)]).notes != before
+
+    assert [told("a"), told("a"), told("b"), told("b", unique=Unique("index:b", debounce=1))] == [
+        True, False, True, True]
+    assert debounce.release_due(days.rig.store, days.rig.epoch).next_s == pytest.approx(1, abs=0.01)
+
+
+def test_a_cancelled_one_never_runs_and_says_so(days: Days):
+    job_id = days.queue.push(index.bind("a", "text"))
+    assert act_on(days.rig.store, CancelJob(job_id)).count == CancelResult.CANCELLED
+    assert (days.queue.job(job_id).state, days.work(600), left(days.rig)) == ("cancelled", 0, 0)
+    with pytest.raises(callboard.JobFailed, match="cancelled"):
+        days.result(job_id)
+    with pytest.raises(callboard.NotFound):
+        act_on(days.rig.store, CancelJob("nobody"))
+
+
+def test_a_purge_takes_those_of_its_queue(days: Days):
+    gone, stays = days.queue.push(index.bind("a", ""), queue="other"), days.queue.push(index.bind("b", "stays"))
+    assert act_on(days.rig.store, PurgeQueue("other")).count == 1
+    with pytest.raises(callboard.NotFound):
+        days.queue.job(gone)
+    assert (days.work(31), days.result(stays), left(days.rig)) == (1, "stays", 0)
+
+
+def test_what_finds_no_room_or_is_damaged_holds_up_no_other(days: Days):
+    rig = days.rig
+    rig.store.set_limits("full", QueueLimits(1, None))
+    rig.push("there", queue="full")
+    waits, called_off = (days.queue.push(index.bind(page, ""), queue="full") for page in "ab")
+    damaged, other = days.queue.push(index.bind("c", "")), days.queue.push(index.bind("d", "runs"))
+    rig.store.note([Change([Put(DEBOUNCED, damaged, b"\x07", "index:c")])])
+    assert act_on(rig.store, CancelJob(called_off)).count == CancelResult.CANCELLED
+    rig.clock.advance(31)
+    stuck = debounce.release_due(rig.store, rig.epoch).stuck
+    assert {key: type(error) for key, error in stuck.items()} == {"index:a": callboard.QueueFull, "index:c": CodecError}
+    assert (days.work(), days.result(other)) == (1, "runs")
+    rig.store.cancel("there")
+    days.work(6)
+    assert days.queue.job(waits).state == "ready"
+
+
+def test_with_a_payload_key_its_arguments_are_sealed(days: Days):
+    job_id, store = days.queue.push(index.bind("a", "a secret")), days.rig.store
+    ((kept,),) = getattr(store, "_inner", store).notes([These(DEBOUNCED, [job_id])]).notes
+    assert (b"a secret" in kept.data) is not hasattr(store, "sealing")
