@@ -116,6 +116,8 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     """What the job returned, or raised, or what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.runjob import Runs  # noqa: PLC0415 - as in replay
+    from callboard.backends.executors.stepmemory import store_of_jobs  # noqa: PLC0415 - as in replay
+    from callboard.core.notes.large import whole  # noqa: PLC0415 - as in replay
     from callboard.core.running.errorgroups import parts_of  # noqa: PLC0415 - as in replay
     from callboard.core.running.result import decode_result  # noqa: PLC0415 - as in replay
     from callboard.core.running.runs import EndKind  # noqa: PLC0415 - as in replay
@@ -131,7 +133,7 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
     if ending.kind is EndKind.ASLEEP and error is not None:
         return None, None, str(parts_of(error)[0])
     try:
-        return None if ending.result is None else decode_result(ending.result), error, ""
+        return None if ending.result is None else decode_result(whole(store_of_jobs(), ending.result)), error, ""
     except ResultLost as lost:  # it is no plain data: the job completes without one
         hint(f"note: {lost.message}")
         return None, error, ""

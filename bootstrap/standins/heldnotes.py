@@ -1,10 +1,12 @@
-"""The notes of a replayed job: held in this process, and read as if the store had them."""
+"""The notes and files of a replayed job: held in this process, and read as if the store had them."""
 
 from __future__ import annotations
 
+import uuid
 from typing import TYPE_CHECKING
 
 from callboard.core.notes.events import answer_in
+from callboard.core.notes.large import LARGE
 from callboard.core.notes.runs import EVENT, OF_A_JOB, WAKES
 from callboard.core.notes.values import ABSENT, Drop, Note, Put, These
 
@@ -12,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.notes.events import Answer
+    from callboard.core.notes.large import ResultFiles
     from callboard.core.notes.store import NoteStore
     from callboard.core.notes.values import Ask, Change, Found
 
@@ -20,7 +23,7 @@ def is_of_a_run(change: Change) -> bool:
     """Whether it only says what a job waits for, sends an event, or keeps a result: no order, and no push."""
     if change.moves or change.tells or change.jobs or change.hears:
         return False
-    return bool(change.writes) and all(one.kind in (*OF_A_JOB, WAKES) for one in change.writes)
+    return bool(change.writes) and all(one.kind in (*OF_A_JOB, WAKES, LARGE) for one in change.writes)
 
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:
@@ -65,3 +68,28 @@ class HeldNotes:
         last = now_ms if ask.last is None else ask.last
         notes += [note for note in held if note.line == ask.line and ask.first <= note.place <= last]
         return tuple(sorted(notes, key=lambda note: (note.place, note.id))[: ask.limit])
+
+
+class HeldFiles:
+    """Over the files of large results, which are only read: those of the job's real runs stay."""
+
+    def __init__(self, files: ResultFiles) -> None:
+        """None so far."""
+        self._files = files
+        self._held: dict[str, bytes] = {}
+
+    def new_name(self) -> str:
+        """See `ResultFiles`."""
+        return uuid.uuid4().hex
+
+    def write(self, name: str, data: bytes) -> None:
+        """Here alone."""
+        self._held[name] = data
+
+    def read(self, name: str, max_bytes: int) -> bytes | None:
+        """See `ResultFiles`."""
+        return self._held[name][:max_bytes] if name in self._held else self._files.read(name, max_bytes)
+
+    def remove(self, name: str) -> None:
+        """Here alone."""
+        self._held.pop(name, None)

@@ -6,10 +6,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.core.errors import NotFound, QueueError
+from callboard.core.notes.large import files_of
 from callboard.core.notes.values import ABSENT, Change, Expect, Noted
 from callboard.core.records import JobState, PushReceipt
 from callboard.core.running.steps import ADDED, OURS, steps_of
-from callboard.standins.heldnotes import HeldNotes, events_in, is_of_a_run
+from callboard.standins.heldnotes import HeldFiles, HeldNotes, events_in, is_of_a_run
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -52,6 +53,7 @@ class _Unwritten:
         self._left = left
         self._steps: dict[tuple[str, int], bytes] = {}
         self._notes = HeldNotes(inner)
+        self.result_files = None if (files := files_of(inner)) is None else HeldFiles(files)
 
     def __getattr__(self, name: str) -> Any:
         if name == "push_in_turn":  # a store need not have it, and `push` does

@@ -8,7 +8,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.text.printable import json_text, storable
-from callboard.jobviews import shown_body, shown_value, view_of
+from callboard.jobviews import shown_body, shown_result, shown_value, view_of
 from callboard.web.found import find
 from callboard.web.veil import HIDDEN
 
@@ -44,7 +44,7 @@ def _row(look: Look, record: JobRecord) -> dict[str, Any]:
     view = view_of(look.shown(record))
     arguments = shown_body(record)[0] if look.person.sees else HIDDEN
     return {**{name: getattr(view, name) for name in _FIELDS}, "arguments": arguments,
-            "result": shown_value(view.result)}
+            "result": shown_value(shown_result(view))}
 
 
 def _json(rows: Iterator[dict[str, Any]]) -> Iterator[str]:

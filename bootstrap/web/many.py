@@ -9,7 +9,7 @@ from callboard.core.cluster.commandcheck import FORGET_MAX
 from callboard.core.errors import NotFound
 from callboard.core.messages import CancelJob, ForgetFailed, RetryAllFailed, RetryFailed, RetryJobs
 from callboard.core.workflows.flowplan import At, FlowPlan
-from callboard.core.workflows.flows import plan_of
+from callboard.core.workflows.flows import Stage, plan_of, stages
 from callboard.web.found import LOOKED_AT_MAX, Query, Target, find
 
 if TYPE_CHECKING:
@@ -64,7 +64,9 @@ def retry_steps(look: Look, fields: Mapping[str, str]) -> None:
     flow_id = fields.get("flow", "")
     row = look.client.store.flow(flow_id)
     plan = FlowPlan() if row is None else plan_of(row)
-    steps = [step for step in plan.steps if fields.get("step", "") in {"", step.name}]
+    found = stages(plan)  # failures that are tolerated hold nothing up
+    steps = [step for step in plan.steps
+             if fields.get("step", "") in {"", step.name} and found[step.name] is not Stage.DONE]
     ids = [step.job_id(flow_id, place) for step in steps for place in step.places(At.FAILED)]
     if not ids:
         raise NotFound("no job of it is on the failed list any more")

@@ -18,7 +18,7 @@ from callboard.core.watching.causes import error_of, own_lines
 from callboard.core.watching.forecast import ends_ms
 from callboard.core.watching.history import told_entry
 from callboard.flowviews import is_flow
-from callboard.jobviews import view_of
+from callboard.jobviews import shown_result, view_of
 from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import sleeper_of
@@ -218,8 +218,8 @@ def _facts(look: Look, record: JobRecord) -> list[tuple[str, str]]:
         facts.append(("Expires", look.times.day(record.expires_ms, look.now.now_ms)))
     if view.tags:
         facts.append(("Tags", ", ".join(view.tags)))
-    if view.result is not None:
-        facts.append(("Returned", value_text(view.result, ARGUMENTS_MAX)))
+    if (result := shown_result(view)) is not None:
+        facts.append(("Returned", value_text(result, ARGUMENTS_MAX)))
     return [*facts, *((f"Header {name}", value) for name, value in view.headers.items())]
 
 

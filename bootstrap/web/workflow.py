@@ -13,7 +13,7 @@ from callboard.core.watching.sleepers import told_asleep
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import Stage, plan_of, stages
 from callboard.flowviews import is_flow
-from callboard.jobviews import view_of
+from callboard.jobviews import shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
 from callboard.web import graph, waits
 from callboard.web.jobtexts import value_text
@@ -191,10 +191,15 @@ def _under(look: Look, found: Details) -> str:
 
 def _acts(look: Look, found: Details) -> list[Ask]:
     """Go on from what failed; cancel the rest."""
-    failed = [step.name for step in found.plan.steps if step.count(At.FAILED)]
+    failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
     fields = {"flow": found.root.id, "step": failed[0] if len(failed) == 1 else "", "steps": str(len(failed))}
     names = [*(["retry-step"] if failed else []), *(["cancel-flow"] if found.root.state is JobState.WAITING else [])]
     return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
+
+
+def _to_retry(found: Details, step: StepPlan) -> bool:
+    """Nothing waits for a step that is done without some of its jobs, as it may."""
+    return step.count(At.FAILED) > 0 and found.stages[step.name] is not Stage.DONE
 
 
 def _questions(look: Look, found: Details) -> list[Question]:
@@ -208,8 +213,8 @@ def _who(one: Sleeper) -> str:
 
 def _row(look: Look, found: Details, step: StepPlan) -> Row:
     record = found.told.get(step.name)
-    several = sum(one.count(At.FAILED) > 0 for one in found.plan.steps) > 1
-    retries = several and step.count(At.FAILED) and look.may(ORDERS["retry-step"].role)
+    several = sum(_to_retry(found, one) for one in found.plan.steps) > 1
+    retries = several and _to_retry(found, step) and look.may(ORDERS["retry-step"].role)
     fields = {"flow": found.root.id, "step": step.name, "steps": "1"}
     asleep = None if step.count(At.FAILED) else _sleeper(look, found, step)
     said = waits.brief(look, asleep) if asleep else "" if record is None else _said(look, step, record)
@@ -242,7 +247,7 @@ def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
     if record.state is JobState.FAILED:
         return f"{error.kind}: {error.message}"[:SAID_MAX].rstrip(": ")
     if record.state is JobState.COMPLETED:
-        result = None if step.many else view_of(shown).result
+        result = None if step.many else shown_result(view_of(shown))
         return "" if result is None else f"returned {value_text(result, SAID_MAX)}"
     if is_asleep(record):
         return "sleeps, or awaits an event or a job"
@@ -328,6 +333,6 @@ def _records(look: Look, ids: Iterable[str]) -> dict[str, JobRecord]:
 
 
 def _line(look: Look, step: StepPlan, record: JobRecord) -> Line:
-    result = view_of(look.shown(record)).result if record.state is JobState.COMPLETED else None
+    result = shown_result(view_of(look.shown(record))) if record.state is JobState.COMPLETED else None
     note = _said(look, step, record) if result is None else f"returned {value_text(result, SAID_MAX)}"
     return look.line(record, note)

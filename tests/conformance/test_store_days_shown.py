@@ -45,6 +45,11 @@ def fulfil():
     return job.run("review", ask.bind("stars"))
 
 
+@callboard.job(name="shown.text", max_attempts=1)
+def text(length: int):
+    return bytes(length).decode()
+
+
 class Shown(Days):
     """With a board for one who may give orders. The nodes are made up, so none is asked."""
 
@@ -195,6 +200,17 @@ def test_a_workflow_says_which_step_waits_and_has_the_buttons(days: Shown):
     days.work()
     assert buttons(days.page("workflow", id=flow_id)) == ["printed: yes", "printed: no"]
     assert [(one.name, one.state, one.value) for one in days.history(flow_id).entries] == [("approved", "shared", True)]
+
+
+def test_tolerated_failures_ask_for_no_retry_and_a_large_result_is_named(days: Shown):
+    flow = callboard.Workflow().add("parts", [text.bind(1), text.bind(-1)], may_fail=1)
+    flow_id = days.queue.push(flow.add("long", text.bind(100_000), after="parts"))
+    days.work()
+    page = days.page("workflow", id=flow_id)
+    assert (heading(page), "retry-step" in page) == ("workflow is done.", False)
+    assert days.board.give("retry-step", sure="yes", flow=flow_id, steps="1").status_code == 404
+    for shown in (page, days.page("job", id=f"{flow_id}~long")):
+        assert "a large result of 100," in shown
 
 
 def test_damaged_notes_are_said(days: Shown):

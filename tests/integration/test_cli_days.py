@@ -19,6 +19,10 @@ def days_fulfil():
     return job.receive("payment")
 
 @callboard.job
+def days_large():
+    return "x" * 100_000
+
+@callboard.job
 def days_replayed(does: str):
     job = callboard.current_job()
     if does == "sleep":
@@ -106,3 +110,19 @@ def test_a_replay_writes_nothing_and_says_where_it_would_wait(place):
     assert f"not sent: the event 'own' to {ids['send']}" in done.err
     assert "not written: that the event 'late'" in done.err
     assert dump(place) == before
+
+
+@pytest.mark.parametrize("in_files", [False, True])
+def test_a_replay_leaves_a_large_result_as_it_is(place, in_files):
+    def files():
+        return {path: path.read_bytes() for path in (place.folder / "results").rglob("*") if path.is_file()}
+
+    (place.folder / "results").mkdir()
+    place.env["CALLBOARD_RESULTS"] = str(place.folder / "results") if in_files else ""
+    job_id = push(place, "days_large")
+    with place.node("--executor", "thread", app="weeks"):
+        eventually(lambda: place.client.store.job(job_id).finished_ms, 20, "it ends")
+    before = dump(place), files()
+    assert bool(before[1]) is in_files
+    assert len(place.run("replay", job_id, "--app", "weeks", "--json").json["result"]) == 100_000
+    assert (dump(place), files()) == before
