@@ -24,6 +24,7 @@ from callboard.core.messages import (
     PauseSchedule,
     PruneFinished,
     PurgeQueue,
+    PurgeTenant,
     Pushed,
     PushJobs,
     Refused,
@@ -98,6 +99,8 @@ def _act_long(store: JobStore, message: Message, told: Told | None) -> Done:
     match message:
         case PurgeQueue(queue):
             return Done(store.purge(queue, told))
+        case PurgeTenant(queue, tenant):
+            return Done(store.purge(queue, told, tenant=tenant))
         case ForgetFailed(job_ids, queue, until_ms):
             return Done(store.forget_failed(job_ids, queue, until_ms=until_ms, told=told))
         case PruneFinished(until_ms):

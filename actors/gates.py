@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.lines import unpack_joined
+from callboard.core.notes.gates import STARTED
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.records import GatedRow, GateStep, JobState
 from callboard.core.storing.news import GATE
@@ -68,17 +69,19 @@ class Gating:
         rows = self._rows(one.job_id for one in news)
         # With what they were told of their keys: that is heard only of those who hold them.
         waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
-        if steps := _heard(gates, rows, waiting, now_ms):  # first by itself: who begins again just now keeps its keys
-            return self._carry_out(gates, epoch, waiting, steps, now_ms), True
+        steps = _heard(gates, rows, waiting, now_ms)
+        steps += self._stop(gates, _throttled(gates, rows, waiting), steps, now_ms)
+        if steps:  # first by itself: who begins again just now keeps its keys
+            return self._carry_out(gates, epoch, waiting, steps), True
         steps = _heard(gates, rows, news, now_ms)
         steps += [] if more else self._look(gates, steps, now_ms)
         lines = gates.lines
         for line, jobs in gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting)):
             steps += self._admit(gates, line, jobs, steps, now_ms)
-        if idle := gates.idle()[:_PART]:
+        if idle := sorted(set(gates.idle()) - {step.row.id for step in steps})[:_PART]:
             unheld = {job_id for job_id, state in store.job_states(idle).items() if state is JobState.READY}
-            steps += [gates.stand_back(row) for row in store.holders(sorted(unheld))]
-        ready = self._carry_out(gates, epoch, news, steps, now_ms)
+            steps += [gates.stand_back(row, now_ms) for row in store.holders(sorted(unheld))]
+        ready = self._carry_out(gates, epoch, news, steps)
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
@@ -86,9 +89,7 @@ class Gating:
             return ready, True
         return ready, bool(steps or self._doubtful) or gates.lines < lines  # an empty line may have had others' turns
 
-    def _carry_out(
-        self, gates: Gates, epoch: Epoch, news: Sequence[News], steps: Sequence[GateStep], now_ms: int
-    ) -> int:
+    def _carry_out(self, gates: Gates, epoch: Epoch, news: Sequence[News], steps: Sequence[GateStep]) -> int:
         """How many jobs became ready. If others were faster with one, all is read again."""
         spent, ready = gates.spent(), 0
         if news or steps or spent:
@@ -98,8 +99,6 @@ class Gating:
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
             gates.version = receipt.version
-            if gates.rated:
-                gates.began(now_ms, self._store.store_now_ms())
         self._gates = gates
         return ready
 
@@ -121,6 +120,16 @@ class Gating:
         moved = {step.row.id for step in decided}
         return gates.admit([row for row in rows if row.id not in moved], now_ms)
 
+    def _stop(self, gates: Gates, job_ids: set[str], decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+        """These hold keys that were told to wait. Who is ready stays so meanwhile: this thread alone assigns."""
+        ids, steps = sorted(job_ids - {step.row.id for step in decided}), list[GateStep]()
+        for start in range(0, len(ids), _PART):
+            part = ids[start : start + _PART]
+            states = self._store.job_states(part)
+            steps += [gates.stop(row, now_ms, ready=states.get(row.id) is JobState.READY)
+                      for row in self._store.holders(part)]
+        return steps
+
     def _rows(self, ids: Iterable[str]) -> dict[str, GatedRow]:
         """Those of these jobs that hold their keys; ids as news have them."""
         names = list(dict.fromkeys(job_id.removeprefix(GATE) for job_id in ids if job_id != GATE))
@@ -139,7 +148,18 @@ class Gating:
         if now_ms - self._looked_ms >= LOOK_S * 1000:
             self._looked_ms = now_ms
             self._doubtful = {row.id for row in self._not_running(gates.inside)}
+            self._check_claims(gates)
         return steps
+
+    def _check_claims(self, gates: Gates) -> None:
+        """Nothing is kept for one who is gone without a word."""
+        ids = gates.claimants
+        for start in range(0, len(ids), _PART):
+            part = ids[start : start + _PART]
+            states = self._store.job_states(part)
+            for job_id in part:
+                if states.get(job_id) is not JobState.WAITING:
+                    gates.ended_in_line(job_id)
 
     def _not_running(self, job_ids: Iterable[str]) -> Iterator[GatedRow]:
         """Of jobs that were let in, those that are over, or wait to be let in once more."""
@@ -170,18 +190,27 @@ def _ended_in_line(one: News, holders: Mapping[str, GatedRow]) -> bool:
     return one.state not in LIVE and one.job_id.removeprefix(GATE) not in holders
 
 
+def _throttled(gates: Gates, rows: Mapping[str, GatedRow], news: Sequence[News]) -> set[str]:
+    """Note which keys were told to wait; who holds these."""
+    told = [(rows.get(one.job_id.removeprefix(GATE)), one.data) for one in news if one.state is JobState.RUNNING]
+    return {job_id for row, data in told if row is not None for job_id in gates.throttled(row, int(data or b"0"))}
+
+
 def _heard(gates: Gates, rows: Mapping[str, GatedRow], news: Sequence[News], now_ms: int) -> list[GateStep]:
-    """One step for each job that holds its keys: what the first news that take them away make of it."""
+    """One step for each job that holds its keys: what the first news that take them away make of it, else its start."""
     steps: dict[str, GateStep] = {}
+    started: dict[str, GateStep] = {}
     for one in news:
         if one.job_id == GATE and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
             gates.join(new)
         row = rows.get(one.job_id.removeprefix(GATE))
-        if row is None:
+        if _ended_in_line(one, rows):
+            gates.ended_in_line(one.job_id.removeprefix(GATE))
+        if row is None or row.id in steps or one.state is JobState.RUNNING:
             continue
-        instant_ms = int(one.data or b"0")
-        if one.state is JobState.RUNNING:
-            gates.throttled(row, instant_ms)
-        elif row.id not in steps and (step := gates.heard(row, one.state, instant_ms, now_ms)):
+        if one.state is STARTED:
+            if step := gates.started(row, now_ms):
+                started[row.id] = step
+        elif step := gates.heard(row, one.state, int(one.data or b"0"), now_ms):
             steps[row.id] = step
-    return list(steps.values())
+    return list((started | steps).values())

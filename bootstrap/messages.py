@@ -14,6 +14,7 @@ from callboard.core.messages import (
     PauseSchedule,
     PruneFinished,
     PurgeQueue,
+    PurgeTenant,
     Pushed,
     PushJobs,
     Refused,
@@ -31,6 +32,7 @@ from callboard.core.records import NewJob
 
 __all__ = [
     "AdoptCluster", "AskStatus", "CancelJob", "Done", "DrainNode", "ForgetFailed", "Message", "NewJob",
-    "NodeStatus", "PauseSchedule", "PruneFinished", "PurgeQueue", "PushJobs", "Pushed", "Refused", "RemoveSchedule",
-    "RetryAllFailed", "RetryFailed", "RunSchedule", "Scale", "SetHours", "SetKeyLimit", "SetLimits", "SetPaused",
+    "NodeStatus", "PauseSchedule", "PruneFinished", "PurgeQueue", "PurgeTenant", "PushJobs", "Pushed", "Refused",
+    "RemoveSchedule", "RetryAllFailed", "RetryFailed", "RunSchedule", "Scale", "SetHours", "SetKeyLimit", "SetLimits",
+    "SetPaused",
 ]

@@ -20,6 +20,7 @@ from callboard.core.messages import (
     PauseSchedule,
     PruneFinished,
     PurgeQueue,
+    PurgeTenant,
     PushJobs,
     RemoveSchedule,
     RetryAllFailed,
@@ -55,7 +56,7 @@ BY_MAX: Final = 200
 """Limit of the name of who gives an order, in characters."""
 TOLD_MAX: Final = 20
 """Jobs that an event names; its count has them all."""
-_COUNTED: Final = (PurgeQueue, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
+_COUNTED: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
 _SILENT: Final = (AskStatus, PushJobs)
 _FIELD_NAMES: Final = {"job_id": "job", "job_ids": "jobs", "node": "of_node", "name": "schedule"}
 """As events have them: `node` is the one that speaks, `name` a job's."""
@@ -78,12 +79,13 @@ def check_command(message: Message) -> None:
                 whole(slots, "slots", 0, SLOTS_MAX)
             if node is not None:
                 name_of(node, "node")
-        case SetPaused(queue=queue) | PurgeQueue(queue=queue):
+        case SetPaused(queue=queue) | PurgeQueue(queue=queue) | SetHours(queue=queue):
+            name_of(queue, "queue")  # hours are checked where they are read: `core.notes.hours.parse`
+        case PurgeTenant(queue, tenant):
             name_of(queue, "queue")
+            text(tenant, "tenant", KEY_MAX)
         case CancelJob(job_id):
             _check_ids(job_id)
-        case SetHours(queue=queue):  # its hours are checked where they are read: `core.notes.hours.parse`
-            name_of(queue, "queue")
         case DrainNode(node):
             name_of(node, "node")
         case _:

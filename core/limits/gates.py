@@ -8,22 +8,25 @@ leader does so at the beginning of its term, and whenever a step was not carried
 Who would only hold its keys, since its queue is paused or no node serves it, waits in a line of that queue.
 
 A tenant's jobs wait in a line of its own. Each queue has a few jobs ready beyond its slots, and the next one is always
-that of the tenant who had the least for its weight.
+that of the tenant who had the least for its weight. Those that lack a key then wait in their tenant's line for that
+key, and the key's room is shared in the same way.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.lines import KEY, RESTS, TENANT, about_of, line_of, place_of, queue_of_line
+from callboard.core.limits.claims import Claims
+from callboard.core.limits.lines import KEY, RESTS, TENANT, about_of, key_of_line, line_of, place_of, queue_of_line
+from callboard.core.limits.permits import ASKS, FREE, PENDING, USED
+from callboard.core.limits.shares import Shares
 from callboard.core.limits.spent import Spent
 from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
 from callboard.core.storing.lines import GATE_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from callboard.core.limits.gatewords import About
     from callboard.core.limits.lines import Joined
@@ -35,7 +38,7 @@ AHEAD: Final = 2
 _SLOTS: Final = 10
 """Slots of a queue of which no node tells."""
 _KEEPS_MS: Final = 2_000
-"""Who begins again within this keeps its keys meanwhile."""
+"""Who begins again within this keeps its keys meanwhile, unless somebody waits for one."""
 _RESTS_MS: Final = 1_000
 """How often a queue that gives nothing away is looked at again, while jobs with keys wait for it."""
 _ONE: Final = KeyLimit(running=1)
@@ -61,18 +64,21 @@ class Gates:
         self._keys = {row.key: row for row in view.keys}
         self._spent = {row.key: Spent.unpack(row.spent) for row in view.keys if row.spent}
         self._changed: set[str] = set()
-        self._just: Counter[str] = Counter()  # by key with a rate: jobs that this round lets in
-        self._lines: Counter[str] = Counter(dict(sorted(view.lines.items())))
+        self._lines: Counter[str] = Counter()
+        self._of_key: dict[str, list[str]] = {}  # the lines that wait for it
         self._held: dict[str, set[str]] = {}
+        self._pending: dict[str, set[str]] = {}  # by key: who was let in under a rate, and is not known to have started
         self._inside: dict[str, About] = {}
-        self._ready: Counter[str] = Counter()  # by queue, of tenants
-        self._clocks: dict[str, float] = {}  # by line: what a tenant had, for its weight
-        self._weights: dict[str, float] = {}
-        self._now: dict[str, float] = {}  # by queue: the clock of the tenant that had its turn last
+        self._ahead: dict[str, set[str]] = {}  # by queue: tenants' jobs that were let in for its slots
+        self._queue_shares: dict[str, Shares] = {}
+        self._key_shares: dict[str, Shares] = {}
+        self._claims = Claims()
         self._slots: Mapping[str, int] = {}
-        self._later_ms = 0 if self._lines[GATE_LATER] else None
+        self._later_ms: int | None = None
+        for line, jobs in sorted(view.lines.items()):
+            self._meet(line, 0, jobs)
         for row in view.let_in:
-            self._enter(row.id, about_of(row.about))
+            self._enter(row.id, about_of(row.about), row.place)
 
     # What the store is asked for, and told
 
@@ -80,13 +86,13 @@ class Gates:
         """Lines to look into, and how many of their first jobs; slots: by queue, of all nodes, 0 of a paused one."""
         self._slots = slots
         served = [(line, BATCH) for line in self._lines if line.startswith(RESTS) and self._serves(line[len(RESTS):])]
-        wanted = [(line, self._room(line[len(KEY):], now_ms)) for line, jobs in self._lines.items()
-                  if jobs > 0 and line.startswith(KEY)]
-        if self.resting:  # the first of a line may be of such a queue, and there may be many
-            wanted = [(line, BATCH) for line, room in wanted if room > 0]
+        wanted = dict(self._key_turns(now_ms))
+        for line in self._claims.lines.values():  # out of turn: those whose turn it is may be waiting for this one
+            if line in self._lines and self._room(key_of_line(line) or "", now_ms) > 0:
+                wanted.setdefault(line, 1)
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
-            wanted.append((GATE_LATER, BATCH))
-        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted, *self._turns(slots)) if jobs > 0]
+            wanted[GATE_LATER] = BATCH
+        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(slots)) if jobs > 0]
 
     @property
     def resting(self) -> bool:
@@ -95,8 +101,7 @@ class Gates:
 
     def idle(self) -> list[str]:
         """Jobs that hold keys which others wait for, and begin nowhere: their queues give nothing away."""
-        wanted = [line[len(KEY):] for line in self._lines if line.startswith(KEY)]
-        return sorted({job_id for key in wanted for job_id in self._held.get(key, ())
+        return sorted({job_id for key in self._of_key for job_id in self._held.get(key, ())
                        if not self._serves(self._inside[job_id].queue)})
 
     def spent(self) -> dict[str, bytes]:
@@ -104,22 +109,11 @@ class Gates:
         changed, self._changed = self._changed, set()
         return {key: self._spent[key].pack() for key in sorted(changed)}
 
-    @property
-    def rated(self) -> bool:
-        """This round lets in jobs of keys with a rate."""
-        return bool(self._just)
-
-    def began(self, decided_ms: int, now_ms: int) -> None:
-        """The store has let them in, and may have taken its time: for the rate they began no earlier than by now."""
-        for key, jobs in self._just.items():
-            self._spent[key].began_later(jobs, decided_ms, now_ms)
-        self._just.clear()
-
     def next_ms(self, now_ms: int) -> int | None:
         """When to look again though there are no news; None: not for their time."""
-        waiting = [line[len(KEY):] for line, jobs in self._lines.items() if jobs > 0 and line.startswith(KEY)]
-        instants = [self._spent[key].next_ms(now_ms) for key in waiting
-                    if key in self._spent and self._spent[key].room(limit_of(self._keys, key), now_ms) == 0]
+        spent = [self._spent[key].next_ms(now_ms) for key in self._of_key
+                 if key in self._spent and self._rate_room(key, now_ms) <= 1]  # the last one may be kept for somebody
+        instants = [instant for instant in spent if instant > now_ms]
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None:
             instants.append(self._later_ms)
         if self.resting:
@@ -130,8 +124,7 @@ class Gates:
 
     def join(self, new: Joined) -> None:
         """New jobs stand in a line. They may be counted already: `seen` puts that right."""
-        self._meet(new.line, new.place)
-        self._lines[new.line] += new.jobs
+        self._meet(new.line, new.place, new.jobs)
 
     def seen(self, line: str, asked: int, found: int) -> None:
         """So many jobs were found in a line, of which so many were asked for.
@@ -139,8 +132,8 @@ class Gates:
         A job that ends in a line is counted there until this is told, for no news say where it stood.
         """
         if found == 0:
-            self._lines.pop(line, None)
-        elif found < asked:
+            self._drop(line)
+        elif found < asked and line in self._lines:
             self._lines[line] = found
 
     def heard(self, row: GatedRow, state: JobState, due_ms: int, now_ms: int) -> GateStep | None:
@@ -152,10 +145,34 @@ class Gates:
             due_ms: for DELAYED: when it may begin.
             now_ms: the store's clock.
         """
-        if state is JobState.DELAYED and due_ms - now_ms < _KEEPS_MS:
+        if state is JobState.DELAYED and self._keeps(row, due_ms - now_ms):
             return None
+        self._count(row, now_ms)
         self._leave(row)
-        return self._line_up(row, GATE_LATER, due_ms) if state is JobState.DELAYED else GateStep(row, GONE)
+        if state is not JobState.DELAYED:
+            return GateStep(row, GONE)
+        return self._to_front(row) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
+
+    def _keeps(self, row: GatedRow, pause_ms: int) -> bool:
+        """Whether a job keeps its keys during a pause. One that is over may have been followed by another by now."""
+        wanted = any(key in self._of_key for key in about_of(row.about).keys)
+        return pause_ms <= 0 or (pause_ms < _KEEPS_MS and row.place == FREE and not wanted)
+
+    def started(self, row: GatedRow, now_ms: int) -> GateStep | None:
+        """Its node has seen it run: for its rates it started no later than now."""
+        if not row.place & PENDING:
+            return None
+        self._count(row, now_ms)
+        return GateStep(row, LET_IN, row.place & ~PENDING | USED)
+
+    def ended_in_line(self, job_id: str) -> None:
+        """A job that held no keys is over."""
+        self._claims.drop(job_id)
+
+    @property
+    def claimants(self) -> tuple[str, ...]:
+        """The jobs that keys are kept for."""
+        return tuple(self._claims.lines)
 
     @property
     def empty(self) -> bool:
@@ -172,17 +189,26 @@ class Gates:
         """The jobs that hold their keys."""
         return tuple(self._inside)
 
-    def stand_back(self, row: GatedRow) -> GateStep:
+    def stand_back(self, row: GatedRow, now_ms: int) -> GateStep:
         """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
-        self._leave(row)
+        self._take_back(row, now_ms)
         return self._line_up(row, RESTS + about_of(row.about).queue, 0)
 
-    def throttled(self, row: GatedRow, until_ms: int) -> None:
-        """A job was told to come later: nobody needs to try before."""
-        for key in about_of(row.about).keys:
+    def throttled(self, row: GatedRow, until_ms: int) -> list[str]:
+        """A job was told to come later: nobody needs to try before. Returns who holds its keys, for `stop`."""
+        keys = about_of(row.about).keys
+        for key in keys:
             spent = self._spent.setdefault(key, Spent())
             spent.until_ms = max(spent.until_ms, until_ms)
             self._changed.add(key)
+        return [job_id for key in keys for job_id in self._held.get(key, ())]
+
+    def stop(self, row: GatedRow, now_ms: int, *, ready: bool) -> GateStep:
+        """A job whose key has to wait goes back into its line; if a node has it, it has no leave to start any more."""
+        if not ready:
+            return GateStep(row, LET_IN, row.place | USED)
+        self._take_back(row, now_ms)
+        return self._to_front(row)
 
     def admit(self, rows: Iterable[GatedRow], now_ms: int) -> list[GateStep]:
         """What becomes of the first jobs of a line, in their order."""
@@ -193,7 +219,7 @@ class Gates:
                 break
             if row.id in self._inside:  # it was retried, and the news of its end are yet to be heard
                 continue
-            step = self._look(row, now_ms, had_turn=row.line.startswith((KEY, TENANT, RESTS)))
+            step = self._look(row, now_ms, had_turn=row.line != GATE_LATER)
             if step.line == row.line:  # it has no room, and so have those behind it
                 break
             steps.append(step)
@@ -208,21 +234,32 @@ class Gates:
         if about.tenant is not None and not had_turn:
             return self._line_up(row, line_of(about, None), place)
         if about.keys and not self._serves(about.queue):
+            self._claims.drop(row.id)
             return self._line_up(row, RESTS + about.queue, place)
-        lacks = next((key for key in about.keys if self._room(key, now_ms) <= 0), None)
-        if lacks is not None:
-            if row.line == line_of(about, lacks):
-                return GateStep(row, row.line, row.place)
-            return self._line_up(row, line_of(about, lacks), place)
-        self._out_of(row)
-        self._enter(row.id, about)
-        for key in about.keys:
-            limit = limit_of(self._keys, key)
-            if limit.rate is not None:
-                self._spent.setdefault(key, Spent()).spend(limit, now_ms)
-                self._changed.add(key)
-                self._just[key] += 1
-        return GateStep(row, LET_IN)
+        lacks = [key for key in about.keys if self._room(key, now_ms) <= self._claims.kept(key, place)]
+        if key_of_line(row.line) in lacks:
+            return GateStep(row, row.line, row.place)
+        if lacks:
+            line = line_of(about, lacks[0])
+            self._claim(row, about, line, [key for key in lacks if self._rate_room(key, now_ms) <= 0])
+            return self._line_up(row, line, place)
+        flags = PENDING if any(limit_of(self._keys, key).rate is not None for key in about.keys) else FREE
+        self._claims.drop(row.id)
+        self._out_of(row, let_in=True)
+        self._enter(row.id, about, flags, ahead=row.line.startswith(TENANT))
+        return GateStep(row, LET_IN, flags)
+
+    def _claim(self, row: GatedRow, about: About, line: str, timed: Collection[str]) -> None:
+        """A job lacks a key, and goes to that one's line. If it had its turn at another, its keys are kept for it.
+
+        Not so at its first key, where each begins. While it waits for a time, by the `timed` keys, only these and its
+        other rates are kept. Both would hold up others for nothing.
+        """
+        key = key_of_line(row.line)
+        if row.id in self._claims or (key is not None and key != about.keys[0]):
+            keys = [one for one in about.keys if not timed or one in timed or limit_of(self._keys, one).rate]
+            self._claims.drop(row.id)
+            self._claims.make(row.id, keys, row.place, line)
 
     def _serves(self, queue: str) -> bool:
         """Whether jobs of a queue begin anywhere; where no node tells of slots, all wait for the first one."""
@@ -230,75 +267,125 @@ class Gates:
 
     def _room(self, key: str, now_ms: int) -> int:
         """How many more may begin under a key."""
-        limit = limit_of(self._keys, key)
-        spent = self._spent.get(key)
-        rate = None if spent is None else spent.room(limit, now_ms)
-        rate = limit.rate if rate is None else rate
-        running = None if limit.running is None else limit.running - len(self._held.get(key, ()))
-        found = [one for one in (rate, running) if one is not None]
-        return min(found, default=BATCH)
+        limit, room = limit_of(self._keys, key), self._rate_room(key, now_ms)
+        return room if limit.running is None else min(room, limit.running - len(self._held.get(key, ())))
+
+    def _rate_room(self, key: str, now_ms: int) -> int:
+        """The same by its rate, and by what it was told."""
+        limit, spent = limit_of(self._keys, key), self._spent.get(key)
+        room = limit.rate if spent is None else spent.room(limit, now_ms)
+        return BATCH if room is None else room - len(self._pending.get(key, ()))
+
+    def _key_turns(self, now_ms: int) -> Iterator[tuple[str, int]]:
+        """Whose jobs come next under each key that has room. Those without a tenant are as one tenant."""
+        resting = self.resting
+        for key, lines in self._of_key.items():
+            room = self._room(key, now_ms)
+            if room > 0 and len(lines) > 1:
+                yield from self._key_shares[key].turns({line: self._lines[line] for line in lines}, room).items()
+            elif room > 0:  # the first of a line may be of a queue that rests, and there may be many
+                yield lines[0], BATCH if resting else room
 
     def _turns(self, slots: Mapping[str, int]) -> list[tuple[str, int]]:
-        """Whose jobs come next in each queue with tenants: always of who had the least for its weight."""
-        queues: dict[str, list[tuple[float, str]]] = {}
+        """Whose jobs come next in each queue with tenants."""
+        queues: dict[str, dict[str, int]] = {}
         for line, jobs in self._lines.items():
-            if jobs > 0 and line.startswith(TENANT):
-                queues.setdefault(queue_of_line(line), []).append((self._clocks.get(line, 0.0), line))
-        found: Counter[str] = Counter()
-        for queue, waiting in queues.items():
-            heapify(waiting)
-            room = AHEAD * slots.get(queue, _SLOTS) - self._ready[queue]
-            while room > 0 and waiting:
-                had, line = heappop(waiting)
-                found[line] += 1
-                room -= 1
-                if found[line] < self._lines[line]:
-                    heappush(waiting, (had + 1 / self._weights.get(line, 1.0), line))
-        return list(found.items())
+            if line.startswith(TENANT):
+                queues.setdefault(queue_of_line(line), {})[line] = jobs
+        return [turn for queue, lengths in queues.items() for turn in self._queue_shares[queue].turns(
+            lengths, AHEAD * slots.get(queue, _SLOTS) - len(self._ahead.get(queue, ()))).items()]
 
     # What is known
 
+    def _to_front(self, row: GatedRow) -> GateStep:
+        """It was let in, and could not start: it has waited long enough."""
+        about = about_of(row.about)
+        return self._line_up(row, line_of(about, about.keys[0] if about.keys else None), place_of(about, 0))
+
     def _line_up(self, row: GatedRow, line: str, place: int) -> GateStep:
         self._out_of(row)
-        self._meet(line, place)
-        self._lines[line] += 1
+        self._meet(line, place, 1)
         return GateStep(row, line, place)
 
-    def _meet(self, line: str, place: int) -> None:
-        """Somebody joins a line."""
+    def _meet(self, line: str, place: int, jobs: int) -> None:
+        """So many join a line, the first at this place."""
+        if jobs <= 0:
+            return
         if line == GATE_LATER:
             self._later_ms = place if self._later_ms is None else min(place, self._later_ms)
-        elif line.startswith(TENANT) and not self._lines[line]:  # who had nothing to do gains nothing by it
-            self._clocks[line] = max(self._clocks.get(line, 0.0), self._now.get(queue_of_line(line), 0.0))
+        elif line not in self._lines:
+            self._begin(line)
+        self._lines[line] += jobs
 
-    def _out_of(self, row: GatedRow) -> None:
-        """The job leaves its line; its tenant had a turn."""
-        line = row.line
+    def _begin(self, line: str) -> None:
+        """A line that was empty is so no more."""
+        if line.startswith(TENANT):
+            self._queue_shares.setdefault(queue_of_line(line), Shares()).begins(line)
+        elif (key := key_of_line(line)) is not None:
+            self._of_key.setdefault(key, []).append(line)
+            self._key_shares.setdefault(key, Shares()).begins(line)
+
+    def _drop(self, line: str) -> None:
+        """A line is empty."""
+        key = key_of_line(line)
+        if self._lines.pop(line, None) is not None and key is not None:
+            self._of_key[key].remove(line)
+            if not self._of_key[key]:
+                del self._of_key[key], self._key_shares[key]
+
+    def _out_of(self, row: GatedRow, *, let_in: bool = False) -> None:
+        """The job leaves its line. That is a turn of its tenant in its queue; under a key, if it gets the key."""
+        line, key = row.line, key_of_line(row.line)
+        if line.startswith(TENANT) or (let_in and key in self._key_shares):
+            shares = self._queue_shares[queue_of_line(line)] if key is None else self._key_shares[key]
+            tenant = about_of(row.about).tenant
+            shares.had_turn(line, 1.0 if tenant is None or line.startswith(KEY) else tenant.weight)
         if self._lines[line] <= 1:
-            del self._lines[line]
+            self._drop(line)
         else:
             self._lines[line] -= 1
-        if line.startswith(TENANT):
-            tenant, queue = about_of(row.about).tenant, queue_of_line(line)
-            had, weight = self._clocks.get(line, 0.0), 1.0 if tenant is None else tenant.weight
-            self._now[queue] = max(self._now.get(queue, 0.0), had)
-            self._clocks[line], self._weights[line] = had + 1 / weight, weight
 
-    def _enter(self, job_id: str, about: About) -> None:
-        """The job is let in."""
+    def _enter(self, job_id: str, about: About, flags: int, *, ahead: bool = True) -> None:
+        """The job is let in. Those whom a key lets in are not `ahead`: else they could use up all turns of a queue."""
         self._inside[job_id] = about
-        self._ready[about.queue] += about.tenant is not None
+        if ahead and about.tenant is not None:
+            self._ahead.setdefault(about.queue, set()).add(job_id)
         for key in about.keys:
             self._held.setdefault(key, set()).add(job_id)
+            if flags & PENDING:
+                self._pending.setdefault(key, set()).add(job_id)
+
+    def _count(self, row: GatedRow, now_ms: int) -> None:
+        """If the job has started under a rate, it has by now."""
+        for key in about_of(row.about).keys if row.place & PENDING else ():
+            limit = limit_of(self._keys, key)
+            if _discard(self._pending, key, row.id) and limit.rate is not None:
+                self._spent.setdefault(key, Spent()).spend(limit, now_ms)
+                self._changed.add(key)
+
+    def _take_back(self, row: GatedRow, now_ms: int) -> None:
+        """A job that is ready gives its keys back. It has not started, unless a node had it."""
+        if row.place & USED:
+            self._count(row, now_ms)
+        self._leave(row)
 
     def _leave(self, row: GatedRow) -> None:
         """The job has its keys no more."""
         about = self._inside.pop(row.id, None)
         if about is None:
             return
-        self._ready[about.queue] -= about.tenant is not None
+        _discard(self._ahead, about.queue, row.id)
         for key in about.keys:
-            held = self._held.get(key, set())
-            held.discard(row.id)
-            if not held:
-                self._held.pop(key, None)
+            _discard(self._held, key, row.id)
+            _discard(self._pending, key, row.id)
+
+
+def _discard(sets: dict[str, set[str]], name: str, job_id: str) -> bool:
+    """Take a job out of a set, and leave no empty one; whether it was in it."""
+    found = sets.get(name)
+    if found is None or job_id not in found:
+        return False
+    found.remove(job_id)
+    if not found:
+        del sets[name]
+    return True

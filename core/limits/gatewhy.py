@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.gates import BATCH, limit_of
-from callboard.core.limits.lines import key_of_line, tenant_of_line
+from callboard.core.limits.lines import key_of_line, resting_queue, tenant_of_line
 from callboard.core.limits.spent import Spent
 from callboard.core.storing.lines import GATE_LATER
 from callboard.core.text.printable import span
@@ -45,6 +45,8 @@ def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
         return "tenant", (f"it waits for the turn of tenant {tenant}: the tenants of a queue have equal shares of it, "
                           f"or shares by their weights; {before}")
     key = key_of_line(line)
+    if key is None:
+        return "next", f"it waits, without its keys, until queue {resting_queue(line)} gives jobs away; {before}"
     return "key", f"{_told_key(key, where.keys, now_ms)}; {before}"
 
 
@@ -58,6 +60,10 @@ def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
                 f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
+    if limit.rate is not None:
+        running = "" if limit.running is None else f", and {limit.running:,} run at once"
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; jobs that were let in have that "
+                "room, whether they run or wait for a slot")
     if limit.running is None:
         return f"key {key} has room, and the leader looks within a second"
     return (f"key {key} lets {limit.running:,} run at once, and so many do; `callboard limit --key {key} --running N` "

@@ -1,7 +1,7 @@
 """The lines in which jobs wait to be let in: their names, and where a job that is pushed stands.
 
-A line is that of a key, of a tenant in a queue, of a queue that gives nothing away, or of those that wait for their
-time.
+A line is that of a key, of a tenant in a queue, of a tenant under a key, of a queue that gives nothing away, or of
+those that wait for their time.
 The store puts a new job into its line at once, and tells the leader how many joined which: a hundred thousand jobs
 are a few hundred pieces of news, so nobody waits behind them.
 """
@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
 KEY, TENANT, RESTS = f"{FOR_GATE}key ", f"{FOR_GATE}tenant ", f"{FOR_GATE}rests "
 """How the names of lines begin; what follows is a key; a queue, a space and a tenant; a queue."""
+SHARE: Final = f"{FOR_GATE}share "
+"""Of a tenant under a key; what follows is the key's length, a space, the key and the tenant: both may have spaces."""
 _PRIORITY_MS: Final = 1 << 44
 """More than any instant; and no place is beyond 2^53, as Redis has to keep it."""
 
@@ -33,16 +35,30 @@ def about_of(gate: bytes) -> About:
         return About("")
 
 
+def is_of_tenant(gate: bytes | None, tenant: str) -> bool:
+    """Whether a job was pushed for the tenant of this name."""
+    return gate is not None and _tenant_in(gate) == tenant
+
+
+@lru_cache(maxsize=4096)
+def _tenant_in(gate: bytes) -> str | None:
+    tenant = about_of(gate).tenant
+    return None if tenant is None else tenant.name
+
+
 def line_of(about: About, key: str | None) -> str:
-    """The line for a key, or for the tenant."""
+    """The line in which it waits for a key, or for its tenant's turn."""
     if key is not None:
-        return KEY + key
+        return KEY + key if about.tenant is None else f"{SHARE}{len(key)} {key}{about.tenant.name}"
     return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
 
 
-def key_of_line(line: str) -> str:
-    """The key that a line is for."""
-    return line.removeprefix(KEY)
+def key_of_line(line: str) -> str | None:
+    """The key that a line is for, if it is one's."""
+    if line.startswith(SHARE):
+        length, _, rest = line[len(SHARE):].partition(" ")
+        return rest[: int(length)] if length.isdecimal() else rest
+    return line[len(KEY):] if line.startswith(KEY) else None
 
 
 def tenant_of_line(line: str) -> str | None:

@@ -47,13 +47,6 @@ class Spent:
             number = now_ms // self._length_ms
             self._slices[number] = self._slices.get(number, 0) + 1
 
-    def began_later(self, jobs: int, decided_ms: int, began_ms: int) -> None:
-        """So many of those that were spent began only then: the store took its time to let them in."""
-        decided, began = decided_ms // self._length_ms, began_ms // self._length_ms
-        if began > decided:
-            left = self._slices.pop(decided) - jobs
-            self._slices |= {began: self._slices.get(began, 0) + jobs} | ({decided: left} if left else {})
-
     def next_ms(self, now_ms: int) -> int:
         """When there may be room again."""
         if now_ms < self.until_ms or not self._slices:
@@ -61,7 +54,7 @@ class Spent:
         return (min(self._slices) + SLICES + 1) * self._length_ms
 
     def _clean(self, limit: KeyLimit, now_ms: int) -> None:
-        length_ms = max(1, round(limit.per_s * 1000 / SLICES))
+        length_ms = max(1, -(-round(limit.per_s * 1000) // SLICES))  # up: the slices must cover the period
         if length_ms != self._length_ms:  # another period: what began counts from now on
             began = sum(self._slices.values())
             self._length_ms = length_ms

@@ -56,6 +56,7 @@ from callboard.core.messages.orders import (
     PauseSchedule,
     PruneFinished,
     PurgeQueue,
+    PurgeTenant,
     RemoveSchedule,
     RetryAllFailed,
     RetryFailed,
@@ -119,6 +120,8 @@ from callboard.core.messages.work import (
     ReportDue,
     Round,
     Rung,
+    StartsAnswered,
+    StartsDue,
     TakeAnswered,
     Taken,
 )

@@ -1,4 +1,4 @@
-"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 121. See docs/internals/orders.md."""
+"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 122. See docs/internals/orders.md."""
 
 from __future__ import annotations
 
@@ -41,6 +41,17 @@ class PurgeQueue(Message, frozen=True):
     """Forget what waits in a queue; answered with Done: how many."""
 
     queue: str
+
+
+@message(122)
+class PurgeTenant(Message, frozen=True):
+    """Forget what waits in a queue for one tenant; answered with Done: how many.
+
+    It is no field of PurgeQueue: a node that passed over that field would forget all of the queue.
+    """
+
+    queue: str
+    tenant: str
 
 
 @message(86)
@@ -194,6 +205,6 @@ class SetHours(Message, frozen=True):
 
 ORDERS: Final = (Scale, SetPaused, CancelJob, PurgeQueue, DrainNode, SetLimits, RetryFailed, ForgetFailed,
                  RemoveSchedule, AdoptCluster, RetryAllFailed, PruneFinished, RunSchedule, PauseSchedule, SetKeyLimit,
-                 RetryJobs, SetHours)
-LONG_ORDERS: Final = (PurgeQueue, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
+                 RetryJobs, SetHours, PurgeTenant)
+LONG_ORDERS: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
 """They may concern many jobs, up to millions."""

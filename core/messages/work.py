@@ -145,6 +145,32 @@ class Marked(Message, frozen=True):
     error: str = ""
 
 
+@message(107)
+class StartsAnswered(Message, frozen=True):
+    """Worker's store thread to the Worker: which of the jobs with keys may start.
+
+    Attributes:
+        free: these may, and nobody has to hear of it.
+        counted: these may, and count for a rate: each with the version of its note, or 0 where that is as it was.
+        refused: these have to be let in anew.
+        told: the leader hears that these have started.
+        error: why the store could not say; it is asked again.
+    """
+
+    free: tuple[Token, ...] = ()
+    counted: tuple[tuple[Token, int], ...] = ()
+    refused: tuple[Token, ...] = ()
+    told: tuple[Token, ...] = ()
+    error: str = ""
+
+
+@message(108)
+class StartsDue(Message, frozen=True):
+    """Timer to Worker: see which jobs under a rate have started."""
+
+    coalesced: ClassVar[bool] = True
+
+
 @message(77)
 class DueSoon(Message, frozen=True):
     """The store's bell to Dispatcher: a job was written that is soon due."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
+from callboard.core.limits.permits import FREE
 from callboard.core.notes.guarded import GUARD, ask_guard, hold_guard, move_guard
 from callboard.core.notes.lines import LineStore
 from callboard.core.notes.store import NoteStore
@@ -37,7 +38,9 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, GateStep
 
 HOLDS: Final = "holds"
-"""A job that was let in, and has its keys; its data are `GatedRow.about`."""
+"""A job that was let in, and has its keys; its data are `GatedRow.about`, its place the flags of `permits.py`."""
+STARTED: Final = JobState.ASSIGNED
+"""In news for those who let in: a job under a rate has started. RUNNING says that one was told to come later."""
 LIMIT: Final = "limit"
 """A key's or a family's numbers."""
 SPENT: Final = "spent"
@@ -93,9 +96,14 @@ class GateStore(NoteStore, LineStore, Protocol):
         self.note([Change([write], tells=[(GATE, JobState.RUNNING, None)])], durable=True)
 
 
-def put_holds(job_id: str, about: bytes) -> Put:
+def put_holds(job_id: str, about: bytes, flags: int = FREE) -> Put:
     """The note of a job that has its keys."""
-    return Put(HOLDS, job_id, about)
+    return Put(HOLDS, job_id, about, place=flags)
+
+
+def put_flags(job_id: str, flags: int) -> Put:
+    """Other flags for the note of a job, if it has its keys."""
+    return Put(HOLDS, job_id, None, place=flags)
 
 
 def put_limit(key: str, limit: KeyLimit) -> Put:
@@ -112,14 +120,17 @@ def _change(step: GateStep, guard: Sequence[Expect]) -> Change:
     job_id, was, _, about = step.row
     if step.line == GONE:
         return Change([Drop(HOLDS, job_id)], guard)
+    if step.line == LET_IN == was:
+        return Change([put_flags(job_id, step.place)], guard)
     if step.line == LET_IN:
-        return Change([put_holds(job_id, about)], guard, moves=[Move(job_id, Event.LET_IN, needed=True, leaves=was)])
+        let_in = Move(job_id, Event.LET_IN, needed=True, leaves=was)
+        return Change([put_holds(job_id, about, step.place)], guard, moves=[let_in])
     back = Move(job_id, Event.STAND_BACK, needed=True, leaves=was, line=step.line, place=step.place)
     return Change([Drop(HOLDS, job_id)] if was == LET_IN else [], guard, moves=[back])
 
 
 def _rows(notes: Sequence[Note]) -> tuple[GatedRow, ...]:
-    return tuple(GatedRow(note.id, LET_IN, 0, note.data) for note in notes)
+    return tuple(GatedRow(note.id, LET_IN, note.place, note.data) for note in notes)
 
 
 def _keys(limits: Sequence[Note], spent: Sequence[Note]) -> tuple[KeyRow, ...]:

@@ -114,8 +114,11 @@ class OperatorStore(QueueStore, Protocol):
         """Cancel a job that waits; ask the node of one that runs. Raises NotFound."""
         ...
 
-    def purge(self, queue: str, told: Told | None = None) -> int:
-        """Forget the queue's delayed, ready and assigned jobs; running ones are left alone. How many. In slices."""
+    def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
+        """Forget the queue's delayed, ready and assigned jobs; running ones are left alone. How many. In slices.
+
+        With a tenant, only those that were pushed for it.
+        """
         ...
 
     def set_draining(self, node: str, *, draining: bool) -> None:

@@ -34,7 +34,7 @@ class GatedRow(NamedTuple):
 
     Attributes:
         line: where it waits; LET_IN: nowhere, for it holds its keys.
-        place: in its line, the lowest first.
+        place: in its line, the lowest first; of one that holds its keys, the flags of `core/limits/permits.py`.
         about: see `core/limits/gatewords.py`.
     """
 

@@ -19,6 +19,7 @@ from callboard.core.errorrecord import decode_error, encode_error
 from callboard.core.errors import CodecError
 from callboard.core.leading.shelves import shelf_line
 from callboard.core.lifecycle import isolated
+from callboard.core.limits.permits import AGAIN_S, PAUSE_MIN_S
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob
 from callboard.core.running.runs import EndKind, RunEnd
 from callboard.core.storing.seals import needed
@@ -99,6 +100,18 @@ def while_stopping(outcome: Outcome) -> Outcome:
     if outcome.kind is not OutcomeKind.SNOOZED or outcome.delay_s > 0:
         return outcome
     return outcome._replace(kind=OutcomeKind.HANDED_BACK, error=_MADE_ROOM)
+
+
+def with_pause(outcome: Outcome, end: RunEnd, job: TakenJob) -> Outcome:
+    """A job with keys that asks to run again at once makes a short pause, in which others can have its keys."""
+    if job.gated and outcome.kind is OutcomeKind.SNOOZED and end.kind is EndKind.RAISED:
+        return outcome._replace(delay_s=max(outcome.delay_s, PAUSE_MIN_S))
+    return outcome
+
+
+def not_let_in(held: Held) -> Outcome:
+    """The outcome of a job that has no leave to start: uncharged, it waits until the leader lets it in anew."""
+    return Outcome(held, OutcomeKind.SNOOZED, AGAIN_S)
 
 
 def not_opened(held: Held, job: TakenJob) -> Outcome:

@@ -9,7 +9,7 @@ from callboard.actors import flows
 from callboard.actors.gates import Gating
 from callboard.core.errors import StaleEpoch
 from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import KEY, RESTS, TENANT, unpack_joined
+from callboard.core.limits.lines import KEY, RESTS, SHARE, TENANT, unpack_joined
 from callboard.core.records import (
     GONE,
     LET_IN,
@@ -296,7 +296,7 @@ def test_new_jobs_stand_in_their_line_at_once_and_are_news_together(rig: Rig, le
     assert {one.line for one in told} == set(lines.values())
     assert 0 <= next(one.place for one in told if one.line == GATE_LATER) - now_ms <= 30_000
     assert leader.settle() == 1
-    assert line_of(rig, "t") == f"{KEY}k", "it had its turn, and needs the key"
+    assert line_of(rig, "t") == f"{SHARE}1 kacme", "it had its turn, and needs the key"
 
 
 def test_who_waits_for_another_attempt_expires_all_the_same(rig: Rig, leader: Leader):

@@ -125,6 +125,10 @@ def test_a_leader_that_let_a_job_in_and_could_not_read_the_time_goes_on(rig: Rig
         leader.settle()
     leader.settle()
     assert (rig.state("a"), rig.state("b")) == (S.READY, S.WAITING)
+    session = rig.node()
+    rig.succeed(session, rig.run_one(session))
+    leader.settle()
+    assert rig.state("b") is S.WAITING
     rig.clock.advance(3)
     leader.settle()
     assert rig.state("b") is S.READY

@@ -14,6 +14,7 @@ import pytest
 import test_store_flows as flows
 import test_store_gates as gates
 import test_store_gates_late as late
+import test_store_gates_starts as starts
 import test_store_notes as notes
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
@@ -29,8 +30,11 @@ from callboard.backends.store.redis import scripts
 from callboard.backends.store.sql import changes, producer
 from callboard.backends.store.sql import notes as sql_notes
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
+from callboard.core.limits import gates as deciding
 from callboard.core.limits.gates import Gates
+from callboard.core.limits.permits import Start
 from callboard.core.notes import flows as composed
+from callboard.core.notes import starts as leaves
 from callboard.core.records import JobState
 
 if TYPE_CHECKING:
@@ -205,7 +209,51 @@ def paused_jobs_keep_their_keys(patch: Patch) -> None:
     patch.setattr(Gates, "idle", lambda _self: [])
 
 
+def throttled_stops_nobody(patch: Patch) -> None:
+    """Who was let in before a key was told to wait starts all the same."""
+    patch.setattr(leading.Gating, "_stop", lambda *_: [])
+
+
+def a_leave_is_good_for_any_run(patch: Patch) -> None:
+    """A job that comes again starts, and is not counted."""
+    patch.setattr(leaves, "start_of", lambda *_, **__: Start.NOW)
+
+
+def who_is_let_in_does_not_count(patch: Patch) -> None:
+    """Only those count for a rate that are known to have started."""
+    enter = Gates._enter
+    patch.setattr(Gates, "_enter", lambda self, job_id, about, _flags, **more: enter(self, job_id, about, 0, **more))
+
+
+def short_pauses_keep_keys(patch: Patch) -> None:
+    """Whoever comes again soon keeps its keys, though others wait."""
+    patch.setattr(Gates, "_keeps", lambda _self, _row, pause_ms: pause_ms < 2_000)
+
+
+def no_key_is_kept(patch: Patch) -> None:
+    """A job with several keys needs them all free in one instant."""
+    patch.setattr(Gates, "_claim", lambda *_: None)
+
+
+def claims_outlive_their_jobs(patch: Patch) -> None:
+    """A key is kept for a job that was cancelled."""
+    patch.setattr(Gates, "ended_in_line", lambda *_: None)
+
+
+def tenants_have_one_line_for_a_key(patch: Patch) -> None:
+    """Under a key, a tenant waits behind all that another has pushed."""
+    line_of = deciding.line_of
+    patch.setattr(deciding, "line_of", lambda about, key: line_of(about._replace(tenant=None) if key else about, key))
+
+
 LEADERS: list[tuple[Plant, Check]] = [
+    (throttled_stops_nobody, starts.test_throttled_holds_what_was_let_in),
+    (a_leave_is_good_for_any_run, starts.test_who_comes_again_after_a_loss_is_a_new_start),
+    (who_is_let_in_does_not_count, starts.test_a_rate_counts_from_the_start_also_for_the_next_leader),
+    (short_pauses_keep_keys, starts.test_a_short_pause_gives_the_key_to_who_waits),
+    (no_key_is_kept, starts.test_keys_are_kept_for_a_job_with_several_until_it_is_cancelled),
+    (claims_outlive_their_jobs, starts.test_keys_are_kept_for_a_job_with_several_until_it_is_cancelled),
+    (tenants_have_one_line_for_a_key, starts.test_tenants_take_turns_under_a_key),
     (paused_jobs_keep_their_keys, led(gates.test_a_paused_queue_holds_no_key_that_others_wait_for)),
     (act_forgotten, late.check_an_act_without_an_answer_is_sent_again_before_others_are_let_in),
     (keys_given_back_with_others, late.check_what_could_not_be_done_is_not_taken_for_done),

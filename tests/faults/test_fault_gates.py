@@ -1,5 +1,9 @@
-"""A key's limit while nodes and leaders are killed -9: never exceeded by what runs at once, and no slot is lost."""
+"""A key's limit while nodes and leaders are killed -9: never exceeded by what runs at once, and no slot is lost.
 
+Nor a key's rate, by what starts.
+"""
+
+import bisect
 import itertools
 
 import faultjobs
@@ -20,11 +24,13 @@ JOB_S = 0.05
 LAST_S = 0.5
 """Of the last jobs: a slow machine starts them one by one, and they still meet."""
 RECENT_BYTES = 4_000
+RATE, PER_S = 6, 1.0
 
 
-def under_way(nodes):
-    """The nodes that run a job now."""
-    labels = {run.node for run in read_evidence(nodes.folder, RECENT_BYTES) if run.end_s is None}
+def under_way(nodes, among=None):
+    """The nodes that run a job now, or one of these."""
+    labels = {run.node for run in read_evidence(nodes.folder, RECENT_BYTES)
+              if run.end_s is None and (among is None or run.job in among)}
     return [node for node in nodes.nodes.values() if node.label in labels]
 
 
@@ -71,3 +77,37 @@ def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
     tell(f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed, {leaders} of them leaders, with "
          f"{cut_off} jobs under way: never more than {most} at once, and {after} at the end")
     bit(cut_off, "no killed node ran a job")
+
+
+def most_within(starts_s, span_s):
+    """How many of these instants, which are in order, one window of this length has at most."""
+    return max(bisect.bisect_left(starts_s, first_s + span_s) - at for at, first_s in enumerate(starts_s))
+
+
+@pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
+def test_no_window_has_more_starts_than_the_rate_whoever_dies(fleet, kind):
+    """Each start counts, also a job's second one. Now and then other jobs take all slots, and free them together."""
+    nodes = fleet(kind=kind, slots=4)
+    with callboard.Client(nodes.url) as client:
+        client.limit_key("api", running=None, rate=RATE, per=PER_S)
+    nodes.start_all("n1", "n2", "n3")
+    ids, others = [], []
+    for number in range(KILLS):
+        if number % 5 == 1:
+            others += nodes.queue.push_many(faultjobs.work.bind(2 * PER_S) for _ in range(12))
+        ids.extend(nodes.queue.push_many((faultjobs.work.bind(LAST_S) for _ in range(2 * RATE)), limit="api"))
+        node = eventually(lambda: next(iter(under_way(nodes, set(ids))), None), 60.0, "a job of the key runs")
+        node = nodes.leader() if number % 3 == 2 else node
+        nodes.kill(node)
+        del nodes.nodes[node.name]
+        nodes.start(f"{node.name}x")
+    hold(nodes.settle(400.0 if FULL else 60.0), PROMISE, f"not everything ended: {nodes.file.states()}")
+    history = nodes.history()
+    history.check_finished(PROMISE, [*ids, *others])
+    starts_s = sorted(run.start_s for job_id in ids for run in history.by_job.get(job_id, ()))
+    most = most_within(starts_s, PER_S)
+    hold(most <= RATE, PROMISE, f"{most} started within {PER_S} s, not {RATE}")
+    again = sum(len(history.by_job.get(job_id, ())) > 1 for job_id in ids)
+    tell(f"{kind}: {len(starts_s)} starts under a rate of {RATE} in {PER_S:g} s, {KILLS} nodes killed, {again} jobs "
+         f"started again: never more than {most} in a window")
+    bit(again, "no job of the key started again")

@@ -16,6 +16,7 @@ from callboard.control.orders import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.limits.gatewords import About, Tenant, pack_about
 from callboard.core.messages import ORDERS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.messages import PushJobs, SetPaused
@@ -25,6 +26,7 @@ COMMANDS = {
     "SetPaused": ("pause later", {"queue": "later", "paused": True}),
     "CancelJob": ("cancel waits", {"job": "waits"}),
     "PurgeQueue": ("purge later", {"queue": "later", "count": 1}),
+    "PurgeTenant": ("purge shared --tenant acme", {"queue": "shared", "tenant": "acme", "count": 1}),
     "SetLimits": ("limit later --max-depth 9 --aging 60", {"queue": "later", "max_depth": 9, "aging_s": 60.0}),
     "SetKeyLimit": ("limit --key stripe --running 2 --rate 9 --per 60",
                     {"key": "stripe", "running": 2, "rate": 9, "per_s": 60.0}),
@@ -46,6 +48,7 @@ SEEN = {
     "SetPaused": lambda client: client.status().paused == ("later",),
     "CancelJob": lambda client: client.store.job("waits").state.name == "CANCELLED",
     "PurgeQueue": lambda client: client.store.job("to-purge") is None,
+    "PurgeTenant": lambda client: client.store.job("of-acme") is None,
     "DrainNode": lambda client: all(node.draining for node in client.status().nodes),
     "SetLimits": lambda client: client.store.counts(["later"])[0].max_depth == 9,
     "SetKeyLimit": lambda client: [row.key for row in client.store.key_limits() if row.limit] == ["stripe"],
@@ -67,6 +70,8 @@ def fill(client):
     store, body = client.store, b"\x81\xa1a\x80"
     store.push([NewJob("waits", "boom", "waiting", body), NewJob("to-purge", "boom", "later", body)])
     store.push([NewJob(job_id, "boom", "emails", body, max_attempts=1) for job_id in ("to-retry", "to-forget")])
+    store.push([NewJob(f"of-{name}", "boom", "shared", body, gate=pack_about(About("shared", (), Tenant(name))))
+                for name in ("acme", "globex")])
     hourly = NewJob("hourly", "boom", "later", body)
     store.put_schedule(ScheduleRow("hourly", "0 0 29 2 *", "UTC", "skip", 60.0, hourly, 0))
     eventually(lambda: len(client.failed.list()) == 2, 20, "two jobs have failed")

@@ -7,8 +7,10 @@ from simmutants import each, expect_caught
 from callboard.actors import gates as leading
 from callboard.core.limits import gates
 from callboard.core.limits.gates import Gates
+from callboard.core.limits.permits import Start
 from callboard.core.limits.spent import Spent
-from callboard.core.records import JobState
+from callboard.core.notes import starts
+from callboard.core.records import LET_IN, JobState
 
 
 def rule_1_what_has_ended_holds_its_key(patch):
@@ -48,10 +50,27 @@ def a_rate_counts_nothing(patch):
     patch(Spent, "room", lambda *_: None)
 
 
+def rule_8_a_rate_counts_when_jobs_are_let_in(patch):
+    look = Gates._look
+
+    def looking(self, row, now_ms, **more):
+        step = look(self, row, now_ms, **more)
+        if step.line == LET_IN:
+            self._count(row._replace(place=step.place), now_ms)
+        return step
+
+    patch(Gates, "_look", looking)
+
+
+def rule_9_who_comes_again_starts_without_leave(patch):
+    patch(starts, "start_of", lambda *_, **__: Start.NOW)
+
+
 MUTANTS = (
     rule_1_what_has_ended_holds_its_key, rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time,
     rule_3_one_key_with_room_is_enough, rule_6_the_leader_never_looks, what_waits_for_a_key_holds_up_others,
-    tenants_come_in_the_order_of_their_names, a_rate_counts_nothing,
+    tenants_come_in_the_order_of_their_names, a_rate_counts_nothing, rule_8_a_rate_counts_when_jobs_are_let_in,
+    rule_9_who_comes_again_starts_without_leave,
 )
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections import Counter, defaultdict
 
 import pytest
@@ -47,12 +48,20 @@ class Place:
             self.tell(job_id, state)
         self.go_on()
 
+    def start(self):
+        """All that were let in start, and the leader hears of it."""
+        holders = [row for row in self.rows.values() if row.line == LET_IN]
+        self.apply([step for row in holders if (step := self.gates.started(row, self.now_ms))])
+
+    def running(self):
+        return [job_id for job_id in self.began if job_id in self.rows and self.rows[job_id].line == LET_IN]
+
     def apply(self, steps):
         for step in steps:
             row = self.rows[step.row.id]
             assert row == step.row
             self.rows[row.id] = row._replace(line=step.line, place=step.place)
-            if step.line == LET_IN:
+            if step.line == LET_IN != row.line:
                 self.began.append(row.id)
                 self.instants.append(self.now_ms)
             if step.line == GONE:
@@ -113,9 +122,9 @@ def test_all_its_keys_or_none():
 
 def test_who_waits_for_another_attempt_gives_its_keys_back_and_who_begins_at_once_keeps_them():
     place = Place()
-    place.push("a", "b", keys=["k"])
+    place.push("a", keys=["k"])
     place.tell("a", S.DELAYED, place.now_ms + 100)
-    place.go_on()
+    place.push("b", keys=["k"])
     assert place.began == ["a"]
     due_ms = place.now_ms + 60_000
     place.tell("a", S.DELAYED, due_ms)
@@ -150,6 +159,7 @@ def test_a_rate_holds_in_each_stretch_of_its_length(rate):
     place = Place(api=KeyLimit(rate=rate, per_s=10.0))
     place.push(*[f"j{number:03}" for number in range(4 * rate)], keys=["api"])
     while len(place.began) < 4 * rate:
+        place.start()
         place.now_ms = max(place.now_ms + 1, place.gates.next_ms(place.now_ms))
         place.go_on()
     instants = place.instants
@@ -158,11 +168,14 @@ def test_a_rate_holds_in_each_stretch_of_its_length(rate):
     assert instants[-1] - instants[0] <= 3 * 10_000 * 1.05
 
 
-def test_a_rate_holds_though_the_store_took_its_time_to_let_them_in():
+def test_a_rate_counts_from_the_start_however_late_that_is():
     place = Place(api=KeyLimit(rate=2, per_s=10.0))
     place.push("a", "b", "c", keys=["api"])
-    place.gates.began(place.now_ms, place.now_ms + 8_000)
-    for waited_ms, began in ((10_200, "ab"), (7_900, "abc")):
+    assert place.gates.next_ms(place.now_ms) is None, "only news can bring room"
+    place.now_ms += 80_000
+    place.go_on()
+    place.start()
+    for waited_ms, began in ((9_999, "ab"), (201, "abc")):
         place.now_ms += waited_ms
         place.go_on()
         assert place.began == [*began]
@@ -192,7 +205,7 @@ def test_a_queue_that_is_paused_gives_its_keys_back():
     place.slots = {"q": 5}
     place.go_on()
     assert place.gates.idle() == ["a"]
-    place.apply([place.gates.stand_back(place.rows["a"])])
+    place.apply([place.gates.stand_back(place.rows["a"], place.now_ms)])
     place.go_on()
     assert place.began == ["a", "b"]
     assert place.gates.idle() == []
@@ -231,9 +244,101 @@ def test_tenants_get_shares_by_their_weights():
     assert 2.7 < shares["a"] / shares["b"] < 3.3
 
 
+def test_a_short_pause_gives_the_key_to_who_waits_for_it():
+    place = Place()
+    place.push("a", "b", keys=["k"])
+    place.tell("a", S.DELAYED, place.now_ms + 100)
+    place.go_on()
+    assert place.began == ["a", "b"]
+
+
+def test_news_of_a_pause_that_is_over_take_no_key():
+    """The job may be in its next pause, of which nothing is heard yet: it would come before its time."""
+    place = Place()
+    place.push("a", "b", keys=["k"])
+    place.tell("a", S.DELAYED, place.now_ms - 1)
+    place.go_on()
+    assert place.began == ["a"]
+
+
+def overtakers(seed, **limits):
+    """Under steady load: the most later jobs that went before one with several keys, when no earlier one was left."""
+    draw, place, keys = random.Random(seed), Place(**limits), {}
+    for turn in range(400):
+        place.now_ms += 100
+        some = [[key] for key in "xyz" if draw.random() < 0.3] + [draw.sample("xyz", draw.choice((2, 3)))] * (
+            draw.random() < 0.05)
+        for one in some if turn < 150 else ():
+            keys[job_id := f"{len(keys):04}"] = set(one)
+            place.push(job_id, keys=sorted(one), tenant=draw.choice((None, "a", "b")) if seed % 2 else None)
+        place.start()
+        place.end(*[job_id for job_id in place.running() if draw.random() < 0.4])
+    assert sorted(place.began) == sorted(keys), "some wait for each other"
+    rivals = [[other > job_id for other in place.began[:at] if keys[other] & keys[job_id]]
+              for at, job_id in enumerate(place.began) if len(keys[job_id]) > 1]
+    return max([*reversed(later), False].index(False) for later in rivals)
+
+
+RATE = KeyLimit(rate=1, per_s=0.3)
+
+
+@pytest.mark.parametrize("limits", [{}, {"x": RATE}, {"z": RATE}, {"x": RATE, "y": RATE}], ids="".join)
+def test_a_job_with_several_keys_is_not_overtaken_for_ever_and_none_waits_for_ever(limits):
+    assert max(overtakers(seed, **limits) for seed in range(0, 10, 2)) <= 12  # without claims: 44 and more
+    for seed in range(1, 6, 2):  # between tenants, later ones do go first
+        overtakers(seed, **limits)
+
+
+def claimed(**limits):
+    """Both keys are kept for `ab`, which waits for `one`."""
+    place = Place(**limits)
+    place.push(*["two1", "two2"][: limits["two"].running if limits else 1], keys=["two"])
+    place.push("ab", keys=["one", "two"])
+    place.push("a", keys=["one"])
+    place.end(*[job_id for job_id in place.running() if job_id != "a"])
+    return place
+
+
+def test_a_key_keeps_one_place_and_no_more():
+    place = claimed(two=KeyLimit(running=2))
+    place.push("b", "c", keys=["two"])
+    assert place.running() == ["a", "b"]
+    place.end("a")
+    assert place.running() == ["b", "ab"]
+
+
+def test_nothing_is_kept_for_a_job_that_is_over():
+    place = claimed()
+    place.push("b", keys=["two"])
+    assert place.running() == ["a"]
+    del place.rows["ab"]
+    place.gates.ended_in_line("ab")
+    place.go_on()
+    assert place.running() == ["a", "b"]
+
+
+@pytest.mark.parametrize("limit", [KeyLimit(running=2), KeyLimit(rate=2, per_s=1.0)])
+def test_tenants_share_a_key_by_their_weights(limit):
+    place = Place(api=limit)
+    for name, tenant in (("a", Tenant("a", 3)), ("b", "b"), ("c", None)):
+        place.push(*[f"{name}{number}" for number in range(100)], keys=["api"], tenant=tenant)
+    while len(place.began) < 102:
+        place.now_ms += 1_100
+        place.end(*place.running())
+    assert Counter(job_id[0] for job_id in place.began[2:102]) == {"a": 60, "b": 20, "c": 20}
+
+
+def test_a_tenants_job_that_lacks_a_key_holds_up_none_of_its_others():
+    place = Place()
+    place.push("a", "b", keys=["k"], tenant="acme")
+    place.push("c", tenant="acme")
+    assert place.began == ["a", "c"]
+
+
 def test_a_new_leader_goes_on_from_what_the_store_has():
     place = Place(k=KeyLimit(running=2, rate=3, per_s=10.0))
     place.push(*"abcde", keys=["k"])
+    place.start()
     rows = tuple(place.rows.values())
     view = GateView(tuple(row for row in rows if row.line == LET_IN), Counter(row.line for row in rows if row.line),
                     (KeyRow("k", KeyLimit(2, 3, 10.0), place.gates.spent()["k"]),))
@@ -265,6 +370,7 @@ def test_what_it_waits_for_is_said_in_a_sentence():
     place = Place(stripe=KeyLimit(running=1), api=KeyLimit(rate=1, per_s=60.0))
     place.push("a", "b", "c", keys=["stripe"])
     place.push("d", "e", keys=["api"])
+    place.start()
     place.push(*[f"t{number}" for number in range(20)], tenant="acme")
     place.push("later", keys=["stripe"])
     place.gates.throttled(place.rows["a"], place.now_ms + 5_000)

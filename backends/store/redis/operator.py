@@ -90,11 +90,15 @@ class OperatorPart(NotePart):
             raise refusals.no_job(job_id) from None
         return CancelResult(what)
 
-    def purge(self, queue: str, told: Told | None = None) -> int:
+    def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
         """More than 2,000 go in several acts."""
         went, last, more = 0, 0, True
+        mark: list[object] = [1, "", "0"]
         while more:
-            gone, last, more = self._call("purge", queue, _AT_ONCE, last)
+            if tenant is None:
+                gone, last, more = self._call("purge", queue, _AT_ONCE, last)
+            else:
+                gone, last, more, *mark = self._call("purge_tenant", queue, _AT_ONCE, last, tenant, *mark)
             went += gone
             if told is not None:
                 told(gone)

@@ -40,7 +40,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
     """
     found = _unpack(pack)
     found = found[:_PACK_PARTS] if type(found) is list and len(found) >= _PACK_PARTS else _NO_PACK
-    number, _, _, queue, name, _, due_ms, pushed_ms, _, _, _, packed, _, body = found
+    number, _, _, queue, name, _, due_ms, pushed_ms, _, _, gate, packed, _, body = found
     if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
             and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
         raise CodecError("its pack can't be read")
@@ -63,7 +63,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
     return _make(TakenJob, (
         number * HAND_PLACES + place, job_id, _make(Token, (epoch, hand * HAND_PLACES + place)), named, queue_name,
         body, attempt, losses, step, attempts_max, timeout_s, backoff, error or None, has_hook, pushed_ms, doubts, once,
-        result_ttl_ms > 0, due_ms, sealed_name or named))
+        result_ttl_ms > 0, due_ms, sealed_name or named, type(gate) is bytes))
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:

@@ -24,12 +24,13 @@ _STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
 _UNREADABLE: Final = PackOptions(at_most_once=True)
 
 TakenColumns = tuple[
-    int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int, int, int, int]
+    int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int, int, int, int,
+    int]
 """A run of a hand: pack, id, name, queue, the body of a pack of one, options, pushed_ms, unique_key, attempts, losses,
-doubts, step, due_ms, error, the pack's jobs, epoch, hand, first, till."""
+doubts, step, due_ms, error, the pack's jobs, whether it has a gate, epoch, hand, first, till."""
 OPTIONS: Final = 5
 JOBS: Final = 14
-HAND: Final = 16
+HAND: Final = 17
 """Where they are in these."""
 
 
@@ -51,13 +52,13 @@ def storable(number: int) -> int:
 def taken(row: TakenColumns) -> TakenJob:
     """The first job of a run, for its node."""
     (pack, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, jobs,
-     epoch, hand, at, _) = row
+     gated, epoch, hand, at, _) = row
     options, step = options_in(packed), _STEPS[step_number]
     return TakenJob._make((
         pack * PACK_PLACES + at, id_at(job_id, at) if jobs > 1 else job_id, Token(epoch, hand * HAND_PLACES + at), name,
         queue, body, attempt_number(attempts, step), losses, step, options.max_attempts, options.timeout_s,
         options.backoff, error, options.has_failed_hook, pushed_ms, doubts, options.at_most_once,
-        options.result_ttl_ms > 0, due_ms, options.sealed_name or name,
+        options.result_ttl_ms > 0, due_ms, options.sealed_name or name, bool(gated),
     ))
 
 

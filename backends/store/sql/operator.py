@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.store import refusals
 from callboard.core.lifecycle import LIVE, Event
+from callboard.core.limits.lines import is_of_tenant
 from callboard.core.notes.slots import DRAINING
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
 from callboard.core.storing.lines import SPANS
@@ -134,18 +135,29 @@ class OperatorPart(Part):
             _change(tx, [row], Event.CANCEL)
             return CancelResult.CANCELLED
 
-    def purge(self, queue: str, told: Told | None = None) -> int:
+    def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
         """In transactions of 2,000 runs each. A job that was seen goes wherever it is by then, unless it runs."""
         with self._look() as tx:
             (last,) = tx.run("operator.last_pack").fetchone()
         purged = 0
         for found in self._unbegun(queue):
-            for part in _slices([run for run in found if run[0] <= last], told, _jobs_in):
+            runs = [run for run in found if run[0] <= last]
+            for part in _slices(runs if tenant is None else self._of_tenant(runs, tenant), told, _jobs_in):
                 left = part
                 while left:
                     jobs, left = self._purge(left)
                     purged += jobs
         return purged
+
+    def _of_tenant(self, runs: Sequence[_Run], tenant: str) -> list[_Run]:
+        """Those that were pushed for it. A pack's gate never changes."""
+        packs = sorted({run[0] for run in runs})
+        found: set[int] = set()
+        for start in range(0, len(packs), BATCH_ROWS):
+            call = "operator.gates_of", self._dialect.array(packs[start : start + BATCH_ROWS])
+            with self._look(call) as tx:
+                found.update(pack for pack, gate in tx.run(*call).fetchall() if is_of_tenant(bytes(gate), tenant))
+        return [run for run in runs if run[0] in found]
 
     @again
     def _purge(self, runs: Sequence[_Run]) -> tuple[int, list[_Run]]:

@@ -25,8 +25,6 @@ if TYPE_CHECKING:
 S = JobState
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
-CALL_MS = 20
-"""A job may count for its rate from the leader's decision on, which is one call of the store before it is let in."""
 TURNS = 25
 """Jobs of others that may begin while a tenant waits: those that a new leader lets in at once, and a few."""
 
@@ -37,7 +35,7 @@ class GateChecks:
     def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
         """As for workflows."""
         self._store, self._rows, self._need = store, rows, need
-        self.relieved = self.calm = False
+        self.relieved = False
         self.about: dict[str, About] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
         self._began_ms: deque[int] = deque()
@@ -58,12 +56,9 @@ class GateChecks:
                 most = gated.MOST.get(key, 1_000)
                 self._need(len(self._held[key]) <= most, "{} run at once under {}", self._held[key], key)
         if old is not None and (old.state, new.state) == (S.WAITING, S.READY):
-            self._let_in(job_id, about)
+            self._let_in(about)
 
-    def _let_in(self, job_id: str, about: About) -> None:
-        now_ms = self._store.store_now_ms()
-        if "rate" in about.keys:
-            self._rated(job_id, now_ms)
+    def _let_in(self, about: About) -> None:
         if not about.keys and about.queue == "b" and about.tenant is not None:
             self._turn[about.tenant.name] += 1
 
@@ -77,15 +72,15 @@ class GateChecks:
         self._turns = {one: self._turns.get(one, 0) + began.total() for one in waiting - began.keys()}
         self._need(max(self._turns.values(), default=0) <= TURNS, "{} begin, and others wait: {}", began, self._turns)
 
-    def _rated(self, job_id: str, now_ms: int) -> None:
-        """A job begins under a key with a rate. Of what a lost or late act let in a leader may know nothing yet."""
-        limit = gated.ORDERED["rate"]
-        most = (limit.rate or 0) * (1 if self.calm else 2)
+    def started(self, job_id: str) -> None:
+        """A child starts a job: under a rate each start counts, whatever has failed, and with no slack."""
+        if job_id not in self.about or "rate" not in self.about[job_id].keys:
+            return
+        limit, now_ms = gated.ORDERED["rate"], self._store.store_now_ms()
         self._began_ms.append(now_ms)
-        if len(self._began_ms) > most:
+        if len(self._began_ms) > (limit.rate or 0):
             within_ms = now_ms - self._began_ms.popleft()
-            self._need(within_ms + CALL_MS >= limit.per_s * 1000, "{} begins {} ms after {} others", job_id, within_ms,
-                       most)
+            self._need(within_ms >= limit.per_s * 1000, "{} starts {} ms after those before it", job_id, within_ms)
 
     # At the end
 
