@@ -13,6 +13,7 @@ from callboard.core.errors import CodecError, InvalidArgument, Unsealed
 from callboard.core.records import ErrorRecord, JobState
 from callboard.core.running.result import decode_result, is_lost, reference_in
 from callboard.core.storing.storeclock import instant
+from callboard.core.watching.asleep import due_ms_of
 
 if TYPE_CHECKING:
     from datetime import datetime
@@ -126,14 +127,14 @@ def view_of(record: JobRecord) -> JobView:
     """What the store says, which may have been written by another version, or not by callboard at all."""
     body = _body(record)
     error = _error(record)
-    progress = record.progress
+    progress, due_ms = record.progress, due_ms_of(record)
     return JobView(
         id=record.id, name=record.name, queue=record.queue, state=record.state.name.lower(), arguments=body.arguments,
         headers=body.options.get("headers", {}), tags=tuple(body.options.get("tags", ())), priority=record.priority,
         attempts=record.attempts, losses=record.losses, max_attempts=record.max_attempts,
         progress=None if progress is None else (progress.fraction, progress.message),
         error_kind=error.kind, error=error.message, traceback=error.traceback, result=_result(record),
-        pushed_at=instant(record.pushed_ms), due_at=instant(record.due_ms) if record.due_ms else None,
+        pushed_at=instant(record.pushed_ms), due_at=None if due_ms is None else instant(due_ms),
         started_at=None if record.started_ms is None else instant(record.started_ms),
         finished_at=None if record.finished_ms is None else instant(record.finished_ms), node=record.node,
         large_result_bytes=_large_bytes(record),

@@ -17,7 +17,6 @@ from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
 from callboard.core.running.result import reference_in
 from callboard.core.running.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
-from callboard.core.storing.ids import LONE, MEMBER
 
 if TYPE_CHECKING:
     import asyncio
@@ -275,21 +274,6 @@ def result_aside(context: JobContext, data: bytes) -> bytes:
     from callboard.core.notes.large import put_aside  # noqa: PLC0415 - as above
 
     return steps_of_run(context).until_back(lambda: put_aside(store_of_jobs(), (context.job_id, context.token), data))
-
-
-def results_of(step_id: str) -> Mapping[int, bytes]:
-    """What a step of a workflow returned, by its jobs' places, with what running jobs added to it."""
-    store = store_of_jobs()
-    found = store.step_results(step_id)
-    flow, _, name = step_id.partition(MEMBER)
-    row = None if LONE in found else store.flow(flow)  # to an only job nothing is added
-    if row is None:
-        return found
-    from callboard.core.workflows.additions import all_results  # noqa: PLC0415 - for jobs of workflows alone
-    from callboard.core.workflows.flows import plan_of  # noqa: PLC0415 - as above
-
-    return all_results(plan_of(row), name, lambda one: found if one == name else store.step_results(
-        f"{flow}{MEMBER}{one}"))
 
 
 def throttle(job_id: str, after_s: float) -> None:

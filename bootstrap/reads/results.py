@@ -13,7 +13,7 @@ from callboard.core.errors import CodecError, JobFailed, NotFound, QueueError, R
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.text.printable import printable_lines
-from callboard.flowviews import flow_result, is_flow
+from callboard.flowviews import cause_of, flow_result, is_flow
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -106,6 +106,9 @@ def returned_by(store: JobStore, record: JobRecord) -> Any:
     """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
     if is_flow(record) and record.state is JobState.COMPLETED:
         return flow_result(store, record)
+    if (cause := cause_of(store, record)) is not None:
+        whole, first = _failure(record), _failure(cause)
+        raise JobFailed(f"{whole.message}; {first.message}", record.id, kind=whole.kind, traceback=first.traceback)
     return result_of(store, record, store.store_now_ms())
 
 
