@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.lines import unpack_joined
-from callboard.core.notes.gates import STARTED
+from callboard.core.notes.gates import STARTED, holders_now
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.records import GatedRow, GateStep, JobState
 from callboard.core.storing.news import GATE
@@ -43,6 +43,7 @@ class Gating:
         self._slots_ms = self._looked_ms = -math.inf
         self.next_s: float | None = None
         """Seconds until it has something to do though there are no news; None: never."""
+        self._let_in = False
 
     def begin(self) -> None:
         """A new term: what is known is void, and the store refuses what is still on its way."""
@@ -53,6 +54,11 @@ class Gating:
         """There are no jobs with keys or tenants."""
         return self._gates is not None and self._gates.empty
 
+    def has_let_in(self) -> bool:
+        """Whether jobs became ready since this was asked last: their keys stand idle until they are given away."""
+        let_in, self._let_in = self._let_in, False
+        return let_in
+
     def advance(self, epoch: Epoch, news: Sequence[News], *, more: bool = False) -> tuple[int, bool]:
         """Deal with the news, and let in whom there is room for; more: there are others. Raises as the leader's acts.
 
@@ -62,11 +68,11 @@ class Gating:
         if self._unanswered is not None:
             self._answered(self._unanswered)
             return 0, True
-        store, now_ms = self._store, self._store.store_now_ms()
+        store = self._store
+        rows, now_ms = self._rows(one.job_id for one in news)
         if self._gates is None or any(one.job_id == GATE and one.state is JobState.RUNNING for one in news):
             self._gates = Gates(store.gates(epoch))  # anew also for new numbers of a key
         gates, self._gates = self._gates, None  # should this fail, nobody knows what was done
-        rows = self._rows(one.job_id for one in news)
         # With what they were told of their keys: that is heard only of those who hold them.
         waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
         steps = _heard(gates, rows, waiting, now_ms)
@@ -96,6 +102,7 @@ class Gating:
             receipt = self._answered(partial(
                 self._store.advance_gates, epoch, gates.version, [one.n for one in news], steps, spent))
             ready = receipt.ready
+            self._let_in |= ready > 0
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
             gates.version = receipt.version
@@ -130,11 +137,13 @@ class Gating:
                       for row in self._store.holders(part)]
         return steps
 
-    def _rows(self, ids: Iterable[str]) -> dict[str, GatedRow]:
-        """Those of these jobs that hold their keys; ids as news have them."""
+    def _rows(self, ids: Iterable[str]) -> tuple[dict[str, GatedRow], int]:
+        """Those of these jobs that hold their keys, and the store's time; ids as news have them."""
         names = list(dict.fromkeys(job_id.removeprefix(GATE) for job_id in ids if job_id != GATE))
-        return {row.id: row for start in range(0, len(names), _PART)
-                for row in self._store.holders(names[start : start + _PART])}
+        if not names:
+            return {}, self._store.store_now_ms()
+        parts = [holders_now(self._store, names[start : start + _PART]) for start in range(0, len(names), _PART)]
+        return {row.id: row for rows, _ in parts for row in rows}, parts[-1][1]
 
     def _look(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
         """Now and then: who holds keys and does not run, or is gone without a word.

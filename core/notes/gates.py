@@ -96,6 +96,12 @@ class GateStore(NoteStore, LineStore, Protocol):
         self.note([Change([write], tells=[(GATE, JobState.RUNNING, None)])], durable=True)
 
 
+def holders_now(store: NoteStore, job_ids: Sequence[str]) -> tuple[tuple[GatedRow, ...], int]:
+    """As `GateStore.holders`, and the store's time: in one round trip, for a key stands idle meanwhile."""
+    found = store.notes([These(HOLDS, job_ids)])
+    return _rows(*found.notes), found.now_ms
+
+
 def put_holds(job_id: str, about: bytes, flags: int = FREE) -> Put:
     """The note of a job that has its keys."""
     return Put(HOLDS, job_id, about, place=flags)
