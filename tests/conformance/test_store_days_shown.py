@@ -115,6 +115,7 @@ def test_a_wait_without_a_deadline_is_due_at_no_time(days: Shown, options):
     record = days.rig.record(job_id)
     assert ", without a deadline; " in days.why(job_id).sentence
     assert (due_ms_of(record), timeline(record)[-1].what) == (None, "sleep")
+    assert days.queue.job(job_id).due_at is None
     assert "when it is woken" in days.page("job", id=job_id)
     assert "sleeps, or awaits" in days.page("jobs", q=f"state:{record.state.name.lower()}")
     days.rig.store.cancel(job_id)
