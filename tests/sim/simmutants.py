@@ -39,6 +39,8 @@ CAUGHT_BY = {
     "rule_4_any_run_adds_steps": 3,
     "rule_5_the_leader_never_looks": 33,
     "rule_6_jobs_are_pushed_without_their_workflow": 4,
+    "rule_8_a_rate_counts_when_jobs_are_let_in": 2,
+    "rule_9_who_comes_again_starts_without_leave": 14,
     "runs_are_not_sent": 12,
     "sessions_that_ended_are_kept": 3,
     "the_leader_sees_jobs_of_closed_queues": 2,

@@ -23,6 +23,7 @@ def rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time(patch):
     def hearing(self, row, state, due_ms, now_ms):
         if state is JobState.DELAYED:
             self._leave(row)
+            return None
         return heard(self, row, state, due_ms, now_ms)
 
     patch(Gates, "heard", hearing)

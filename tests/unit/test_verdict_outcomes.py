@@ -22,7 +22,7 @@ from callboard.core.errors import CodecError
 from callboard.core.leading.shelves import shelf_line
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob, Token
 from callboard.core.running.runs import EndKind, RunEnd
-from callboard.core.running.verdict import QueueDefaults, outcome_of
+from callboard.core.running.verdict import QueueDefaults, outcome_of, with_pause
 
 TOKEN = Token(3, 14)
 HELD = Held(1, "job-1", TOKEN)
@@ -230,3 +230,9 @@ def test_what_must_run_alone_and_the_app_does_not_define_comes_again_after_a_whi
 
 def test_a_result_goes_with_a_completion_alone():
     assert verdict(EndKind.COMPLETED, result=b"r") == Outcome(HELD, OutcomeKind.COMPLETED, result=b"r")
+
+
+@pytest.mark.parametrize(("gated", "asked_s", "pause_s"), [(True, 0.0, 0.05), (True, 3.0, 3.0), (False, 0.0, 0.0)])
+def test_a_job_with_keys_that_snoozes_pauses_so_that_others_can_have_them(gated, asked_s, pause_s):
+    end, taken = RunEnd(TOKEN, EndKind.RAISED, snooze_s=asked_s), job()._replace(gated=gated)
+    assert with_pause(outcome_of(end, HELD, taken, DEFAULTS, 0.0), end, taken).delay_s == pause_s
