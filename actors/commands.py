@@ -40,9 +40,9 @@ from callboard.core.messages import (
     SetLimits,
     SetPaused,
 )
-from callboard.core.notes import hours
+from callboard.core.notes import debounce, hours
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
-from callboard.core.scheduling.schedule import pushed_job
+from callboard.core.scheduling.schedule import pushed_jobs
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
@@ -88,17 +88,24 @@ def act_on(store: JobStore, message: Message, told: Told | None = None) -> Messa
             store.set_paused(queue, paused=paused)
             return Done()
         case CancelJob(job_id):
-            result = store.cancel(job_id)
+            result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])
         case _:
             return _act_long(store, message, told) if isinstance(message, LONG_ORDERS) else _set(store, message)
+
+
+def _cancel(store: JobStore, job_id: str) -> CancelResult:
+    try:
+        return store.cancel(job_id)
+    except NotFound:
+        return debounce.cancel(store, job_id)
 
 
 def _act_long(store: JobStore, message: Message, told: Told | None) -> Done:
     """Orders that may concern any number of jobs."""
     match message:
         case PurgeQueue(queue):
-            return Done(store.purge(queue, told))
+            return Done(debounce.purge(store, queue) + store.purge(queue, told))
         case PurgeTenant(queue, tenant):
             return Done(store.purge(queue, told, tenant=tenant))
         case ForgetFailed(job_ids, queue, until_ms):
@@ -143,7 +150,7 @@ def _act_on_entry(store: JobStore, message: Message) -> Done:
         case RemoveSchedule(name):
             return Done(int(store.remove_schedule(name)))
         case RunSchedule(name, job_id):
-            store.push([pushed_job(_entry(store, name), name_of(job_id, "id"))])
+            store.push(pushed_jobs(_entry(store, name), name_of(job_id, "id")))
             return Done(1)
         case PauseSchedule(name, paused):
             store.set_schedule_paused(_entry(store, name).name, paused=paused)

@@ -114,6 +114,10 @@ class Flows:
         """A new term."""
         self._gating.begin()
 
+    def has_let_in(self) -> bool:
+        """See `Gating.has_let_in`."""
+        return self._gating.has_let_in()
+
     def advance(self, epoch: Epoch, limit: int) -> float:
         """One round; in how many seconds the next one is due. Raises as the leader's acts."""
         again, self._again = self._again, frozenset()

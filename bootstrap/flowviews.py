@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import CodecError, NotFound
@@ -81,20 +82,23 @@ def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Seque
                     sum(one.count(At.FAILED, At.NEVER) for one in parts), lambda: _result(store, flow_id, plan, name))
 
 
-def flow_result(store: JobStore, record: JobRecord) -> Any:
-    """What a completed workflow returned: its last step that is no `always` one."""
+def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any] | None = None) -> Any:
+    """What a completed workflow returned: its last step that is no `always` one; `read`: of each result's bytes."""
     try:
         last = first_plan(record.body).last
     except CodecError:
         last = None
     row = None if last is None else store.flow(record.id)
-    return None if last is None or row is None else _result(store, record.id, plan_of(row), last.name)
+    return None if last is None or row is None else _result(store, record.id, plan_of(row), last.name, read)
 
 
-def _result(store: JobStore, flow_id: str, plan: FlowPlan, name: str) -> Any:
+def _result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
+            read: Callable[[bytes], Any] | None = None) -> Any:
+    from callboard.core.running.taken import returned_in  # noqa: PLC0415 - who only pushes needs none of it
+
     step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"
     source = Source(step_id, step is None or step.many, 0 if step is None else len(step.jobs))
-    return value_of(source, results_of(store, step_id))
+    return value_of(source, results_of(store, step_id), read or partial(returned_in, store))
 
 
 def cause_of(store: JobStore, record: JobRecord) -> JobRecord | None:

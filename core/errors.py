@@ -227,6 +227,10 @@ class Snooze(QueueError):
 class Asleep(BaseException):
     """Raised by `sleep`, `receive` and `run` to end this run of a job. `except Exception` lets it through."""
 
+    def __init__(self, why: str) -> None:
+        """Say what it waits for."""
+        super().__init__(why)
+
 
 class Throttled(Snooze):
     """Raised by a handler that was told to come later, as by a 429: nothing begins under its keys for `after` seconds.

@@ -11,10 +11,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from callboard.backends.executors.imported import imported
-from callboard.backends.executors.jobwaits import JobWaits, Sleeping, is_asleep
 from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import InvalidArgument, PermanentError, StoreUnavailable, TimeLimitExceeded
+from callboard.core.running.errorgroups import only_sleeps
 from callboard.core.running.result import reference_in
 from callboard.core.running.steps import ADDED, decode_step, encode_step, step_name, told_twice, told_undone
 
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+    from callboard.backends.executors.jobwaits import JobWaits, Sleeping
     from callboard.core.job import JobContext
     from callboard.core.running.steps import FlowOfRun
 
@@ -105,6 +106,8 @@ class JobSteps:
     @property
     def waits(self) -> JobWaits:
         """See `Steps`."""
+        from callboard.backends.executors.jobwaits import JobWaits  # noqa: PLC0415 - few jobs wait
+
         with self._changed:
             if self._waits is None:
                 self._waits = JobWaits(self._context, self, self._memory)
@@ -246,7 +249,7 @@ def _plain(name: str, value: Any) -> Any:
 
 def _at_limit(error: BaseException) -> bool:
     """Whether the job has no time left: it was cancelled, say."""
-    return isinstance(error, TimeLimitExceeded) or not (isinstance(error, Exception) or is_asleep(error))
+    return isinstance(error, TimeLimitExceeded) or not (isinstance(error, Exception) or only_sleeps(error))
 
 
 def steps_of_run(context: JobContext) -> JobSteps:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from datetime import datetime
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, Protocol, TypeVar
 
@@ -15,9 +16,8 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.notes import events
 from callboard.core.notes.events import Awaited, For
 from callboard.core.notes.runs import AWAITS, EVENT
-from callboard.core.notes.values import Change, Drop, These
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, These
 from callboard.core.running import memory
-from callboard.core.running.errorgroups import parts_of
 from callboard.core.running.memory import Begun, begun_of
 from callboard.core.storing.ids import flow_of
 
@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.stepmemory import StepMemory
     from callboard.core.job import JobContext
+    from callboard.core.notes.values import Noted, Put
 
 T = TypeVar("T")
 _SLOW_S: Final = 1.0
@@ -47,11 +48,6 @@ class Sleeping(NamedTuple):
         """For how long it sleeps from now on, unless it is woken."""
         passed_s = (boot_ns() - self.since_ns) / NS
         return max(0.0, self.after_s - passed_s) if passed_s > _SLOW_S else self.after_s
-
-
-def is_asleep(error: BaseException) -> bool:
-    """Whether this is a job's going to sleep, and nothing else; in a task group, too."""
-    return all(isinstance(part, Asleep) for part in parts_of(error))
 
 
 class StepsOfRun(Protocol):
@@ -139,7 +135,8 @@ class JobWaits:
     def run(self, name: str, what: Any, options: Mapping[str, Any]) -> Any:
         """See `Waits`: a step, which is done once the other job has completed."""
         with self._lock:
-            return self._steps.call(name, self._result_of, (name, what, options), {})
+            remembered = self._steps.call(name, self._result_of, (name, what, options), {})
+        return import_module("callboard.childjobs").value(remembered)
 
     def _result_of(self, name: str, what: Any, options: Mapping[str, Any]) -> Any:
         children = import_module("callboard.childjobs")
@@ -198,15 +195,26 @@ class JobWaits:
     def _say(self, awaited: Awaited) -> int:
         """Say what the job waits for; the store's time. Of a job that it ran, and that is gone, nothing is said."""
         job_id = self._run[0]
-        change = Change([events.put_awaits(job_id, awaited)], run=self._run,
-                        owner="" if awaited.box == job_id else awaited.box)
-        noted = self._ask(lambda: store_of_jobs().note([change]))
+        noted = self._replace(events.put_awaits(job_id, awaited), "" if awaited.box == job_id else awaited.box)
         if not noted.done[0] and awaited.what is not For.JOB:
             raise self._stale()
         return noted.now_ms
 
     def _unsay(self) -> None:
-        self._ask(lambda: store_of_jobs().note([Change([Drop(AWAITS, self._run[0])], run=self._run)]))
+        self._replace(Drop(AWAITS, self._run[0]))
+
+    def _replace(self, write: Put | Drop, owner: str = "") -> Noted:
+        """Only what was read: a write that got no answer may arrive when this run waits for something else."""
+        def version() -> int:
+            (said,) = self._ask(lambda: store_of_jobs().notes([These(AWAITS, [write.id])])).notes
+            return said[0].version if said else ABSENT
+
+        before = version()
+        while True:
+            change = Change([write], [Expect(AWAITS, write.id, before)], run=self._run, owner=owner)
+            noted = self._ask(partial(store_of_jobs().note, [change]))
+            if noted.done[0] or before == (before := version()):
+                return noted
 
     def _stale(self) -> StaleToken:
         return StaleToken(f"job {self._run[0]} runs elsewhere by now, or its workflow is gone: it can't wait here")

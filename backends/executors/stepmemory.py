@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import sys
 import threading
-from typing import TYPE_CHECKING, cast
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, cast
 
 from callboard.backends.system import boot_ns
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
@@ -13,13 +14,27 @@ from callboard.core.running.result import RESULT_MAX_BYTES
 from callboard.core.running.steps import OURS, pack_steps
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
+
     from callboard.core.ports import JobStore
     from callboard.core.records import Token
+
+_own: Final[list[JobStore]] = []
+
+
+@contextmanager
+def jobs_come_from(store: JobStore) -> Generator[None]:
+    """The jobs that run in this process come from another store than the one that they push to."""
+    _own.append(store)
+    try:
+        yield
+    finally:
+        _own.pop()
 
 
 def store_of_jobs() -> JobStore:
     """The one that this process's jobs come from, by the package's public way: no backend knows how."""
-    return cast("JobStore", sys.modules["callboard"].driver().store)
+    return _own[-1] if _own else cast("JobStore", sys.modules["callboard"].driver().store)
 
 
 def _is_large(name: str, data: bytes) -> bool:

@@ -38,6 +38,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     breakpoint() works. What it pushes goes to the store.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard import testing  # noqa: PLC0415 - only where it is used
+    from callboard.backends.executors.stepmemory import jobs_come_from  # noqa: PLC0415 - as above
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
     from callboard.pushes.pushing import job_of_spec  # noqa: PLC0415 - as above
     from callboard.standins.drained import real_pushes  # noqa: PLC0415 - as above
@@ -47,7 +48,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     definition, given = registry.get(name), pairs(texts, "--arg")
     job = job_of_spec(definition.spec(), json_arguments(jsons, given), {"max_attempts": 1}, given, definition)
     queue = testing.memory_queue()
-    with as_on_a_node(definition, trace=trace, as_json=as_json), real_pushes():
+    with as_on_a_node(definition, trace=trace, as_json=as_json), real_pushes(), jobs_come_from(queue.store):
         queue.store.push((job,))
         (ran,) = testing.drain(queue, max_jobs=1).runs
     return _tell(ran, queue.job(job.id), debug=debug, as_json=as_json)
@@ -55,10 +56,16 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
 
 def _tell(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
     """What became of it; the exit code."""
+    from callboard.jobviews import shown_result  # noqa: PLC0415 - only where it is used
+
+    result = shown_result(job)
     if as_json:
-        say_json({"state": job.state, "result": job.result, "error_kind": job.error_kind, "error": job.error})
-    elif job.result is not None:
-        click.echo(repr(job.result))
+        say_json({"state": job.state, "result": result, "error_kind": job.error_kind, "error": job.error})
+    elif result is not None:
+        click.echo(repr(result))
+    if ran.outcome == "asleep":
+        hint(f"{job.name} ends here: {ran.exception}. Push it to see the rest")
+        return 1
     if ran.exception is None:
         hint(f"{job.name}: {ran.outcome}")
         return int(ran.outcome != "completed")

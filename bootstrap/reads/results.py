@@ -12,8 +12,8 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, JobFailed, NotFound, QueueError, ResultLost, ResultTimeout
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
+from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.text.printable import printable_lines
-from callboard.flowviews import cause_of, flow_result, is_flow
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -85,6 +85,10 @@ def parts_of(job_ids: Iterable[str]) -> list[list[str]]:
 def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
     """These jobs, if all have ended; else the id of one to wait for."""
     known = {record.id: record for record in store.records(job_ids)}
+    if missing := [job_id for job_id in job_ids if job_id not in known]:
+        from callboard.core.notes.debounce import record_of  # noqa: PLC0415 - as in look
+
+        known |= {job_id: one for job_id in missing if (one := record_of(store, job_id, store.job)) is not None}
     live = next((record for record in known.values() if record.state in LIVE), None)
     return [(job_id, known.get(job_id)) for job_id in job_ids] if live is None else live.id
 
@@ -104,7 +108,11 @@ def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) 
 
 def returned_by(store: JobStore, record: JobRecord) -> Any:
     """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
-    if is_flow(record) and record.state is JobState.COMPLETED:
+    if record.name != FLOW_NAME:
+        return result_of(store, record, store.store_now_ms())
+    from callboard.flowviews import cause_of, flow_result  # noqa: PLC0415 - who only pushes needs none of it
+
+    if record.state is JobState.COMPLETED:
         return flow_result(store, record)
     if (cause := cause_of(store, record)) is not None:
         whole, first = _failure(record), _failure(cause)
@@ -132,7 +140,10 @@ def look(store: JobStore, job_id: str) -> JobRecord:
     """The job now. Raises NotFound."""
     record = store.await_end(job_id)
     if record is None:
-        raise unknown(job_id)
+        from callboard.core.notes.debounce import record_of  # noqa: PLC0415 - who only pushes needs none of it
+
+        if (record := record_of(store, job_id, store.await_end)) is None:
+            raise unknown(job_id)
     return record
 
 

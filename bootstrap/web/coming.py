@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import InvalidSchedule
 from callboard.core.scheduling.cron import next_after, parse
+from callboard.core.scheduling.schedule import job_name
 from callboard.core.watching.attention import Stuck, stuck
 from callboard.core.watching.forecast import Pace, minutes_left, pace
 
@@ -66,7 +67,8 @@ def due_minutes(snapshot: Snapshot, queue: str) -> list[float]:
 
 def title_of(row: ScheduleRow) -> str:
     """A cron entry's name, without the line that callboard put behind a job's."""
-    return row.job.name if row.name.startswith(f"{row.job.name}@") else row.name
+    name = job_name(row.job)
+    return name if row.name.startswith(f"{name}@") else row.name
 
 
 def ticks(snapshot: Snapshot, queue: str) -> list[tuple[float, str]]:

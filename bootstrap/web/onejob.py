@@ -10,6 +10,7 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, NotFound, QueueError
 from callboard.core.leading.shelves import shelved
 from callboard.core.lifecycle import Event
+from callboard.core.notes.debounce import record_of
 from callboard.core.records import JobState
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.text.printable import span
@@ -98,7 +99,8 @@ class Scale(NamedTuple):
 def page(look: Look) -> dict[str, Any]:
     """What the template shows. Raises NotFound."""
     job_id = look.query.get("id", "")
-    found: JobRecord | None = look.reads.get(("job", job_id), lambda: look.client.store.job(job_id))
+    found: JobRecord | None = look.reads.get(("job", job_id), lambda: (
+        look.client.store.job(job_id) or record_of(look.client.store, job_id, look.client.store.job)))
     if found is None:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
     record = look.shown(found)

@@ -7,6 +7,8 @@ Keys are made of the arguments as they are sent, so a push by name gives the sam
 from __future__ import annotations
 
 import hashlib
+import re
+import warnings
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
@@ -21,13 +23,14 @@ from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.limits.gatewords import KEY_MAX, keys_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from callboard.core.body import Body
     from callboard.core.defining.definition import JobDefinition
     from callboard.core.defining.options import JobOptions
 
 _DIGEST_DIGITS: Final = 24
+_IN_BRACES: Final = re.compile(r"\{([^\W\d]\w*)")
 
 
 @lru_cache(maxsize=4_096)
@@ -48,10 +51,39 @@ def _names(options: JobOptions) -> dict[str, str]:
     return {name: key for key in keys_in(options) for _, name in _parts(key) if name is not None}
 
 
-def check_patterns(definition: JobDefinition) -> None:
-    """Raise InvalidJob unless all that stands in braces is the name of an argument."""
+def with_patterns(definition: JobDefinition) -> JobDefinition:
+    """The job with its keys as patterns. One that names no argument is a key as it stands, as it always was.
+
+    Raises:
+        InvalidJob: Raised when a key names an argument, and has something else in braces, too.
+    """
     known = [one.name for one in definition.signature.parameters.values()
              if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)]
+
+    def pattern(key: str) -> str:
+        named = _IN_BRACES.findall(key)
+        if not set(named).isdisjoint(known):
+            return key
+        if named:
+            warnings.warn(f"job {definition.name!r}: {named[0]} is no argument of it{did_you_mean(named[0], known)}, "
+                          f"so all its jobs have the one key {key!r}", stacklevel=2)
+        return key.replace("{", "{{").replace("}", "}}")
+
+    definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern))
+    _check(definition, known)
+    return definition
+
+
+def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callable[[str], str],
+          of_tenant: Callable[[str], str]) -> JobOptions:
+    """The options with another key for each."""
+    limit, unique, tenant = options.limit, options.unique, options.tenant
+    return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
+                   unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
+                   tenant=None if tenant is None else replace(tenant, name=of_tenant(tenant.name)))
+
+
+def _check(definition: JobDefinition, known: list[str]) -> None:
     try:
         names = _names(definition.options)
     except InvalidArgument as error:
@@ -96,10 +128,8 @@ def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, st
             raise InvalidArgument(f"job {job!r}: its key {pattern!r} would be empty with these arguments", job=job)
         return _fitted(key, most, barred)
 
-    limit, unique, tenant = patterns.limit, patterns.unique, patterns.tenant
-    return replace(patterns, limit=None if limit is None else keys_of([key_of(one, KEY_MAX, "*") for one in limit]),
-                   unique=None if unique is None else replace(unique, key=key_of(unique.key, NAME_MAX)),
-                   tenant=None if tenant is None else replace(tenant, name=key_of(tenant.name, KEY_MAX)))
+    return _each(patterns, lambda one: key_of(one, KEY_MAX, "*"), lambda one: key_of(one, NAME_MAX),
+                 lambda one: key_of(one, KEY_MAX))
 
 
 def _word(job: str, name: str, value: object) -> str:

@@ -6,7 +6,7 @@ import math
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.errors import RetryLater, Snooze, TimeLimitExceeded
+from callboard.core.errors import Asleep, RetryLater, Snooze, TimeLimitExceeded
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -33,6 +33,11 @@ def _walk(error: BaseException) -> Iterator[BaseException]:
             waiting.extend(reversed(part.exceptions))
         else:
             yield part
+
+
+def only_sleeps(error: BaseException) -> bool:
+    """Whether this is a job's going to sleep, and nothing else; in a task group, too."""
+    return all(isinstance(part, Asleep) for part in parts_of(error))
 
 
 def decisive(error: BaseException, permanent: tuple[type[BaseException], ...]) -> BaseException:

@@ -132,11 +132,6 @@ def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
     return tuple(jobs)
 
 
-def pushed_job(row: ScheduleRow, job_id: str) -> NewJob:
-    """A job of the entry, for the store."""
-    return replace(row.job, id=job_id)
-
-
 def pushed_jobs(row: ScheduleRow, job_id: str) -> tuple[NewJob, ...]:
     """The entry's job for the store, or all jobs of its workflow, whose own one is the first."""
     if row.job.name != FLOW_NAME:

@@ -15,6 +15,7 @@ from callboard.core.leading.shelves import missing, serves, shelf_line, shelved,
 from callboard.core.lifecycle import LIVE, Event, isolated
 from callboard.core.limits.gatewhy import told_in_line
 from callboard.core.limits.lines import resting_queue
+from callboard.core.notes import debounce
 from callboard.core.records import JobState, Shelf, Shelves
 from callboard.core.text.printable import span
 from callboard.core.watching.sleepers import told_asleep, told_steps_asleep
@@ -132,7 +133,9 @@ def _delayed(job: JobRecord, around: Surroundings) -> Reason:
             return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
         if job.attempts:
             return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
-        return Reason("delayed", f"it was pushed with a delay, and is due in {span(left_ms)}")
+        how = (f"to be debounced (a further push with the key {job.unique} takes its place)"
+               if job.line == debounce.LINE else "with a delay")
+        return Reason("delayed", f"it was pushed {how}, and is due in {span(left_ms)}")
     if left_ms > -SOON_MS:
         return Reason("due", "it is due just now; the leader moves it to the ready ones within a second")
     return _no_leader(job, around) or Reason(

@@ -16,7 +16,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import CodecError
-from callboard.core.running.result import decode_result
+from callboard.core.running.result import decode_result, packed_in
 from callboard.core.storing.ids import LONE, MEMBER, id_in_step
 
 if TYPE_CHECKING:
@@ -114,7 +114,7 @@ def _unreadable() -> CodecError:
 
 def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]],
                 result: Callable[[str], bytes | None] | None = None) -> dict[str, Any]:
-    """The arguments. A job that did not complete, or returned nothing, gave None.
+    """The arguments, with each result `Packed`. A job that did not complete, or returned nothing, gave None.
 
     Args:
         inputs: by argument.
@@ -129,8 +129,8 @@ def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[in
 
     def value(source: Source) -> Any:
         if source.place is not None and result is not None:
-            return _result(result(id_in_step(source.step_id, source.place)))
-        return value_of(source, of_step(source.step_id))
+            return _result(result(id_in_step(source.step_id, source.place)), packed_in)
+        return value_of(source, of_step(source.step_id), packed_in)
 
     return {name: _filled(one, value) for name, one in inputs.items()}
 
@@ -150,13 +150,13 @@ def _filled(one: Input, value: Callable[[Source], Any]) -> Any:
     return whole
 
 
-def value_of(source: Source, found: Mapping[int, bytes]) -> Any:
-    """What a source gives, of what its step's jobs returned. Raises as `read_inputs`."""
+def value_of(source: Source, found: Mapping[int, bytes], read: Callable[[bytes], Any]) -> Any:
+    """What a source gives, of what its step's jobs returned and what `read` makes of each. Raises as that."""
     if not source.many or source.place is not None:
-        return _result(found.get(LONE if source.place is None else source.place))
+        return _result(found.get(LONE if source.place is None else source.place), read)
     jobs = max(source.jobs, max(found, default=-1) + 1)
-    return [_result(found.get(place)) for place in range(jobs)]
+    return [_result(found.get(place), read) for place in range(jobs)]
 
 
-def _result(data: bytes | None) -> Any:
-    return decode_result(data) if data else None
+def _result(data: bytes | None, read: Callable[[bytes], Any]) -> Any:
+    return read(data) if data else None

@@ -97,8 +97,8 @@ def test_what_no_key_may_be_stays_in_its_family_and_apart_from_others(odd):
 
 
 @pytest.mark.parametrize(("key", "says"), [
-    ("a:{custmer}", "did you mean 'customer'"), ("{rest}", "no argument"), ("{customer.id}", "nothing else"),
-    ("{customer[0]}", "nothing else"), ("{0}", "nothing else"), ("{}", "nothing else"), ("a{", "write two"),
+    ("{customer}:{custmer}", "did you mean 'customer'"), ("{customer}{rest}", "no argument"),
+    ("{customer.id}", "nothing else"), ("{customer[0]}", "nothing else"), ("{customer}{", "write two"),
     ("{customer!r}", "nothing else"), ("{customer:>9}", "nothing else"),
 ])
 @pytest.mark.parametrize("option", ["limit", "unique", "tenant"])
@@ -106,6 +106,18 @@ def test_a_key_is_checked_when_the_job_is_defined(option, key, says):
     with pytest.raises(callboard.InvalidJob, match=says):
         callboard.job(name="keys.wrong", **{option: key})(lambda customer, **rest: (customer, rest))
     assert registry.find("keys.wrong") is None
+
+
+@pytest.mark.parametrize("key", ['{"a": 1}', "{}", "a{", "{{0}}"])
+def test_a_key_that_names_no_argument_stays_as_it_is(key):
+    job = callboard.job(name=f"keys.literal-{key.encode().hex()}", unique=key)(lambda customer: customer)
+    assert memory_queue().prepare(job.bind(7), {}).unique == key
+
+
+def test_a_key_that_may_have_a_typo_is_warned_of():
+    with pytest.warns(UserWarning, match="did you mean 'customer'.*the one key 'a:{custmer}'"):
+        job = callboard.job(name="keys.typo", unique="a:{custmer}")(lambda customer: customer)
+    assert memory_queue().prepare(job.bind(7), {}).unique == "a:{custmer}"
 
 
 def test_what_makes_no_key_is_refused_before_anything_is_written():

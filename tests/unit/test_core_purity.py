@@ -34,6 +34,7 @@ PURE = {
     "msgspec",
     "operator",
     "re",
+    "shlex",
     "statistics",
     "string",
     "struct",
@@ -42,6 +43,7 @@ PURE = {
     "types",
     "typing",
     "unicodedata",
+    "warnings",  # of a job as it is defined
     "zoneinfo",  # reads the time zone's rules, which change with releases, not with time
 }
 IMPURE_BUILTINS = {"open", "print", "input", "exec", "eval", "__import__", "breakpoint"}

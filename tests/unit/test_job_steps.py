@@ -129,15 +129,14 @@ def test_what_can_not_be_kept_fails_the_job_at_once(function, said, goes_on):
     assert done[function.__name__] == 1
 
 
-def test_all_steps_together_have_a_limit_which_fails_the_job_at_once():
+def test_all_steps_together_have_no_limit():
     def job():
         for number in range(6):
             callboard.current_job().step(f"some {number}", some, number)
 
     (only,) = run(attempts(job, "together"))
-    assert only.outcome == "failed"
-    assert "what the job's steps returned, with 'some 4', is 300," in only.error.message
-    assert done == {f"some {number}": 1 for number in range(5)}
+    assert only.outcome == "completed"
+    assert done == {f"some {number}": 1 for number in range(6)}
 
 
 @pytest.mark.parametrize("swallowed", [False, True])

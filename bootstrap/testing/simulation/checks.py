@@ -20,7 +20,7 @@ from callboard.core.storing.ids import FLOW_NAME, is_member
 from .flowchecks import FlowChecks
 from .gatechecks import GateChecks
 from .seen import Seen, seen, touched
-from .sleepers import SleeperChecks
+from .sleeperchecks import SleeperChecks
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -146,6 +146,7 @@ class Checks:
         self.need(self.world.now <= latest, "{} starts {} later than {:.3f}", node, job.id, latest)
         marked = row is not None and row.started
         self.need(marked or not job.careful, "{} starts {} before the store has its mark", node, job.id)
+        self.gates.started(job.id)
         self.starts[job.token] = job.id
         self.runs[job.id] += 1
         self.handles[job.id] += 1
@@ -366,6 +367,8 @@ def _advanced(checks: Checks, old: Seen | None, new: Seen, about: Any, newest: T
         return (old.state, new.state) in ends and _kept(old, new)
     if old.state is S.WAITING and not old.gated and new.state in {S.READY, S.DELAYED}:
         return _kept(old, new)
+    if old.state in {S.COMPLETED, S.FAILED, S.CANCELLED} and new.state is S.WAITING:  # which may: `FlowChecks._anew`
+        return (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     rule = _retried if old.state is S.FAILED else _cancelled
     return rule(checks, old, new, about, newest, job_id)
 
@@ -420,7 +423,8 @@ def _finished(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
     attempt = attempt and not (cancelled and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED})
     loss = kind is OutcomeKind.LOST and not cancelled
     charged = (new.attempts, new.losses, new.doubts) == (old.attempts + attempt, old.losses + loss, old.doubts)
-    ran = old.token in checks.starts or kind is OutcomeKind.CANCELLED
+    refused = old.gated and not old.once and kind is OutcomeKind.SNOOZED  # it had no leave to start
+    ran = old.token in checks.starts or kind is OutcomeKind.CANCELLED or refused
     lands = {
         OutcomeKind.COMPLETED: {S.COMPLETED},
         OutcomeKind.FAILED: {S.FAILED},

@@ -1,4 +1,4 @@
-"""Jobs that sleep and wait for events, by the real `JobWaits`; those who send the events; and what is promised."""
+"""Jobs that sleep and wait for events, by the real `JobWaits`, and those who send the events."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from callboard.core.running.runs import EndKind, RunEnd
 from callboard.queue import Queue
 from callboard.standins.drained import running_jobs_of
 
+from .sleeperchecks import NAP_S
 from .world import Call, Signal, Sleep, Wait
 
 if TYPE_CHECKING:
@@ -29,13 +30,13 @@ if TYPE_CHECKING:
 
     from .home import Home
     from .seen import Seen
+    from .sleeperchecks import SleeperChecks
     from .world import Process, Server, World
 
 T = TypeVar("T")
 SLEEPER: Final = "sleeper"
 """The name of such jobs."""
 MOST: Final = 12
-NAP_S: Final = 2.5
 TIMEOUTS_S: Final = {"first": None, "second": 2.0, "third": None}
 """The events that each waits for, one after the other."""
 _NOBODY: Final = "nobody"
@@ -84,39 +85,6 @@ class _Steps:
 
     def until_back(self, ask: Callable[[], T]) -> T:
         return ask()
-
-
-class SleeperChecks:
-    """What jobs and senders were told."""
-
-    def __init__(self, world: World, need: Callable[..., None]) -> None:
-        self._world, self._need = world, need
-        self._answers: dict[tuple[str, str], object] = {}
-        self._first_s: dict[str, float] = {}
-        self._until_s: dict[tuple[str, str], float] = {}
-        self.late_requests = bool(world.network.doubled or world.network.late)
-
-    def answered(self, job_id: str, name: str, value: object, who: str) -> None:
-        """A job goes on with this value, or a sender has heard that it counts."""
-        self._world.tell(who, "has an answer", f"{job_id} {name} {value}")
-        first = self._answers.setdefault((job_id, name), value)
-        self._need(first == value, "{} of {} is {} for {}, and was {}", name, job_id, value, who, first)
-
-    def naps(self, job_id: str) -> None:
-        """A run comes to its sleep."""
-        self._first_s.setdefault(job_id, self._world.now)
-
-    def rested(self, job_id: str) -> None:
-        """It goes on behind it."""
-        slept_s = self._world.now - self._first_s[job_id]
-        self._need(slept_s >= NAP_S - 0.002, "{} has slept {:.3f} s of {}", job_id, slept_s, NAP_S)
-
-    def asleep(self, job_id: str, why: str, after_s: float) -> None:
-        """A run ends so. A late copy of a write may take back what the same run wrote after it."""
-        until_s = self._world.now + after_s
-        first_s = self._until_s.setdefault((job_id, why), until_s)
-        self._need(after_s > 1e6 or self.late_requests or until_s <= first_s + 1.0,
-                   "{}: {} until {:.3f}, and did until {:.3f}", job_id, why, until_s, first_s)
 
 
 def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Generator[Wait, Any, RunEnd | None]:

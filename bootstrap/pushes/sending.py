@@ -1,0 +1,37 @@
+"""An event on its way into the store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.codec import SEALED
+from callboard.core.errors import UsageError
+from callboard.core.notes import events
+from callboard.core.storing.ids import FLOW_NAME, flow_of
+from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.flows import plan_of
+
+if TYPE_CHECKING:
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+
+def send(store: JobStore, job_id: str, name: str, value: object, connection: object) -> bool:
+    """See `Queue.send`."""
+    job = _one_of(store, flow_of(job_id))
+    if job is not None and job.body.startswith(SEALED):  # the first answer holds: no later one would mend it
+        raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
+                         "has not the payload key that the job was pushed with, or has one and the job has none "
+                         "(CALLBOARD_PAYLOAD_KEY)")
+    return events.send(store, job_id, name, value, connection)
+
+
+def _one_of(store: JobStore, box: str) -> JobRecord | None:
+    """The job; of a workflow, whose own job is never sealed, one that has not ended."""
+    job = store.job(box)
+    row = store.flow(box) if job is not None and job.name == FLOW_NAME else None
+    if row is None:
+        return job
+    ids = (step.job_id(box, place) for step in plan_of(row).steps for place in step.places(At.OPEN, At.AGAIN, At.WAITS))
+    first = next(ids, None)
+    return None if first is None else store.job(first)
