@@ -40,6 +40,12 @@ def tells_its_environment():
 @callboard.job
 def waits():
     raise callboard.Snooze(5)
+
+@callboard.job
+def sleeps():
+    job = callboard.current_job()
+    print(job.step("answer", int, "42"))
+    job.sleep("nap", 60)
 """
 
 
@@ -66,6 +72,12 @@ def test_a_failure_shows_where(place):
     assert done.err.endswith("LookupError: no such order\\x1b[31m\n"), "it steers no terminal"
     assert done.err.count("File ") == 1, "of our own code nothing is shown"
     assert place.run("run", "waits", "--app", "shop").code == 1
+
+
+def test_steps_are_done_and_a_sleep_is_the_end(place):
+    done = place.run("run", "sleeps", "--app", "shop")
+    assert (done.code, done.out.splitlines()[-1]) == (1, "42")
+    assert "sleeps ends here: it sleeps 'nap'" in done.err
 
 
 def test_the_debugger_opens_where_it_raised(place):

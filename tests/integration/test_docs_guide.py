@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 MANUAL = ROOT / "docs"
-WITH_SERVERS = {"frameworks.md"}  # test_web_frameworks.py does it
+WITH_SERVERS = {"frameworks.md", "days.md"}  # test_web_frameworks.py and test_docs_days.py do it
 PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]
 CONFIGURATION = {"sql", "text", "toml"}
 BLOCK = re.compile(r"(?:<!-- (?P<mark>[^\n]*) -->\n)?^```(?P<kind>\w*)\n(?P<text>.*?)^```$", re.DOTALL | re.MULTILINE)
