@@ -43,6 +43,11 @@ class Around:
 
         From the first async hook on, an async job shares its task with the hooks.
         """
+        returned = self._call(run, wait)
+        run.stay_asleep()
+        return returned
+
+    def _call(self, run: Run, wait: Wait) -> Any:
         with ExitStack() as stack:
             for position, function in enumerate(self._functions):
                 manager = _Manager(function, run)
@@ -58,11 +63,12 @@ class Around:
                 raise
             self._leave_fork(None)
             return returned
-        return run.stay_asleep()
 
     async def wait_for(self, run: Run) -> Any:
         """Run an async job in the task that calls; what it returned."""
-        return await self._await_rest(run, None, self._functions)
+        returned = await self._await_rest(run, None, self._functions)
+        run.stay_asleep()
+        return returned
 
     async def _await_rest(self, run: Run, entered_first: _Manager | None, rest: Sequence[Callable[..., Any]]) -> Any:
         async with AsyncExitStack() as stack:
@@ -83,7 +89,6 @@ class Around:
                 raise
             self._leave_fork(None)
             return returned
-        return run.stay_asleep()
 
 
 class _Manager:

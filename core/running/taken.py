@@ -48,7 +48,7 @@ def as_taken(value: Any, annotation: Any = None) -> Any:
     if isinstance(value, Packed):
         return _taken(value, annotation) if value.label else _if_it_fits(value.value, annotation)
     if isinstance(value, list):
-        items = cast("list[Any]", value)
+        items: list[Any] = value  # pyright: ignore[reportUnknownVariableType]  # of whatever
         kind, kinds = _of_items(annotation, len(items))
         return kind(map(as_taken, items, kinds))
     if isinstance(value, dict):

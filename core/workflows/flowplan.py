@@ -137,7 +137,7 @@ def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
 
 def _pack_more(step: StepPlan) -> list[object]:
     """Nothing for most steps: theirs are plans that each version reads."""
-    more = [step.each, step.may_fail, step.start_s, step.anew]
+    more: list[object] = [step.each, step.may_fail, step.start_s, step.anew]
     return more if any(more) else []
 
 

@@ -13,6 +13,7 @@ from dayskit import DAY_S, Days
 import callboard
 from callboard.actors.waking import wake
 from callboard.backends.executors import jobwaits
+from callboard.core.defining.hooks import hooks
 from callboard.core.errors import StaleEpoch
 from callboard.core.notes import events
 from callboard.core.notes.runs import AWAITS, EVENT, STEP, WAKES
@@ -118,6 +119,13 @@ def test_a_job_that_catches_everything_sleeps_all_the_same(days: Days):
     assert (days.rig.state(job_id), DONE) == (JobState.DELAYED, [])
     days.work(100)
     assert (days.result(job_id), DONE) == ("done", ["step"])
+
+
+def test_a_hook_that_swallows_everything_completes_no_sleeper(days: Days, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(hooks, "around", [lambda _job: suppress(BaseException)])
+    job_id = days.queue.push(nap.bind(100))
+    days.work()
+    assert (days.rig.state(job_id), DONE) == (JobState.DELAYED, ["before"])
 
 
 def test_at_most_once_jobs_cannot_sleep(days: Days):
