@@ -37,8 +37,8 @@ def push(child_id: str, what: object, queue: str, options: Mapping[str, Any]) ->
             raise InvalidArgument(f"job.run takes no {name}=: it is pushed once for this job, under an id of its own")
     if isinstance(what, (Job, BoundJob)) or not isinstance(what, JobsTogether):
         job = bound_job(what)
-        what = Workflow(job.definition.plain_name).add("job", job, **{"result_ttl": RESULT_TTL_S, **options})
-        options = {}
+        own: dict[str, Any] = {"result_ttl": RESULT_TTL_S, **options}
+        what, options = Workflow(job.definition.plain_name).add("job", job, **own), {}
     Queue(store_of_jobs(), "", queue).push(what, **options, id=child_id)
 
 

@@ -91,7 +91,7 @@ def push_debounced(store: JobStore, job: Debounced) -> str:
     """Make it the last of the pushes with its key; the id that all of them get."""
     from callboard.core.notes.debounce import push  # noqa: PLC0415 - for such jobs alone
 
-    plain = NewJob(**{one.name: getattr(job, one.name) for one in fields(NewJob)} | {"unique": None})
+    plain = NewJob(**{one.name: getattr(job, one.name) for one in fields(NewJob) if one.name != "unique"})
     return push(store, str(job.unique), plain, job.debounce_s)
 
 

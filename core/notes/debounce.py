@@ -131,15 +131,15 @@ def waiting_in(store: NoteStore, queues: Sequence[str] | None) -> list[Note]:
 def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
     """A job that `row` did not find: as it is while it is debounced, else as `row` finds it by now."""
     (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
-    own = store.notes([These(DEBOUNCE, [kept[0].line])]).notes[0] if kept else ()
-    head = _head(own[0]) if own else None
-    if head is None or head.job_id != job_id:
+    own = next(iter(store.notes([These(DEBOUNCE, [kept[0].line])]).notes[0]), None) if kept else None
+    head = None if own is None else _head(own)
+    if own is None or head is None or head.job_id != job_id:
         return row(job_id)
-    at_ms = own[0].place
+    at_ms = own.place
     record = JobRecord(job_id, head.name, head.queue, JobState.DELAYED, 0, 0, 0, None, head.first_ms, at_ms, None, None,
-                       None, kept[0].data, None, unique=own[0].id, stored_name=head.name, line=LINE, place=at_ms)
+                       None, kept[0].data, None, unique=own.id, stored_name=head.name, line=LINE, place=at_ms)
     try:
-        job = _job(own[0], kept)
+        job = _job(own, kept)
     except CodecError:
         return record  # whoever decodes its body hears why
     return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,

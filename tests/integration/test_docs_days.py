@@ -23,7 +23,7 @@ from orders import fulfil
 from callboard import testing
 
 with testing.as_default(testing.memory_queue()) as queue:
-    approved, forgotten = queue.push(fulfil.bind(17)), queue.push(fulfil.bind(18))
+    approved, forgotten = queue.push_many([fulfil.bind(17), fulfil.bind(18)], result_ttl=90 * 86_400)
     testing.drain(queue)
     queue.send(approved, "approved")
     testing.drain(queue, delayed=True)
@@ -69,7 +69,7 @@ def test_the_page_on_a_node(place, url, executor):
     queue = callboard.connect(url)
     try:
         with place.node("--executor", executor, app="defined"):
-            flows = {one.arguments["name"]: one.id for one in queue.jobs().jobs
+            flows = {one.arguments["name"]: one.id for one in queue.jobs()
                      if one.name == "~workflow" and not one.id.startswith("run-of-job.")}
             assert queue.result(flows["article"], timeout=30) == "all about tea"
             articles = queue.result(flows["magazine"], timeout=30)
