@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.core.codec import SEALED
-from callboard.core.errors import UsageError
+from callboard.core.errors import NotFound, UsageError
 from callboard.core.notes import events
 from callboard.core.storing.ids import FLOW_NAME, flow_of
 from callboard.core.workflows.flowplan import At
@@ -28,7 +28,10 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
 
 def _one_of(store: JobStore, box: str) -> JobRecord | None:
     """The job; of a workflow, whose own job is never sealed, one that has not ended."""
-    job = store.job(box)
+    try:
+        job = store.job(box)
+    except NotFound:  # a replay says so of what it has pushed itself
+        return None
     row = store.flow(box) if job is not None and job.name == FLOW_NAME else None
     if row is None:
         return job

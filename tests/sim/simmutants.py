@@ -39,6 +39,7 @@ CAUGHT_BY = {
     "rule_4_any_run_adds_steps": 3,
     "rule_5_the_leader_never_looks": 33,
     "rule_6_jobs_are_pushed_without_their_workflow": 4,
+    "rule_6_the_leader_never_looks": 89,
     "rule_8_a_rate_counts_when_jobs_are_let_in": 2,
     "rule_9_who_comes_again_starts_without_leave": 14,
     "runs_are_not_sent": 12,

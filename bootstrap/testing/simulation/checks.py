@@ -368,6 +368,7 @@ def _advanced(checks: Checks, old: Seen | None, new: Seen, about: Any, newest: T
     if old.state is S.WAITING and not old.gated and new.state in {S.READY, S.DELAYED}:
         return _kept(old, new)
     if old.state in {S.COMPLETED, S.FAILED, S.CANCELLED} and new.state is S.WAITING:  # which may: `FlowChecks._anew`
+        checks.runs[job_id] = checks.handles[job_id] = 0
         return (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     rule = _retried if old.state is S.FAILED else _cancelled
     return rule(checks, old, new, about, newest, job_id)
