@@ -83,22 +83,23 @@ def parts_of(job_ids: Iterable[str]) -> list[list[str]]:
 
 
 def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
-    """These jobs, if all have ended; else the id of one to wait for."""
+    """These jobs, if all have ended; else the id of the last that has not: by its end most others have ended, too."""
     known = {record.id: record for record in store.records(job_ids)}
     if missing := [job_id for job_id in job_ids if job_id not in known]:
         from callboard.core.notes.debounce import record_of  # noqa: PLC0415 - as in look
 
         known |= {job_id: one for job_id in missing if (one := record_of(store, job_id, store.job)) is not None}
-    live = next((record for record in known.values() if record.state in LIVE), None)
-    return [(job_id, known.get(job_id)) for job_id in job_ids] if live is None else live.id
+    live = next((job_id for job_id in reversed(job_ids) if job_id in known and known[job_id].state in LIVE), None)
+    return [(job_id, known.get(job_id)) for job_id in job_ids] if live is None else live
 
 
 def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) -> list[Any]:
     """What these jobs returned, or the errors of those that did not if that is wanted. Raises as `Queue.results`."""
     results: list[Any] = []
+    now_ms = store.store_now_ms()
     for job_id, record in ended:
         try:
-            results.append(returned_by(store, look(store, job_id) if record is None else record))
+            results.append(returned_by(store, look(store, job_id) if record is None else record, now_ms))
         except QueueError as error:
             if not return_exceptions:
                 raise
@@ -106,10 +107,10 @@ def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) 
     return results
 
 
-def returned_by(store: JobStore, record: JobRecord) -> Any:
+def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -> Any:
     """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
     if record.name != FLOW_NAME:
-        return result_of(store, record, store.store_now_ms())
+        return result_of(store, record, store.store_now_ms() if now_ms is None else now_ms)
     from callboard.flowviews import cause_of, flow_result  # noqa: PLC0415 - who only pushes needs none of it
 
     if record.state is JobState.COMPLETED:

@@ -14,5 +14,6 @@ def test_workflows_are_looked_after_again_when_the_renewal_of_the_term_was_late(
     leader = SimpleNamespace(_epoch=Epoch(1, "boot-1"), _trusted=lambda: False, _check_sessions_s=lambda: 0.5,
                              later=lambda delay_s, message: told.append((delay_s, message)))
     leader._chore = partial(Dispatcher._chore, leader)
+    leader._flows = SimpleNamespace(has_let_in=lambda: False)
     Dispatcher.flows_due(leader, FlowsDue())
     assert told == [(0.5, FlowsDue())]
