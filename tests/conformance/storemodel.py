@@ -34,7 +34,7 @@ HELD = (JobState.ASSIGNED, JobState.RUNNING)
 LIVE = (*WAITING, JobState.RUNNING)
 STRICT_S = 100 * 365 * 86_400.0
 UNSTARTED = (OutcomeKind.HANDED_BACK, OutcomeKind.NOT_KNOWN)
-AGAIN = (OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.LOST, *UNSTARTED)
+AGAIN = (OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.LOST, *UNSTARTED)
 
 
 @dataclass
@@ -313,7 +313,9 @@ class Model:
         """A job is ready or delayed again."""
         job.attempts += kind is OutcomeKind.RETRY
         job.losses += kind is OutcomeKind.LOST
-        later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.NOT_KNOWN}
+        if kind is OutcomeKind.ASLEEP:
+            job.losses = job.doubts = 0
+        later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.NOT_KNOWN}
         if kind is OutcomeKind.NOT_KNOWN:
             job.due_ms = 0
         elif later:

@@ -16,6 +16,7 @@ LANDINGS = {
     OutcomeKind.LOST: (JobState.READY, 0),
     OutcomeKind.CANCELLED: (JobState.CANCELLED, 0),
     OutcomeKind.NOT_KNOWN: (JobState.DELAYED, 0),
+    OutcomeKind.ASLEEP: (JobState.READY, 0),
 }
 
 

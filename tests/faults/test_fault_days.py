@@ -3,7 +3,8 @@
 import heapq
 import threading
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
+from contextlib import suppress
 
 import daysjobs
 import pytest
@@ -19,6 +20,8 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 180)]
 PROMISE = "G17"
 JOBS, KILLS, RESTARTS = (1_000, 12, 2) if FULL else (40, 2, 1)
 SLOTS = 4
+WAVE = 40
+"""Jobs that are pushed together, once the sender has caught up: else all its events would come too late."""
 
 
 def lines_of(folder):
@@ -30,21 +33,34 @@ def lines_of(folder):
 class Sender(threading.Thread):
     """Sends each event twice, with two values: early, once the job waits, at the very deadline, or not at all."""
 
-    def __init__(self, nodes, ids) -> None:
+    def __init__(self, nodes) -> None:
         super().__init__(name="sender")
-        self.nodes, self.ids, self.stop = nodes, ids, threading.Event()
+        self.nodes, self.ids, self.stop = nodes, [], threading.Event()
         self.counted = defaultdict(set)
         """By job and event: the values of which `send` said that they count."""
         self.due, self.read, self.late = [], 0, 0
 
+        self.at_deadline = Counter()
+        """Of events that were sent within a tenth of a second of their deadline: whether they counted."""
+        self.deadlines_s = {}
+
     def run(self):
-        for number, job_id in enumerate(self.ids):
-            for name in ("payment",) * (number % 2) + ("approval",) * (number % 5 == 0):
-                self.plan(job_id, name, 0.0)
-        while not self.stop.wait(0.01):
+        while not self.stop.wait(0.005):
             self.follow()
-            while self.due and self.due[0][0] <= boot_s() and not self.stop.is_set():
-                self.send(*heapq.heappop(self.due)[1:])
+            if self.due and self.due[0][0] <= boot_s():
+                while self.due and self.due[0][0] <= boot_s() and not self.stop.is_set():
+                    self.send(*heapq.heappop(self.due)[1:])
+            elif len(self.ids) < JOBS and len(self.ids) - len(self.deadlines_s) < WAVE // 2:
+                self.push()
+
+    def push(self):
+        ids = [f"order:{number}" for number in range(len(self.ids), len(self.ids) + WAVE)]
+        with suppress(StoreUnavailable):  # then they are pushed again, under their ids
+            self.nodes.queue.push_many([daysjobs.order.bind() for _ in ids], ids=ids)
+            for number, job_id in enumerate(ids):
+                for name in ("payment",) * (number % 2) + ("approval",) * (number % 5 == 0):
+                    self.plan(job_id, name, 0.0)
+            self.ids += ids
 
     def plan(self, job_id, name, at_s):
         for value, later_s in (("one", 0.0), ("other", self.nodes.chance.choice((0.0, 0.05, 1.0)))):
@@ -55,13 +71,18 @@ class Sender(threading.Thread):
         for job_id, step, _, at_s, _ in lines[self.read :]:
             if step == "begun":
                 self.plan(job_id, "payment", float(at_s) + daysjobs.NAP_S + chance.uniform(-0.1, 0.5))
-            elif step == "waits" and (after_s := chance.choice((0.0, 1.0, daysjobs.DEADLINE_S, None))) is not None:
-                self.plan(job_id, "approval", float(at_s) + after_s + chance.uniform(0.0, 0.03))
+            elif step == "waits":
+                self.deadlines_s[job_id] = float(at_s) + daysjobs.DEADLINE_S
+                if (after_s := chance.choice((0.0, 1.0, daysjobs.DEADLINE_S, daysjobs.DEADLINE_S, None))) is not None:
+                    self.plan(job_id, "approval", float(at_s) + after_s + chance.uniform(-0.03, 0.05))
         self.read = len(lines)
 
     def send(self, job_id, name, value):
+        close = name == "approval" and abs(boot_s() - self.deadlines_s.get(job_id, 0.0)) < 0.1
         try:
-            if self.nodes.queue.send(job_id, name, value):
+            counts = self.nodes.queue.send(job_id, name, value)
+            self.at_deadline[counts] += close
+            if counts:
                 self.counted[job_id, name].add(value)
         except StoreUnavailable:
             heapq.heappush(self.due, (boot_s() + 0.2, job_id, name, value))
@@ -100,16 +121,16 @@ def test_jobs_that_sleep_and_wait_end_once_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=SLOTS, app="daysjobs")
     nodes.start_all("n1", "n2", "n3")
     started_s = time.monotonic()
-    ids = nodes.queue.push_many([daysjobs.order.bind() for _ in range(JOBS)])
-    sender = Sender(nodes, ids)
+    sender = Sender(nodes)
     sender.start()
     try:
         spoil(nodes)
+        eventually(lambda: len(sender.ids) == JOBS, 300.0, "all are pushed")
         hold(nodes.settle(300.0 if FULL else 60.0), PROMISE, f"some wait for ever: {nodes.file.states()}")
     finally:
         sender.stop.set()
         sender.join()
-    lines = lines_of(nodes.folder)
+    ids, lines = sender.ids, lines_of(nodes.folder)
     said = defaultdict(set)
     for job_id, step, _, _, what in lines:
         said[job_id, step].add(what)
@@ -127,4 +148,5 @@ def test_jobs_that_sleep_and_wait_end_once_whoever_dies(fleet, kind):
     bit(0 < missed < JOBS, f"{missed} deadlines were first")
     tell(f"{PROMISE} on {kind}: {JOBS} jobs with three sleeps and two events, {KILLS} nodes killed, the store "
          f"{RESTARTS if nodes.store else 0} times: each ended once, {missed} at their deadline; {again} steps were "
-         f"done again; {sender.late} events came after the end; {time.monotonic() - started_s:.0f} s")
+         f"done again; of events at the very deadline {sender.at_deadline[True]} counted, {sender.at_deadline[False]} "
+         f"did not; {sender.late} came after the end; {time.monotonic() - started_s:.0f} s")

@@ -51,9 +51,15 @@ def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
         client.limit_key("three", running=LIMIT)
     nodes.start_all("n1", "n2", "n3")
     ids, killed_s, leaders = [], {}, 0
+
+    def runs_one():
+        if not nodes.file.unfinished():  # on a busy machine all of them may pass between two looks
+            ids.extend(push_limited(nodes, 10))
+        return next(iter(under_way(nodes)), None)
+
     for number in range(KILLS):
         ids += push_limited(nodes, 10)
-        node = eventually(lambda: next(iter(under_way(nodes)), None), 60.0, "a limited job runs")
+        node = eventually(runs_one, 60.0, "a limited job runs")
         leader = nodes.leader()
         node = leader if number % 3 == 0 else node
         leaders += node is leader

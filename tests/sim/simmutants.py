@@ -7,9 +7,10 @@ from callboard.testing.simulation import Violation, simulate
 SEEDS = tuple(seed for seed in range(200) if seed % 5)  # the others are calm
 STEPS = 1_000
 CAUGHT_BY = {
+    "a_call_does_not_stay_for_who_has_just_fallen_asleep": 148,
     "a_closing_is_noticed_only_by_the_next_read": 2,
     "a_hand_that_is_held_is_started_again": 12,
-    "a_job_overtakes_one_that_is_ready": 8,
+    "a_job_overtakes_one_that_is_ready": 181,
     "a_late_ring_starts_a_job_again": 111,
     "a_leader_never_looks_at_its_trust": 7,
     "a_queue_with_hours_has_a_head_start": 2,
@@ -19,7 +20,7 @@ CAUGHT_BY = {
     "a_run_names_its_first_job_only": 12,
     "a_run_names_one_job_more": 22,
     "a_session_that_ended_is_not_replaced": 44,
-    "a_silent_node_is_given_jobs": 13,
+    "a_silent_node_is_given_jobs": 34,
     "all_jobs_of_a_hand_have_one_id": 12,
     "an_order_outlives_its_epoch": 34,
     "assigned_rows_are_charged": 4,
@@ -51,6 +52,7 @@ CAUGHT_BY = {
     "what_the_store_did_not_take_is_not_sent_again": 2,
     "what_waits_for_a_key_holds_up_others": 2,
     "what_waits_for_others_is_given": 2,
+    "who_has_said_that_it_waits_does_not_look_again": 135,
 }
 """Seeds to try first. They only save time: after a change of the actors, others may catch these."""
 
