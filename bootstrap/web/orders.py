@@ -2,6 +2,8 @@
 
 A page draws a button from its `Ask`, and the server makes the same one again of what the button sent. So an order is
 asked about in the same words with and without the script.
+
+A page that has orders of its own hands them to `bring`, once, where its module is loaded.
 """
 
 from __future__ import annotations
@@ -83,7 +85,8 @@ def field(fields: Fields, name: str) -> str:
     return fields[name]
 
 
-def _number(fields: Fields, name: str) -> int:
+def number_in(fields: Fields, name: str) -> int:
+    """A field that must be a whole number. Raises InvalidArgument."""
     text = field(fields, name).replace(",", "").strip()
     if not text.isascii() or not text.isdecimal():
         raise InvalidArgument(f"{name.replace('_', ' ')} must be a whole number, not {text[:60]!r}")
@@ -92,11 +95,12 @@ def _number(fields: Fields, name: str) -> int:
 
 def _jobs(fields: Fields) -> str:
     """How many it is about, in words."""
-    number = _number(fields, "jobs")
+    number = number_in(fields, "jobs")
     return f"{number:,} job{'s' * (number != 1)}"
 
 
-def _gives(message: Callable[[Fields], Message]) -> Callable[[Look, Fields], None]:
+def gives(message: Callable[[Fields], Message]) -> Callable[[Look, Fields], None]:
+    """The act that gives one order, in the name of who pressed the button."""
     return lambda look, fields: look.order(message(fields))
 
 
@@ -110,7 +114,7 @@ def _pause(fields: Fields) -> Ask:
 
 
 def _purge(fields: Fields) -> Ask:
-    queue, jobs = field(fields, "queue"), _number(fields, "jobs")
+    queue, jobs = field(fields, "queue"), number_in(fields, "jobs")
     wait = f"wait{'s' * (jobs == 1)}"
     return Ask("purge", "Forget what waits…", f"Forget the {_jobs(fields)} that {wait} in {queue}? They can't be "
                                               "brought back.", {"queue": queue, "jobs": str(jobs)}, str(jobs), "fail")
@@ -118,7 +122,7 @@ def _purge(fields: Fields) -> Ask:
 
 def _limits(fields: Fields) -> Message:
     """The queue's aging stays as it was."""
-    depth = _number(fields, "max_depth") if fields.get("max_depth", "").strip() else None
+    depth = number_in(fields, "max_depth") if fields.get("max_depth", "").strip() else None
     aging = fields.get("aging_s", "")
     try:
         aging_s = float(aging) if aging else None
@@ -184,17 +188,18 @@ def _try(look: Look, fields: Fields) -> None:
 
 
 def _retry_cause(fields: Fields) -> Ask:
-    return Ask("retry-cause", f"Retry the other {_number(fields, 'jobs'):,}", f"Retry {_jobs(fields)}?",
+    return Ask("retry-cause", f"Retry the other {number_in(fields, 'jobs'):,}", f"Retry {_jobs(fields)}?",
                {name: field(fields, name) for name in ("cause", "jobs", "until")}, tone="main")
 
 
 def _retry_others(look: Look, fields: Fields) -> None:
     """Those that had failed when the button was drawn."""
-    until_ms = _number(fields, "until")
+    until_ms = number_in(fields, "until")
     retry_these(look, look.kept.failures.of(_group(look, fields).cause, until_ms))
 
 
-def _to(page: str) -> Callable[[Links, Fields], str]:
+def to_page(page: str) -> Callable[[Links, Fields], str]:
+    """The way back to a page, by its path."""
     return lambda to, _: to.page(page)
 
 
@@ -203,7 +208,7 @@ def _to(page: str) -> Callable[[Links, Fields], str]:
 
 def _retry_step(fields: Fields) -> Ask:
     """Of one step, or of all that failed."""
-    step, steps = fields.get("step", ""), _number(fields, "steps")
+    step, steps = fields.get("step", ""), number_in(fields, "steps")
     what = step or f"{steps:,} steps"
     question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
     return Ask("retry-step", f"Retry {what} and go on", question,
@@ -256,7 +261,7 @@ def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = 
 
     def ask(fields: Fields) -> Ask:
         ids = field(fields, "id").split() if fields.get("id") else []
-        number = len(ids) if ids else _number(fields, "jobs")
+        number = len(ids) if ids else number_in(fields, "jobs")
         one = "job" in fields
         what = "this job" if one else f"{number:,} job{'s' * (number != 1)}"
         sent = {name: fields[name] for name in ("id", "q", "job", "looked") if fields.get(name)}
@@ -272,30 +277,30 @@ def _to_jobs(to: Links, fields: Fields) -> str:
 
 
 ORDERS: Final[dict[str, Order]] = {
-    "pause": Order(Role.OPERATE, _pause, _gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
+    "pause": Order(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
     "resume": Order(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
-                    _gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
+                    gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
     "scale": Order(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
-                   _gives(lambda f: Scale(field(f, "queue"), _number(f, "slots"))), _to_queue),
+                   gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
     "unscale": Order(Role.OPERATE, lambda f: Ask("unscale", "Lift this order", "", {"queue": field(f, "queue")}),
-                     _gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
-    "limit": Order(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), _gives(_limits),
+                     gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
+    "limit": Order(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
                    _to_queue),
-    "purge": Order(Role.DELETE, _purge, _gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
-    "drain": Order(Role.OPERATE, _drain, _gives(lambda f: DrainNode(field(f, "node"))), _to("nodes")),
+    "purge": Order(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
+    "drain": Order(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
     "undrain": Order(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
-                     _gives(lambda f: DrainNode(field(f, "node"), draining=False)), _to("nodes")),
-    "run": Order(Role.OPERATE, _run, _run_now, _to("schedule")),
-    "pause-entry": Order(Role.OPERATE, _pause_entry, _gives(lambda f: PauseSchedule(field(f, "entry"))),
-                         _to("schedule")),
+                     gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
+    "run": Order(Role.OPERATE, _run, _run_now, to_page("schedule")),
+    "pause-entry": Order(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
+                         to_page("schedule")),
     "resume-entry": Order(
         Role.OPERATE, lambda f: Ask("resume-entry", "Resume", "", {"entry": field(f, "entry")}, tone="main"),
-        _gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), _to("schedule")),
-    "remove": Order(Role.DELETE, _remove, _gives(lambda f: RemoveSchedule(field(f, "entry"))), _to("schedule")),
-    "retry-one": Order(Role.OPERATE, _retry_one, _try, _to("failures")),
-    "retry-cause": Order(Role.OPERATE, _retry_cause, _retry_others, _to("failures")),
+        gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
+    "remove": Order(Role.DELETE, _remove, gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
+    "retry-one": Order(Role.OPERATE, _retry_one, _try, to_page("failures")),
+    "retry-cause": Order(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
     "retry-step": Order(Role.OPERATE, _retry_step, retry_steps, _to_flow),
-    "cancel-flow": Order(Role.OPERATE, _cancel_flow, _gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+    "cancel-flow": Order(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
     "send": Order(Role.OPERATE, _answer, _send, _to_asker),
     "retry": Order(Role.OPERATE, _of_jobs("retry", "Retry", "Retry {}?", "main"), retry, _to_jobs),
     "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits never starts, what runs is "
@@ -303,6 +308,13 @@ ORDERS: Final[dict[str, Order]] = {
     "forget": Order(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
                                           typed=True), forget, _to_jobs),
 }
+
+
+def bring(orders: Mapping[str, Order]) -> None:
+    """Add a module's orders to ORDERS, by the names that their buttons send. No name is given twice."""
+    if taken := sorted(ORDERS.keys() & orders.keys()):
+        raise ValueError(f"there are orders named {', '.join(taken)} already: choose other names")
+    ORDERS.update(orders)
 
 
 def order_of(fields: Fields) -> Order:
