@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import inspect
 from functools import partial
-from importlib.resources import files
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qsl
 
@@ -38,6 +37,7 @@ from callboard.web.access import (
 from callboard.web.arrival import Arrival, without_slash
 from callboard.web.bulk import Tasks
 from callboard.web.export import KINDS, export
+from callboard.web.files import Files
 from callboard.web.jobs import ElsewhereError
 from callboard.web.look import Links, Look, Times
 from callboard.web.orders import is_sure, order_of
@@ -69,7 +69,6 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
     "workflow": ("", "workflow.html", workflow.page),
 }
 """By path: the name in the row of pages, its template, and what that shows."""
-STATIC: Final = {"board.css": "text/css", "board.js": "text/javascript", "pin.svg": "image/svg+xml"}
 FORM_MAX_BYTES: Final = 64 << 10
 _CACHED_S: Final = 3_600
 _NO_HOST: Final = ("no such host is served here: {!r}. If browsers call the board so, add it to its hosts (--host). If "
@@ -125,8 +124,7 @@ class Site:
         self._tasks = Tasks(lambda message, by: client.order(message, by=by), self._reads.renew)
         self._templates = Environment(loader=PackageLoader("callboard.web"), autoescape=True, trim_blocks=True,
                                       lstrip_blocks=True, undefined=StrictUndefined)
-        self._static = {name: (files("callboard.web") / "static" / name).read_bytes() for name in STATIC}
-        self._version = hashlib.sha256(b"".join(self._static.values())).hexdigest()[:12]
+        self._files = Files()
 
     def application(self, hosts: Collection[str]) -> Starlette:
         """With its rules around it."""
@@ -143,11 +141,10 @@ class Site:
             RefusedError: _refused, UsersFileError: _refused})
 
     async def _file(self, request: Request) -> Response:
-        name = request.path_params["name"]
-        if name not in self._static:
+        found = self._files.get(request.path_params["name"])
+        if found is None:
             return PlainTextResponse("there is no such file", 404)
-        return Response(self._static[name], media_type=STATIC[name],
-                        headers={"Cache-Control": f"public, max-age={_CACHED_S}"})
+        return Response(found[0], media_type=found[1], headers={"Cache-Control": f"public, max-age={_CACHED_S}"})
 
     def _ask_login(self, request: Request) -> Any:
         """No request of Django's is around it, which would close this thread's connections when they have broken."""
@@ -219,7 +216,9 @@ class Site:
     def _render(self, template: str, look: Look, **more: Any) -> bytes:
         tabs = [(path, title) for path, (title, _, _) in PAGES.items() if title]
         base = {"signs": self._passwords is not None, "look": look, "to": look.to, "at": look.times.at, "tab": "-",
-                "version": self._version, "every": FRESH_S, "snapshot": None, "Role": Role, "tabs": tabs}
+                "version": self._files.version, "every": FRESH_S, "snapshot": None, "Role": Role, "tabs": tabs,
+                "styles": self._files.of(template, ".css"), "scripts": self._files.of(template, ".js"),
+                "may_give": partial(_may_give, look)}
         return self._templates.get_template(template).render({**base, **more}).encode()
 
     def _failed(self, look: Look, error: QueueError) -> Response:
@@ -280,6 +279,11 @@ class Site:
             return self._failed(look, error)
         self._reads.renew()
         return RedirectResponse(order.back(look.to, fields), 303)
+
+
+def _may_give(look: Look, order: str) -> bool:
+    """Each button asks this, so no page can offer what would be refused."""
+    return look.may(order_of({"order": order}).role)
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:

@@ -6,6 +6,15 @@ const all = (what, where = document) => [...where.querySelectorAll(what)];
 const live = $(".live");
 const make = (name, text = "", more = {}) => Object.assign(document.createElement(name), { textContent: text }, more);
 
+let silence = 0;
+
+function say(text) {
+  const place = $("#said");
+  place.replaceChildren(make("p", text, { className: "toast" }));
+  clearTimeout(silence);
+  silence = setTimeout(() => place.replaceChildren(), 4000);
+}
+
 // News: the page is fetched again while somebody looks at it, and only what differs is changed.
 
 function morph(old, now) {
@@ -88,6 +97,27 @@ document.addEventListener("click", (event) => {
   if (button && !$("tbody :checked", button.form)) event.preventDefault(), ask(button);
   const whole = event.target.closest("thead [type=checkbox]");
   if (whole) all("tbody [type=checkbox]", whole.closest("table")).forEach((one) => (one.checked = whole.checked));
+});
+
+// A link for a colleague. Over http browsers have no clipboard for scripts: then the address is shown, ready to be copied.
+
+document.addEventListener("click", async (event) => {
+  const link = event.target.closest("a[data-copy]");
+  if (!link || event.ctrlKey || event.metaKey || event.shiftKey) return;
+  event.preventDefault();
+  try {
+    await navigator.clipboard.writeText(link.href);
+    say("The link is copied.");
+  } catch {
+    const box = document.body.appendChild(make("dialog", "", { ariaLabel: "Copy this link", onclose: () => box.remove() }));
+    const label = make("label", "Copy this link: "), field = make("input", "", { value: link.href, readOnly: true });
+    const row = make("div", "", { className: "row" });
+    label.append(field);
+    row.append(make("button", "Close", { onclick: () => box.close() }));
+    box.append(label, row);
+    box.showModal();
+    field.select();
+  }
 });
 
 // Keys
