@@ -10,6 +10,7 @@ Plain arguments are `{"a": {name: value}}`. Whatever is more than that has keys 
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | of a Job class: what it was made with, where its `__post_init__` changed it; a body itself |
 | `r` | arguments that are what steps of its workflow returned (`core/workflows/inputs.py`) |
+| `T` | of a workflow: its tags, sealed (`backends/store/sealedtags.py`) |
 
 The rest are options (`core/defining/options.py`).
 """
@@ -242,6 +243,11 @@ def _unsendable(value: object, *, exact: bool) -> Exception | None:
     except CodecError as error:  # it was packed, and can't be read back
         return TypeError("the keys of a dict must be strings") if "map key" in error.message else error
     return None
+
+
+def may_have_tags(body: bytes) -> bool:
+    """False for nearly each body that has none, and without reading it."""
+    return body[:3] != _PLAIN and b"\xa1t" in body
 
 
 def plain_arguments(body: bytes) -> dict[str, Any] | None:

@@ -45,6 +45,10 @@ class Sealing(Protocol):
         """What was sealed so. Raises CodecError."""
         ...
 
+    def digests(self, data: bytes) -> list[bytes]:
+        """What stands for it where it is looked up, for each of `opens`; first as it is written now."""
+        ...
+
 
 def sealing_of(store: JobStore) -> Sealing | None:
     """Of a store that was opened with a payload key."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
@@ -35,6 +36,12 @@ def fits(term: Term, texts: Iterable[str]) -> bool:
     """Whether one of these texts is what is looked for; without a key, or a star, a part of one is enough."""
     pattern = term.pattern if term.key else f"*{term.pattern}*"
     return any(_like(pattern, text.lower()) for text in texts)
+
+
+@lru_cache(maxsize=4_096)
+def is_named(name: str, patterns: tuple[str, ...]) -> bool:
+    """Whether one of the patterns is this name; capital letters make no difference, nor do `-` and `_`."""
+    return any(_like(pattern.lower().replace("-", "_"), name.lower().replace("-", "_")) for pattern in patterns)
 
 
 def _like(pattern: str, text: str) -> bool:
