@@ -5,14 +5,15 @@ from __future__ import annotations
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from callboard.actors.base import CLUSTER, WORKER, Parts
+from callboard.actors.base import CLUSTER, DISPATCHER, WORKER, Parts
 from callboard.actors.io_thread import IoThread
 from callboard.core.checks import name_of
 from callboard.core.cluster.commandcheck import RECONCILED, check_command
-from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.errors import InvalidArgument, NotFound, QueueError, Unavailable
 from callboard.core.leading.due import DUE_TOPIC, due_soon
 from callboard.core.messages import (
     LONG_ORDERS,
+    ORDERS,
     AdoptCluster,
     AskStatus,
     CancelJob,
@@ -45,6 +46,8 @@ from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling.schedule import pushed_jobs
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import Told
     from callboard.core.records import ScheduleRow, SessionId
@@ -92,6 +95,30 @@ def act_on(store: JobStore, message: Message, told: Told | None = None) -> Messa
             return Done(int(result), _CANCEL_TEXT[result])
         case _:
             return _act_long(store, message, told) if isinstance(message, LONG_ORDERS) else _set(store, message)
+
+
+def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], None],
+         told: Told | None = None) -> Message:
+    """As `act_on` for an order, which is kept among the changes then, with who gave it and what was before.
+
+    `lost` hears why it could not be kept. That raises nothing, for the order holds.
+    """
+    from callboard.actors.ordered import in_force, note_order  # noqa: PLC0415 - who only pushes needs none of it
+
+    check_command(order)
+    try:
+        before = in_force(store, order)
+    except Unavailable:
+        raise
+    except QueueError:  # what can't be read is what the order may have to replace
+        before = None
+    answer = act_on(store, order, told)
+    if isinstance(answer, Done):
+        try:
+            note_order(store, order, before, by, answer)
+        except QueueError as error:
+            lost(error)
+    return answer
 
 
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
@@ -204,13 +231,17 @@ class Commands:
             self._aside.close()
 
     def _answer(self, message: Message) -> Message:
+        store, by = self._parts.store, f"a client of {self._parts.info.node}"  # a message names no sender
         try:
-            answer = act_on(self._parts.store, message)
+            answer = obey(store, message, by, self._lost) if isinstance(message, ORDERS) else act_on(store, message)
         except QueueError as error:
             return Refused(type(error).__name__, error.message)
         if isinstance(message, RECONCILED):
             self._parts.directory.tell(CLUSTER, SendNudge())
         return answer
+
+    def _lost(self, error: QueueError) -> None:
+        self._parts.emit(DISPATCHER, "node.change_lost", change="order", error=str(error))
 
     def _status(self, *, leading: bool, session: SessionId | None) -> NodeStatus:
         parts = self._parts

@@ -1,0 +1,107 @@
+"""An order as a change that is kept: what it replaces, and its note."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import structs
+
+from callboard.core.cluster.commandcheck import BY_MAX
+from callboard.core.messages import (
+    CancelJob,
+    DrainNode,
+    ForgetFailed,
+    PauseSchedule,
+    PruneFinished,
+    PurgeQueue,
+    PurgeTenant,
+    RemoveSchedule,
+    RetryAllFailed,
+    RetryJobs,
+    Scale,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+)
+from callboard.core.notes import hours
+from callboard.core.notes.changes import Changed, record
+from callboard.core.notes.slots import DRAINING, EVERY_NODE
+from callboard.core.notes.values import These
+from callboard.core.records import CancelResult
+from callboard.core.text.printable import printable
+
+if TYPE_CHECKING:
+    from callboard.core.messages import Done, Message
+    from callboard.core.ports import JobStore
+
+_COUNTING: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs, RemoveSchedule)
+"""Where their answer counts none, nothing has changed."""
+_NOT_KEPT: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant"))
+"""They may name people, and would outlast their jobs."""
+_ABOUT: Final = ("queue", "key", "name", "node")
+
+
+def in_force(store: JobStore, order: Message) -> Message | None:
+    """The order that would set what this one sets as it is now; None: there is no such one. Raises as the store."""
+    match order:
+        case SetPaused() | SetLimits() | Scale() | SetHours():
+            return _of_queue(store, order)
+        case DrainNode(node):
+            return DrainNode(node, bool(store.notes([These(DRAINING, [node])]).notes[0]))
+        case SetKeyLimit(key):
+            return next((SetKeyLimit(key, *row.limit) for row in store.key_limits() if row.key == key and row.limit),
+                        SetKeyLimit(key))
+        case PauseSchedule(name):
+            return next((PauseSchedule(name, row.paused) for row in store.schedules([name])), None)
+        case _:
+            return None
+
+
+def _of_queue(store: JobStore, order: SetPaused | SetLimits | Scale | SetHours) -> Message | None:
+    queue = order.queue
+    if isinstance(order, Scale):
+        slots = {one.node: one.slots for one in store.desired() if one.queue == queue}
+        name = order.node or EVERY_NODE
+        whole = name != EVERY_NODE or slots.keys() <= {EVERY_NODE}  # else it replaces those for single nodes, too
+        return Scale(queue, slots.get(name), order.node) if whole else None
+    if isinstance(order, SetHours):
+        found = hours.openings(store, [queue]).get(queue)
+        if found is None:
+            return SetHours(queue)
+        return None if found.unreadable else SetHours(queue, found.open, found.zone)
+    (counts,) = store.counts([queue])
+    if isinstance(order, SetPaused):
+        return SetPaused(queue, counts.paused)
+    return SetLimits(queue, counts.max_depth, counts.aging_s)
+
+
+def _as_stored(order: Message) -> Message:
+    """An order that was carried out, as `in_force` tells it afterwards."""
+    match order:
+        case SetHours(queue, None):
+            return SetHours(queue)
+        case SetHours(queue, text, zone):
+            found = hours.parse(text, zone)
+            return SetHours(queue, found.text, found.zone)
+        case SetKeyLimit(key, None, None):
+            return SetKeyLimit(key)
+        case _:
+            return order
+
+
+def note_order(store: JobStore, order: Message, before: Message | None, by: str, done: Done) -> None:
+    """Keep an order that was carried out, unless it changed nothing. Raises as the store does."""
+    order = _as_stored(order)
+    late = isinstance(order, CancelJob) and done.count == CancelResult.TOO_LATE
+    if order == before or late or (isinstance(order, _COUNTING) and not done.count):
+        return
+    fields = _fields(order)
+    about = next((str(fields[name]) for name in _ABOUT if fields.get(name)), "")
+    record(store, Changed(type(order).__name__, about, printable(by)[:BY_MAX], fields,
+                          None if before is None else _fields(before),
+                          done.count if isinstance(order, _COUNTING) else 1))
+
+
+def _fields(order: Message) -> dict[str, Any]:
+    return {name: value for name, value in structs.asdict(order).items() if name not in _NOT_KEPT}

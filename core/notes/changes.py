@@ -1,0 +1,217 @@
+"""What changed: orders, deploys and leaders, a note for each, whose place is its instant. Kept for a week.
+
+The newest change of a subject has that subject for its id, and gets another one when the next comes. So one read tells
+its writer what was before, and whether the two are one.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.notes.guarded import decide_and_write
+from callboard.core.notes.values import ABSENT, NUMBER_MAX, Change, Expect, InLine, Put, Sweep, These
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.notes.store import NoteStore
+    from callboard.core.notes.values import Found, Note
+
+    Fields = Mapping[str, Any]
+
+CHANGE: Final = "change"
+DEPLOY: Final = "Deploy"
+LEADER: Final = "Leader"
+KEPT_MS: Final = 7 * 86_400_000
+LINE_CHANGES_MAX: Final = 500
+"""Changes of one sort; the oldest go first."""
+NODES_MAX: Final = 20
+"""Nodes that a deploy names; its number has them all."""
+ROLLOUT_MS: Final = 30 * 60_000
+"""A node that gets a version so soon after the node before belongs to the same deploy."""
+_TOGETHER_MS: Final = 60_000
+_DATA_MAX_BYTES: Final = 16 << 10
+_DROPS_MAX: Final = 100
+_JOBS: Final = "jobs"
+_OTHERS: Final = "orders"
+_LINE_OF: Final = {
+    DEPLOY: "deploys", LEADER: "leaders", "Scale": "slots", "SetLimits": "limits", "SetKeyLimit": "limits",
+    **dict.fromkeys(("CancelJob", "RetryFailed", "RetryJobs", "ForgetFailed", "RunSchedule"), _JOBS)}
+"""Each sort has a line, so that an autoscaler's orders can't push out who paused a queue."""
+_LINES: Final = tuple(sorted({*_LINE_OF.values(), _OTHERS}))
+
+
+class Changed(NamedTuple):
+    """One change.
+
+    Attributes:
+        what: DEPLOY, LEADER, or the name of an order's class.
+        about: the queue, key, node, cron entry or app; empty: none of them.
+        by: who gave the order.
+        fields: what holds from then on; of an order its fields. Numbers and texts, and nothing of jobs.
+        before: the same fields as they were; None: that is not known, or there is no such thing.
+        number: jobs that it was about; nodes of a deploy.
+        nodes: the first ones of a deploy.
+        at_ms: when, by the store's clock. `record` sets this and the next ones.
+        since_ms: since when `before` had held; None: that is not known.
+        last_ms: when the last of its jobs or nodes came.
+    """
+
+    what: str
+    about: str = ""
+    by: str = ""
+    fields: Fields = MappingProxyType({})
+    before: Fields | None = None
+    number: int = 0
+    nodes: tuple[str, ...] = ()
+    at_ms: int = 0
+    since_ms: int | None = None
+    last_ms: int = 0
+
+    @property
+    def subject(self) -> tuple[str, ...]:
+        """The same for two changes of which the later one takes the earlier one's place."""
+        more = self.by if _LINE_OF.get(self.what) == _JOBS else str(self.fields.get("node") or "")
+        return self.what, self.about, more
+
+
+class Changes(NamedTuple):
+    """What one read found.
+
+    Attributes:
+        changes: oldest first.
+        unreadable: notes that are left out.
+    """
+
+    now_ms: int
+    changes: tuple[Changed, ...]
+    unreadable: int = 0
+
+
+def record(store: NoteStore, changed: Changed) -> None:
+    """Keep a change that has just been made. Raises as the store does.
+
+    Orders about single jobs that one giver gave within a minute become one change.
+    """
+    def joined(last: Changed | None, now_ms: int) -> Changed:
+        if last is None:
+            return changed
+        if _LINE_OF.get(changed.what) == _JOBS and now_ms - last.at_ms < _TOGETHER_MS:
+            return last._replace(number=last.number + changed.number)
+        return changed._replace(since_ms=last.at_ms if last.fields == changed.before else None)
+
+    _write(store, changed, joined)
+
+
+def record_start(store: NoteStore, program: str, node: str, version: str, was: str | None) -> None:
+    """A node has started with this version of its app. Raises as the store does.
+
+    Args:
+        store: where.
+        program: its app.
+        node: its name.
+        version: what it runs.
+        was: the version whose place it takes; empty: there was none. None: nothing is new, unless a deploy is going on.
+    """
+    changed = Changed(DEPLOY, program, "", {"version": version}, {"version": was} if was else None, 1, (node,))
+
+    def joined(last: Changed | None, now_ms: int) -> Changed | None:
+        if last is not None and last.fields == changed.fields and now_ms - last.last_ms < ROLLOUT_MS:
+            # Restarts must not keep a deploy going for ever.
+            if node in last.nodes or (was is None and now_ms - last.at_ms >= ROLLOUT_MS):
+                return None
+            return last._replace(number=last.number + 1, nodes=(*last.nodes, node)[:NODES_MAX])
+        since_ms = last.at_ms if last is not None and last.fields == changed.before else None
+        return None if was is None else changed._replace(since_ms=since_ms)
+
+    _write(store, changed, joined)
+
+
+def record_leader(store: NoteStore, node: str, epoch: int) -> None:
+    """A node has begun to lead. Raises as the store does."""
+    changed = Changed(LEADER, fields={"leader": node, "epoch": epoch})
+
+    def joined(last: Changed | None, _now_ms: int) -> Changed | None:
+        if last is not None and last.fields == changed.fields:
+            return None
+        follows = last is not None and last.fields.get("epoch") == epoch - 1  # else one led that noted nothing
+        return changed._replace(before=last.fields, since_ms=last.at_ms) if last and follows else changed
+
+    _write(store, changed, joined)
+
+
+def read_changes(store: NoteStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -> Changes:
+    """Those between two instants, both included, of the last week. One read."""
+    found = store.notes([InLine(CHANGE, line, LINE_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for line in _LINES])
+    notes = [note for line in found.notes for note in line if note.place > found.now_ms - KEPT_MS]
+    changes = [one for one in map(_changed, notes) if one is not None]
+    return Changes(found.now_ms, tuple(sorted(changes, key=lambda one: one.at_ms)), len(notes) - len(changes))
+
+
+def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None, int], Changed | None]) -> None:
+    """`joined` gets the subject's last change and the time; it returns that one grown, a new one, or None."""
+    name = hashlib.sha256(encode(changed.subject)).hexdigest()[:32]
+    line = _LINE_OF.get(changed.what, _OTHERS)
+
+    def decide(found: Found) -> tuple[Change | None, bool]:
+        note = next(iter(found.notes[0]), None)
+        last = None if note is None else _changed(note)
+        one = joined(last, found.now_ms)
+        if one is None:
+            return None, False
+        writes: list[Put] = []
+        is_new = not one.at_ms
+        if is_new:
+            one = one._replace(at_ms=found.now_ms if note is None else max(found.now_ms, note.place + 1))
+            if note is not None:
+                writes.append(Put(CHANGE, f"{name}:{note.version}", note.data, note.line, note.place))
+        writes.append(Put(CHANGE, name, _packed(one._replace(last_ms=found.now_ms)), line, one.at_ms))
+        return Change(writes, [Expect(CHANGE, name, ABSENT if note is None else note.version)]), is_new
+
+    if decide_and_write(store, [These(CHANGE, [name])], decide, "the list of changes"):
+        _trim(store, line)
+
+
+def _trim(store: NoteStore, line: str) -> None:
+    """Remove what is a week old, and the oldest of a line that is too long."""
+    found = store.notes([InLine(CHANGE, one, _DROPS_MAX if one == line else 1) for one in _LINES], lengths_of=CHANGE)
+    sweeps: list[Sweep] = []
+    for one, oldest in zip(_LINES, found.notes, strict=True):
+        over = oldest[:max(0, found.lengths.get(one, 0) - LINE_CHANGES_MAX)]
+        last = max([found.now_ms - KEPT_MS, *(note.place for note in over)])
+        if oldest and oldest[0].place <= last:
+            sweeps.append(Sweep(CHANGE, one, last))
+    if sweeps:
+        store.note([Change(sweeps)])
+
+
+def _packed(one: Changed) -> bytes:
+    before = None if one.before is None else dict(one.before)
+    return encode([one.what, one.about, one.by, dict(one.fields), before, one.number, one.nodes, one.since_ms,
+                   one.last_ms], max_bytes=_DATA_MAX_BYTES, what="a change")
+
+
+def _changed(note: Note) -> Changed | None:
+    """None where it is none: who reads counts those."""
+    with suppress(CodecError):
+        match decode(note.data, max_bytes=_DATA_MAX_BYTES):
+            case [str(what), str(about), str(by), dict() as fields, dict() | None as before, int(number),
+                  list() as nodes, int() | None as since_ms, int(last_ms), *_]:
+                names = tuple(one for one in cast("list[object]", nodes) if isinstance(one, str))
+                was = None if before is None else _plain(cast("dict[object, object]", before))
+                return Changed(what, about, by, _plain(cast("dict[object, object]", fields)), was, number, names,
+                               note.place, since_ms, last_ms)
+            case _:
+                pass
+    return None
+
+
+def _plain(fields: Mapping[object, object]) -> dict[str, Any]:
+    """Without what only a newer version knows how to show."""
+    return {name: value for name, value in fields.items()
+            if isinstance(name, str) and (value is None or isinstance(value, (str, int, float)))}
