@@ -58,6 +58,10 @@ def _no_proof(_boot_id: str) -> bool:
     return False
 
 
+def _untold(_epoch: int) -> None:
+    pass
+
+
 @dataclass(frozen=True)
 class Parts:
     """What an actor is given: the node's values and its ports to the outside.
@@ -70,6 +74,7 @@ class Parts:
         replays: which broadcasts came: outlives the actor that hears them.
         answer: the answer to what the node knows without an actor (its jobs, its events); None to anything else.
         has_ended: whether the node of a boot id is proven to be dead (`callboard.core.cluster.lives`).
+        leads: hears the epoch of each term that this node begins, and does not wait.
         draw: a random number in [0, 1), for jitter; a simulation has seeded ones.
         epoch: one cell: the epoch this node leads in, for events.
         deposed: one cell: the boot id of the node that led before this one; "" if that was this one itself.
@@ -102,6 +107,7 @@ class Parts:
     replays: Replays = field(default_factory=Replays)
     answer: Callable[[Message], Message | None] = _no_answer
     has_ended: Callable[[str], bool] = _no_proof
+    leads: Callable[[int], None] = _untold
     draw: Callable[[], float] = random.random
     epoch: list[int] = field(default_factory=lambda: [0])
     deposed: list[str] = field(default_factory=lambda: [""])

@@ -1,0 +1,61 @@
+"""What a node adds to the list of changes: the version of its app, and that it leads."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import QueueError
+from callboard.core.notes.changes import record_leader
+from callboard.core.notes.versions import Started, note_start
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import NodeInfo
+
+_CLOSE_S: Final = 2.0
+
+
+class Chronicle:
+    """Nothing is decided by what it writes: where that fails, an event says so, and the node goes on."""
+
+    def __init__(self, store: JobStore, info: NodeInfo, emit: Callable[..., None]) -> None:
+        """Nothing is written yet."""
+        self._store = store
+        self._info = info
+        self._emit = emit
+        self._threads: list[threading.Thread] = []
+
+    def started(self, program: str, version: str) -> None:
+        """The app is imported, and no job has run yet."""
+        try:
+            live = {view.info.boot_id for view in self._store.sessions()}
+            note_start(self._store, Started(self._info.boot_id, self._info.node, program, version), live)
+        except QueueError as error:
+            self._lost("deploy", error)
+
+    def leads(self, epoch: int) -> None:
+        """A term has begun. Written by a thread of its own: the leader's first round does not wait for it."""
+        thread = threading.Thread(target=self._note_leader, args=(epoch,), name="callboard-chronicle", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:  # the system gives no further thread
+            self._lost("leader", error)
+        else:
+            self._threads = [*(one for one in self._threads if one.is_alive()), thread]
+
+    def _note_leader(self, epoch: int) -> None:
+        try:
+            record_leader(self._store, self._info.node, epoch)
+        except QueueError as error:
+            self._lost("leader", error)
+
+    def _lost(self, change: str, error: Exception) -> None:
+        self._emit("node", "node.change_lost", change=change, error=str(error))
+
+    def close(self) -> None:
+        """Wait a moment for what is being written: before the store is closed."""
+        for thread in self._threads[-1:]:
+            thread.join(_CLOSE_S)

@@ -1,0 +1,147 @@
+"""Orders, deploys and leaders are kept on each store: with who and what was before, for a week, and only so many."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from storekit import job
+
+from callboard.control.orders import carry_out
+from callboard.core.codec import decode, encode
+from callboard.core.errors import NotFound, StoreUnavailable
+from callboard.core.messages import (
+    CancelJob,
+    DrainNode,
+    PauseSchedule,
+    PurgeQueue,
+    Scale,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+)
+from callboard.core.notes import changes, versions
+from callboard.core.notes.changes import CHANGE, KEPT_MS, read_changes, record_leader
+from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.notes.versions import VERSION, Started, note_start, versions_of
+from callboard.core.records import ScheduleRow
+from callboard.core.watching.changewords import was_of, words_of
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+
+def told(rig: Rig) -> list[tuple[str, str]]:
+    return [(words_of(one).text, was_of(one, lambda _: "then")) for one in read_changes(rig.store).changes]
+
+
+def give(rig: Rig, *orders, by: str = "ada") -> None:
+    for order in orders:
+        rig.clock.advance(1)
+        carry_out(rig.store, order, by=by)
+
+
+def test_an_order_is_kept_with_who_gave_it_and_what_was_before(rig: Rig):
+    rig.store.put_schedule(ScheduleRow("hourly", "0 * * * *", "UTC", "skip", 60.0, job("tick"), 0))
+    give(rig, SetKeyLimit("stripe", None, 30, 10.0), SetPaused("q", paused=True), SetLimits("q", 1000),
+         SetHours("q", "22-6", "europe/berlin"), Scale("q", 3), DrainNode("n1"), PauseSchedule("hourly"))
+    give(rig, SetKeyLimit("stripe", None, 60, 10.0), SetPaused("q", paused=False), SetLimits("q"), SetHours("q"),
+         Scale("q", 1, "n1"), Scale("q", None), by="grace")
+    assert told(rig) == [
+        ("ada let stripe have 30 in 10 s", "was not set"), ("ada paused q", ""),
+        ("ada limited q to 1,000 waiting", "was not set"),
+        ("ada set the opening hours of q to 22:00-06:00 Europe/Berlin", "was not set"),
+        ("ada set q to 3 slots on each node", "was not set"), ("ada drained n1", ""),
+        ("ada paused the cron entry hourly", ""),
+        ("grace let stripe have 60 in 10 s", "was 30 in 10 s, since then"),
+        ("grace resumed q", "was paused, since then"),
+        ("grace lifted the limits of q", "was 1,000 waiting, since then"),
+        ("grace lifted the opening hours of q", "was 22:00-06:00 Europe/Berlin, since then"),
+        ("grace set q to 1 slot on n1", "was not set"),
+        ("grace lifted the order to scale q", "")]  # no one order brings back both that it lifted
+
+
+def test_what_changes_nothing_or_is_refused_is_not_kept(rig: Rig):
+    orders = SetPaused("q", paused=True), SetHours("q", "9-17"), SetLimits("q", 5, 1.5), SetKeyLimit("k", 2)
+    give(rig, *orders)
+    give(rig, *orders, PurgeQueue("q"), SetKeyLimit("other", per_s=5.0), by="a program, at each start")
+    with pytest.raises(NotFound):
+        give(rig, CancelJob("nobody"))
+    assert [one.by for one in read_changes(rig.store).changes] == ["ada"] * 4
+
+
+def test_orders_about_single_jobs_are_counted_by_the_minute_and_name_no_job(rig: Rig):
+    rig.push("of-eve-1", "of-eve-2", "of-eve-3", "of-eve-4")
+    give(rig, CancelJob("of-eve-1"), CancelJob("of-eve-2"), CancelJob("of-eve-2"))
+    give(rig, CancelJob("of-eve-3"), by="grace")
+    rig.clock.advance(60)
+    give(rig, CancelJob("of-eve-4"))
+    assert [text for text, _ in told(rig)] == ["ada cancelled 2 jobs", "grace cancelled 1 job", "ada cancelled 1 job"]
+    assert "eve" not in str(rig.store.notes([InLine(CHANGE, "jobs")]).notes)
+
+
+def test_changes_stay_for_a_week_and_many_of_one_sort_push_out_no_other(rig: Rig, monkeypatch):
+    monkeypatch.setattr(changes, "LINE_CHANGES_MAX", 3)
+    give(rig, SetPaused("q", paused=True), *(Scale("q", slots) for slots in range(6)))
+    rig.clock.advance(KEPT_MS / 1000 - 60)
+    assert [one.fields.get("slots") for one in read_changes(rig.store).changes] == [None, 3, 4, 5]
+    rig.clock.advance(120)
+    assert not told(rig)
+    give(rig, SetLimits("q", 1))
+    assert rig.store.notes([], lengths_of=CHANGE).lengths == {"limits": 1}
+
+
+def test_an_order_holds_though_it_can_not_be_kept(rig: Rig, monkeypatch, caplog):
+    def away(*_):
+        raise StoreUnavailable("gone just then")
+
+    monkeypatch.setattr("callboard.actors.ordered.record", away)
+    give(rig, SetPaused("q", paused=True))
+    assert rig.counts().paused
+    assert "missing in the list of changes: gone just then" in caplog.text
+
+
+def test_what_a_newer_version_wrote_is_read_and_nonsense_is_counted(rig: Rig):
+    give(rig, SetPaused("q", paused=True))
+    ((note,),) = rig.store.notes([InLine(CHANGE, "orders")]).notes
+    newer = encode(["Melt", "q", "bob", {"heat": [1], "queue": "q"}, *decode(note.data)[4:], "more"])
+    rig.store.note([Change([Put(CHANGE, "new", newer, "orders", note.place),
+                            Put(CHANGE, note.id, b"\xc1", "orders", note.place)])])
+    give(rig, SetPaused("q", paused=False))
+    assert [text for text, _ in told(rig)] == ["bob gave the order Melt for q", "ada resumed q"]
+    assert read_changes(rig.store).unreadable == 1
+
+
+def test_a_leader_names_the_one_before_only_if_none_was_between(rig: Rig):
+    for node, epoch in (("n1", 1), ("n1", 1), ("n2", 2), ("n1", 4)):
+        record_leader(rig.store, node, epoch)
+    assert told(rig) == [("n1 leads", ""), ("n2 leads", "n1 led, since then"), ("n1 leads", "")]
+
+
+def test_a_rollout_is_one_deploy_and_a_restart_is_none(rig: Rig, monkeypatch):
+    monkeypatch.setattr(versions, "ENDED_MAX", 2)
+    live: dict[str, str] = {}
+
+    def start(node: str, version: str, after_s: float = 60, program: str = "app:shop") -> None:
+        rig.clock.advance(after_s)
+        live.pop(node, None)
+        boot_id = f"{node}-{rig.clock.boot}"
+        note_start(rig.store, Started(boot_id, node, program, version), live.values())
+        live[node] = boot_id
+
+    for node in "abcd":
+        start(node, "1")
+    start("m", "7", program="app:mail")
+    start("a", "1", after_s=2 * KEPT_MS / 1000)
+    assert not told(rig)
+    start("a", "2")
+    start("a", "2")
+    for node in "bcde":  # hours after the first one
+        start(node, "2", 7200 if node == "b" else 60)
+    start("a", "1")
+    assert told(rig) == [("Version 2 came on a", "was 1, since then"), ("Version 2 came on b, c and 2 more", "was 1"),
+                         ("Version 1 came on a", "was 2, since then")]
+    assert {one.node: one.version for one in versions_of(rig.store, list(live.values())).values()} == {
+        "a": "1", "b": "2", "c": "2", "d": "2", "e": "2", "m": "7"}
+    assert len(rig.store.notes([InLine(VERSION)]).notes[0]) == len(live) + 2
