@@ -142,7 +142,7 @@ def pool_minute(data: bytes) -> PoolMinute:
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [str(node), str(pool), int(slots), int() | float() as busy, dict() as ended, *_]:
             return PoolMinute(node, pool, slots, float(busy), {
-                queue: Ended(*row) for queue, row in _rows(ended, len(_COUNTED))})
+                queue: Ended(*row) for queue, row in rows_in(ended, len(_COUNTED))})
         case _:
             raise CodecError("not a pool's note of a minute")
 
@@ -151,12 +151,12 @@ def leaders_minute(data: bytes) -> Mapping[str, Waiting]:
     """What the leader's note says, by queue. Raises CodecError when it is none."""
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [dict() as queues, *_]:
-            return {queue: Waiting(*row) for queue, row in _rows(queues, len(Waiting._fields))}
+            return {queue: Waiting(*row) for queue, row in rows_in(queues, len(Waiting._fields))}
         case _:
             raise CodecError("not a leader's note of a minute")
 
 
-def _rows(found: dict[Any, Any], columns: int) -> Iterable[tuple[str, Sequence[int]]]:
+def rows_in(found: dict[Any, Any], columns: int) -> Iterable[tuple[str, Sequence[int]]]:
     """Rows of numbers by queue; columns that a newer version appended are left out."""
     for queue, row in found.items():
         if not (isinstance(queue, str) and isinstance(row, list) and len(row) >= columns

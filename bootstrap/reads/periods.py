@@ -1,0 +1,81 @@
+"""An hour, a day or a week of the history, as the store has it: for commands and pages.
+
+It costs four round trips at most, and a number of notes that does not depend on that of the jobs.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.notes.minutes import MINUTE, minute_note
+from callboard.core.notes.periods import ask_folded, read_folded, stretches_in
+from callboard.core.notes.values import InLine
+from callboard.core.watching.periods import HOUR, Period, in_steps
+from callboard.core.watching.stretches import by_minute
+
+if TYPE_CHECKING:
+    from callboard.core.notes.store import NoteStore
+    from callboard.core.watching.periods import Scale
+    from callboard.core.watching.stretches import Stretch
+
+UNFOLDED_MAX: Final = 2_000
+"""Notes of single pools that are read of a period's last hour, and as many of the time before."""
+_KEPT_MAX: Final = 6
+_BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. One of an older version does not; a new "
+                  "one catches up.")
+
+
+class _Read(NamedTuple):
+    """Stretches by their first minutes, and how many notes can't be read."""
+
+    stretches: dict[int, Stretch]
+    unreadable: int
+
+
+class Periods:
+    """Reads for several threads. What is folded does not change, so it is read once for each fold."""
+
+    def __init__(self) -> None:
+        """Nothing was read yet."""
+        self._lock = threading.Lock()
+        self._kept: dict[tuple[int, tuple[InLine, ...]], _Read] = {}
+
+    def read(self, store: NoteStore, scale: Scale, last: int | None = None) -> Period:
+        """The period that ends with this minute, or with the last one that is over. Raises StoreUnavailable."""
+        folded = read_folded(store)
+        last = folded.now_minute - 1 if last is None else max(0, min(last, folded.now_minute - 1))
+        ends = (last, last - scale.back_minutes)
+        asks = [tuple(ask_folded(scale, scale.first_of(end), end, folded.until)) for end in ends]
+        old = [self._folded(store, folded.version, some) for some in asks]
+        young, whole = _unfolded(store, [(max(scale.first_of(end), folded.until + 1), end) for end in ends])
+        steps, before = (in_steps(scale, end, [*read.stretches.items(), *(
+            one for one in young.stretches.items() if one[0] <= end)]) for end, read in zip(ends, old, strict=True))
+        unreadable = sum(read.unreadable for read in (*old, young))
+        left_out = ([] if whole else [_BEHIND]) + (
+            [f"Notes of the history that can't be read are left out: {unreadable:,}."] if unreadable else [])
+        return Period(scale, last, steps, before, tuple(left_out))
+
+    def _folded(self, store: NoteStore, version: int, asks: tuple[InLine, ...]) -> _Read:
+        with self._lock:
+            known = self._kept.get((version, asks))
+        if known is None:
+            known = _Read(*stretches_in(note for notes in (store.notes(asks).notes if asks else ()) for note in notes))
+            with self._lock:
+                current = [one for one in self._kept.items() if one[0][0] == version]
+                self._kept = dict(current[-_KEPT_MAX:]) | {(version, asks): known}
+        return known
+
+
+def _unfolded(store: NoteStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
+    """The minutes that the leader has not come to, and whether these are all. The last hour is asked for apart."""
+    asks = [InLine(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
+            for begin, end in ((first, last - HOUR.steps), (max(first, last - HOUR.steps + 1), last)) if begin <= end]
+    found = store.notes(asks).notes if asks else ()
+    return (_Read(*by_minute(minute_note(note) for notes in found for note in notes)),
+            all(len(notes) < UNFOLDED_MAX for notes in found))
+
+
+def read_period(store: NoteStore, scale: Scale, last: int | None = None) -> Period:
+    """As `Periods.read`, for who reads once."""
+    return Periods().read(store, scale, last)

@@ -1,0 +1,84 @@
+"""What a pool counts of each job type within a minute."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from callboard.core.records import OutcomeKind
+from callboard.core.watching.minutes import OTHERS, Tally
+from callboard.core.watching.runs import SHORTEST_S, JobKey, Runs, bucket_of
+from callboard.core.watching.stretches import with_jobs
+
+COUNTED_MAX: Final = 1_000
+"""Job types in queues that are told apart within a minute; those that come later count as OTHERS."""
+_KINDS_MAX: Final = 50
+_KIND_MAX: Final = 100
+
+
+class WorkTally(Tally):
+    """As its base, and by job type."""
+
+    def __init__(self) -> None:
+        """Nothing was done yet."""
+        super().__init__()
+        self._jobs: dict[JobKey, Runs] = {}
+        self._unseen: dict[JobKey, int] = {}
+
+    def begin(self, now_s: float) -> None:
+        """A minute begins."""
+        super().begin(now_s)
+        self._jobs, self._unseen = {}, {}
+
+    def count(self, queue: str, name: str, kind: OutcomeKind, jobs: int = 1, error: str = "") -> None:
+        """So many runs ended so; `error`: the kind of what they raised."""
+        self.add(queue, kind, jobs)
+        runs = self._jobs[self._key(queue, name)]
+        if kind is OutcomeKind.COMPLETED:
+            runs.completed += jobs
+        elif kind is OutcomeKind.LOST:
+            runs.lost += jobs
+        elif kind is OutcomeKind.RETRY:
+            runs.retried += jobs
+            _count_kind(runs.errors, error, jobs)
+        elif kind is OutcomeKind.FAILED:
+            runs.failed += jobs
+            _count_kind(runs.errors, error, jobs)
+            _count_kind(runs.failures, error, jobs)
+
+    def took(self, queue: str, name: str, took_s: float, jobs: int = 1, counted_s: float = 0.0) -> None:
+        """So many runs are over, each after so long; `counted_s` of that were told by `goes_on`."""
+        runs, bucket = self._jobs[self._key(queue, name)], bucket_of(took_s)
+        runs.took_s += max(0.0, took_s - counted_s) * jobs
+        runs.buckets[bucket] = runs.buckets.get(bucket, 0) + jobs
+
+    def goes_on(self, queue: str, name: str, took_s: float) -> None:
+        """A run that is not over has held its slot for so long in this minute."""
+        self._jobs[self._key(queue, name)].took_s += max(0.0, took_s)
+
+    def unseen(self, queue: str, name: str, jobs: int) -> None:
+        """So many runs were over before anybody saw them begin."""
+        key = self._key(queue, name)
+        self._unseen[key] = self._unseen.get(key, 0) + jobs
+
+    def note(self, node: str, pool: str, slots: int, now_s: float) -> bytes:
+        """What is to be kept of the minute so far. Runs that nobody saw share the busy time that is left over."""
+        said = super().note(node, pool, slots, now_s)
+        unseen, self._unseen = self._unseen, {}
+        left_s = max(0.0, self._busy_s - sum(runs.took_s for runs in self._jobs.values()))
+        each_s = min(SHORTEST_S, left_s / max(1, sum(unseen.values())))
+        for (queue, name), jobs in unseen.items():
+            self.took(queue, name, each_s, jobs)
+        return with_jobs(said, {key: runs for key, runs in self._jobs.items() if runs != Runs()})
+
+    def _key(self, queue: str, name: str) -> JobKey:
+        key = queue, name
+        if key not in self._jobs:
+            key = key if len(self._jobs) < COUNTED_MAX else (queue, OTHERS)
+            self._jobs.setdefault(key, Runs())
+        return key
+
+
+def _count_kind(kinds: dict[str, int], kind: str, jobs: int) -> None:
+    kind = kind[:_KIND_MAX]
+    kind = kind if kind in kinds or len(kinds) < _KINDS_MAX else OTHERS
+    kinds[kind] = kinds.get(kind, 0) + jobs

@@ -1,0 +1,101 @@
+"""The history of weeks, on each store: minutes are folded once, read in few notes, and removed when they are old."""
+
+import pasts
+from storekit import Rig
+
+from callboard.core.notes.periods import PERIOD, fold, read_folded
+from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.watching.periods import DAY, HOUR, SCALES, WEEK
+from callboard.core.watching.stretches import KeyUse
+from callboard.reads.periods import Periods, read_period
+
+
+class Counted:
+    """Counts the notes that are read."""
+
+    def __init__(self, store):
+        self.store, self.read = store, 0
+
+    def notes(self, asks):
+        found = self.store.notes(asks)
+        self.read += sum(map(len, found.notes))
+        return found
+
+
+def now_minute(rig: Rig) -> int:
+    return rig.store.store_now_ms() // 60_000
+
+
+def work(rig: Rig, minutes, nodes=("a", "b"), completed=10):
+    pasts.write(rig.store, [note for minute in minutes for note in (
+        *(pasts.pools_minute(minute, [("pay", "charge", completed, 0.5, 1, "Timeout")], node) for node in nodes),
+        pasts.leaders_minute(minute, {"pay": 7}, {"stripe": KeyUse(3, 5)}))])
+
+
+def test_each_scale_has_the_same_sums_before_and_after_the_fold(rig: Rig):
+    now = now_minute(rig)
+    work(rig, [*range(now - 290, now - 60, 10), *range(now - 10, now)])
+    work(rig, [now - 1_445], completed=4)
+    unfolded = {name: read_period(rig.store, scale) for name, scale in SCALES.items()}
+    pasts.fold_all(rig.store)
+    assert {name: read_period(rig.store, scale) for name, scale in SCALES.items()} == unfolded
+    hour, day, week = unfolded.values()
+    assert [one.total.runs().completed for one in (hour, day, week)] == [200, 660, 668]
+    assert [one.total_before.runs().completed for one in (hour, day, week)] == [8, 8, 0]
+    assert (day.total.runs(name="charge").failures, day.total.runs().took_s) == ({"Timeout": 66}, 363.0)
+    assert (day.total.keys, day.total.waiting["pay"].ready, day.total.minutes) == ({"stripe": (99, 5)}, 7, 33)
+    assert hour.before[hour.step_of(now - 5)].nodes == {"a": (5, 1), "b": (5, 1)}
+
+
+def test_a_step_that_is_folded_in_parts_counts_each_minute_once(rig: Rig):
+    for _ in range(8):
+        rig.clock.advance(37 * 60.0)
+        work(rig, range(now_minute(rig) - 37, now_minute(rig), 6), nodes="a")
+        pasts.fold_all(rig.store)
+    assert [read_period(rig.store, scale).total.runs().completed for scale in (DAY, WEEK)] == [560, 560]
+
+
+def test_of_two_leaders_one_folds(rig: Rig):
+    work(rig, [now_minute(rig) - 5])
+    folded = read_folded(rig.store)
+    first, second = fold(rig.store, folded), fold(rig.store, folded)
+    assert [rig.store.note([change]).done for change in (first, second)] == [(True,), (False,)]
+
+
+def test_what_is_folded_is_read_in_few_notes_and_once(rig: Rig):
+    now = now_minute(rig)
+    work(rig, range(now - 50, now), nodes="abcd")
+    pasts.fold_all(rig.store)
+    store, periods = Counted(rig.store), Periods()
+    unfolded = 1 + 2 * 5
+    assert periods.read(store, WEEK).total.runs().completed == 2_000
+    assert store.read <= unfolded + 14 + 4
+    store.read = 0
+    assert periods.read(store, WEEK).total.runs().completed == 2_000
+    assert store.read == unfolded
+
+
+def test_it_outlives_the_sweep_of_an_older_leader_and_goes_in_its_own_time(rig: Rig):
+    then = now_minute(rig) - 5
+    work(rig, [then])
+    pasts.fold_all(rig.store)
+    kept = []
+    for days in (2, 5, 3, 5):
+        rig.clock.advance(days * 86_400.0)
+        rig.store.note_minute("", 0, b"\x91\x80")
+        work(rig, [now_minute(rig) - 200])
+        pasts.fold_all(rig.store)
+        lines = rig.store.notes([InLine(PERIOD, name, last=then) for name in SCALES]).notes
+        kept.append([len(notes) for notes in lines])
+    assert kept == [[1, 1, 1], [0, 1, 1], [0, 0, 1], [0, 0, 0]]
+
+
+def test_notes_that_can_not_be_read_are_said_to_be_left_out(rig: Rig):
+    now = now_minute(rig)
+    work(rig, [now - 9, now - 8])
+    pasts.fold_all(rig.store)
+    rig.store.note([Change([Put(PERIOD, f"hour:{now - 9}", b"\xc1", "hour", now - 9)])])
+    rig.store.note_minute("odd", 120_000, b"\x01")
+    hour = read_period(rig.store, HOUR)
+    assert (hour.total.runs().completed, hour.left_out) == (
+        20, ("Notes of the history that can't be read are left out: 2.",))

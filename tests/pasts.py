@@ -1,0 +1,45 @@
+"""A past for tests: the notes that pools and a leader would have written of minutes that are over."""
+
+from __future__ import annotations
+
+from callboard.core.notes.minutes import minute_put
+from callboard.core.notes.periods import LATE_MINUTES, fold, read_folded
+from callboard.core.notes.values import Change
+from callboard.core.records import MinuteNote, OutcomeKind, QueueCounts
+from callboard.core.watching.minutes import leaders_note
+from callboard.core.watching.stretches import with_keys
+from callboard.core.watching.worktally import WorkTally
+
+
+def pools_minute(minute, jobs, node="app-1", slots=10):
+    """Jobs: rows of queue, name, completed, seconds each; and, if any failed for good, how many and of what kind."""
+    tally = WorkTally()
+    tally.see(slots, 0.0)
+    for queue, name, completed, took_s, *failed in jobs:
+        tally.count(queue, name, OutcomeKind.COMPLETED, completed)
+        if failed:
+            tally.count(queue, name, OutcomeKind.FAILED, *failed)
+        tally.took(queue, name, took_s, completed + (failed[0] if failed else 0))
+    return MinuteNote(minute, f"{node}:default", tally.note(node, "default", slots, 60.0))
+
+
+def leaders_minute(minute, waiting=None, keys=None):
+    """Waiting: jobs by queue; keys: a KeyUse for each."""
+    counts = [QueueCounts(queue, 0, jobs, 0, 0, 0, 0, 0, paused=False) for queue, jobs in (waiting or {}).items()]
+    return MinuteNote(minute, "", with_keys(leaders_note(counts, {}, 0), keys or {}))
+
+
+def write(store, notes):
+    """As they are: nothing is swept, and nothing folded."""
+    puts = [minute_put(note) for note in notes]
+    for start in range(0, len(puts), 500):
+        store.note([Change(puts[start:start + 500])])
+
+
+def fold_all(store):
+    """As a leader does, minute by minute. Returns how many folds it took."""
+    folds = 0
+    while (folded := read_folded(store)).until < folded.now_minute - LATE_MINUTES:
+        assert store.note([fold(store, folded)]).done == (True,)
+        folds += 1
+    return folds
