@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from callboard.actors.base import CLUSTER, DISPATCHER, WORKER, Parts
 from callboard.actors.io_thread import IoThread
+from callboard.core.body import may_have_tags
 from callboard.core.checks import name_of
 from callboard.core.cluster.commandcheck import RECONCILED, check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError, Unavailable
@@ -46,11 +47,11 @@ from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling.schedule import pushed_jobs
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import Told
-    from callboard.core.records import ScheduleRow, SessionId
+    from callboard.core.records import NewJob, PushReceipt, ScheduleRow, SessionId
 
 SCRAPED_S = 300.0
 """Monitoring that has not read a node's numbers for so long reads them no more."""
@@ -77,7 +78,7 @@ def act_on(store: JobStore, message: Message, told: Told | None = None) -> Messa
     check_command(message)
     match message:
         case PushJobs(jobs):
-            receipt = store.push(jobs)
+            receipt = _push(store, jobs)
             if due_soon(job.delay_s for job in jobs):
                 store.ring(DUE_TOPIC)
             return Pushed(receipt.ids)
@@ -121,6 +122,14 @@ def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], 
     return answer
 
 
+def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
+    if not any(may_have_tags(job.body) for job in jobs):
+        return store.push(jobs)
+    from callboard.core.notes import tags  # noqa: PLC0415 - for such jobs alone
+
+    return tags.push(store, jobs)
+
+
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
     try:
         return store.cancel(job_id)
@@ -162,7 +171,9 @@ def _set(store: JobStore, message: Message) -> Done:
         case SetHours(queue, windows, zone):
             hours.set_hours(store, queue, None if windows is None else hours.parse(windows, zone))
         case RetryFailed(job_id, token):
-            store.retry_failed(job_id, token)
+            from callboard.core.leading.retrynow import retry  # noqa: PLC0415 - who only pushes needs none of it
+
+            retry(store, job_id, token)
             return Done(1)
         case AdoptCluster(cluster_id, backend):
             store.adopt(cluster_id, backend)
@@ -177,7 +188,7 @@ def _act_on_entry(store: JobStore, message: Message) -> Done:
         case RemoveSchedule(name):
             return Done(int(store.remove_schedule(name)))
         case RunSchedule(name, job_id):
-            store.push(pushed_jobs(_entry(store, name), name_of(job_id, "id")))
+            _push(store, pushed_jobs(_entry(store, name), name_of(job_id, "id")))
             return Done(1)
         case PauseSchedule(name, paused):
             store.set_schedule_paused(_entry(store, name).name, paused=paused)
