@@ -7,7 +7,7 @@ from callboard.core.notes.periods import LATE_MINUTES, fold, read_folded
 from callboard.core.notes.values import Change
 from callboard.core.records import MinuteNote, OutcomeKind, QueueCounts
 from callboard.core.watching.minutes import leaders_note
-from callboard.core.watching.stretches import with_keys
+from callboard.core.watching.stretches import KEYS_PART, keys_note
 from callboard.core.watching.worktally import WorkTally
 
 
@@ -23,10 +23,15 @@ def pools_minute(minute, jobs, node="app-1", slots=10):
     return MinuteNote(minute, f"{node}:default", tally.note(node, "default", slots, 60.0))
 
 
-def leaders_minute(minute, waiting=None, keys=None):
-    """Waiting: jobs by queue; keys: a KeyUse for each."""
+def leaders_minute(minute, waiting=None):
+    """Waiting: jobs by queue."""
     counts = [QueueCounts(queue, 0, jobs, 0, 0, 0, 0, 0, paused=False) for queue, jobs in (waiting or {}).items()]
-    return MinuteNote(minute, "", with_keys(leaders_note(counts, {}, 0), keys or {}))
+    return MinuteNote(minute, "", leaders_note(counts, {}, 0))
+
+
+def keys_minute(minute, keys):
+    """Keys: a KeyUse for each."""
+    return MinuteNote(minute, KEYS_PART, keys_note(keys))
 
 
 def write(store, notes):

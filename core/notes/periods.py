@@ -10,18 +10,19 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import CodecError
-from callboard.core.notes.minutes import MINUTE, minute_note
+from callboard.core.notes.minutes import MINUTE, minute_note, minute_put
 from callboard.core.notes.values import ABSENT, Change, Expect, InLine, Put, Sweep, These
+from callboard.core.records import MinuteNote
 from callboard.core.watching.periods import HOUR, SCALES
-from callboard.core.watching.stretches import by_minute, joined, pack, unpack
+from callboard.core.watching.stretches import KEYS_PART, by_minute, joined, keys_note, pack, unpack
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.notes.store import NoteStore
     from callboard.core.notes.values import Note
     from callboard.core.watching.periods import Scale
-    from callboard.core.watching.stretches import Stretch
+    from callboard.core.watching.stretches import KeyUse, Stretch
 
 PERIOD: Final = "period"
 """A kind of its own: leaders of older versions sweep `minute` after a day, and pass over this."""
@@ -51,6 +52,11 @@ class Folded(NamedTuple):
     def now_minute(self) -> int:
         """The minute that goes on."""
         return self.now_ms // _MINUTE_MS
+
+
+def put_keys(minute: int, keys: Mapping[str, KeyUse]) -> Put:
+    """The note of how keys and families were used in a minute; it counts if it comes before that is folded."""
+    return minute_put(MinuteNote(minute, KEYS_PART, keys_note(keys)))
 
 
 def read_folded(store: NoteStore) -> Folded:

@@ -29,8 +29,9 @@ NAMES_MAX: Final = 100
 """Job types in queues, queues, keys and nodes that one note names, of each; fewer where their names are very long."""
 _LOOSE_BYTES: Final = 1 << 30
 _POOLS_JOBS: Final = 5
-_LEADERS_KEYS: Final = 1
-"""Where these stand in the notes of a minute: behind all that older versions read."""
+"""Where they stand in a pool's note: behind all that older versions read."""
+KEYS_PART: Final = "keys"
+"""Who says how keys were used. Older versions take it for a pool whose note they can't read, and pass over it."""
 
 
 class KeyUse(NamedTuple):
@@ -53,7 +54,7 @@ class Stretch:
 
     Attributes:
         minutes: of how many anything is known; 0: no node ran, or it is not kept any more.
-        led: in how many of them a leader noted what waits; 0: `waiting` and `keys` are not known.
+        led: in how many of them a leader noted what waits; 0: `waiting` is not known.
         jobs: by queue and name.
         waiting: by queue, the most at a minute's end; without those in which nothing was.
     """
@@ -119,7 +120,7 @@ def by_minute(notes: Iterable[MinuteNote]) -> tuple[dict[int, Stretch], int]:
     for note in notes:
         minute = found.get(note.minute) or Stretch(minutes=1)
         try:
-            (_add_pools if note.part else _add_leaders)(minute, note.data)
+            {"": _add_leaders, KEYS_PART: _add_keys}.get(note.part, _add_pools)(minute, note.data)
         except CodecError:
             unreadable += 1
         else:
@@ -139,9 +140,15 @@ def _add_pools(minute: Stretch, data: bytes) -> None:
 
 
 def _add_leaders(minute: Stretch, data: bytes) -> None:
-    waiting, more = leaders_minute(data), decode(data, max_bytes=NOTE_MAX_BYTES)[_LEADERS_KEYS:]
-    minute.keys = _named(more[0], KeyUse._make, len(KeyUse._fields)) if more else {}
-    minute.led, minute.waiting = 1, dict(waiting)
+    minute.led, minute.waiting = 1, dict(leaders_minute(data))
+
+
+def _add_keys(minute: Stretch, data: bytes) -> None:
+    match decode(data, max_bytes=NOTE_MAX_BYTES):
+        case [keys, *_]:
+            minute.keys = _named(keys, KeyUse._make, len(KeyUse._fields))
+        case _:
+            raise CodecError("not the keys of a minute")
 
 
 def with_jobs(pools_note: bytes, jobs: Mapping[JobKey, Runs]) -> bytes:
@@ -150,10 +157,9 @@ def with_jobs(pools_note: bytes, jobs: Mapping[JobKey, Runs]) -> bytes:
     return _fitting(lambda most: [*said, _job_rows(jobs, most)])
 
 
-def with_keys(leaders_note: bytes, keys: Mapping[str, KeyUse]) -> bytes:
-    """The leader's note of a minute, and in it the use of keys."""
-    said = decode(leaders_note)
-    return _fitting(lambda most: [*said, _greatest(keys, most)])
+def keys_note(keys: Mapping[str, KeyUse]) -> bytes:
+    """What the leader notes of keys and families in a minute."""
+    return _fitting(lambda most: [_greatest(keys, most)])
 
 
 # As a note of its own -------------------------------------------------------------------------------------------------

@@ -29,7 +29,7 @@ def now_minute(rig: Rig) -> int:
 def work(rig: Rig, minutes, nodes=("a", "b"), completed=10):
     pasts.write(rig.store, [note for minute in minutes for note in (
         *(pasts.pools_minute(minute, [("pay", "charge", completed, 0.5, 1, "Timeout")], node) for node in nodes),
-        pasts.leaders_minute(minute, {"pay": 7}, {"stripe": KeyUse(3, 5)}))])
+        pasts.leaders_minute(minute, {"pay": 7}), pasts.keys_minute(minute, {"stripe": KeyUse(3, 5)}))])
 
 
 def test_each_scale_has_the_same_sums_before_and_after_the_fold(rig: Rig):
@@ -67,7 +67,7 @@ def test_what_is_folded_is_read_in_few_notes_and_once(rig: Rig):
     work(rig, range(now - 50, now), nodes="abcd")
     pasts.fold_all(rig.store)
     store, periods = Counted(rig.store), Periods()
-    unfolded = 1 + 2 * 5
+    unfolded = 1 + 2 * 6
     assert periods.read(store, WEEK).total.runs().completed == 2_000
     assert store.read <= unfolded + 14 + 4
     store.read = 0
