@@ -9,13 +9,16 @@ from typing import TYPE_CHECKING, Any
 from callboard.core.defining.needs import A_FUNCTION, in_words
 from callboard.core.leading.shelves import missing, serves, takes
 from callboard.core.notes.hours import Opening, excused_of
-from callboard.core.ports.board import WAITING_MAX
+from callboard.core.records import WaitingCount
 from callboard.core.watching.health import judge, stats_of, unserved
+from callboard.core.watching.waiting import Wait, Waits
+from callboard.reads.backlogs import Backlog, read_backlogs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.messages import NodeStatus
+    from callboard.core.ports import JobStore
     from callboard.core.records import (
         Desired,
         FenceView,
@@ -24,9 +27,9 @@ if TYPE_CHECKING:
         SessionView,
         Shelf,
         Shelves,
-        WaitingCount,
     )
     from callboard.core.watching.health import QueueStats
+    from callboard.core.watching.minutes import History
 
 RUNNING_MAX = 1_000
 """Running jobs in one Status."""
@@ -107,12 +110,15 @@ class QueueView:
     Attributes:
         delayed: all that can't start yet, also what `waiting` and `in_line` count.
         assigned: handed to a node, and not begun yet.
-        waiting: those that wait for other jobs, such as the steps of workflows; counted up to 10,000 of all queues.
-        in_line: those that wait for room under a key, or for their tenant's turn; counted in the same way.
-        empty_in_s: how long its ready jobs last at the pace of the last minutes; None where nobody can tell, or none
-            are ready.
+        waiting: those that wait for other jobs, such as the steps of workflows.
+        in_line: those that need room under a key, or their tenant's turn, also if their time has not come.
+        empty_in_s: how long what waits for a slot or a limit lasts at the pace of the last minutes; None where nobody
+            can tell, or none wait.
         ordered: slots that operators ordered, by the node's name; "*" for all others. They hold until they are lifted.
         hours: its opening hours, and whether it is closed; None: it has none.
+        waits: how many wait for a slot, for a limit and for other steps, and since when.
+        stopped: keys that its jobs wait for, and under which nothing begins until somebody says so.
+        grows: by so many jobs a minute its backlog grew of late; 0: it did not, or nobody can tell.
     """
 
     queue: str
@@ -131,6 +137,9 @@ class QueueView:
     waiting: int = 0
     in_line: int = 0
     hours: Opening | None = None
+    waits: Waits = field(default_factory=Waits)
+    stopped: tuple[str, ...] = ()
+    grows: int = 0
 
     @property
     def closed(self) -> bool:
@@ -140,14 +149,15 @@ class QueueView:
     @property
     def timed(self) -> int:
         """Of the delayed ones, those that wait for their time."""
-        return self.delayed - self.waiting - self.in_line
+        return max(0, self.delayed - self.waits.step.jobs - self.waits.limit.jobs)
 
     @property
     def apart(self) -> tuple[str, ...]:
         """What can't start yet and waits for something else than its time, in words."""
-        kinds = (self.waiting, "for other steps"), (self.in_line, "for a limit")
-        return tuple(f"{jobs:,}{' or more' * (jobs == WAITING_MAX)} wait{'s' * (jobs == 1)} {what}"
-                     for jobs, what in kinds if jobs)
+        keys = self.waits.keys
+        limit = "a limit" if not keys else keys[0] if len(keys) == 1 else f"{keys[0]} and other keys"
+        return tuple(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
+                     for wait, what in ((self.waits.step, "other steps"), (self.waits.limit, limit)) if wait.jobs)
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,9 +251,7 @@ def status_of(  # noqa: PLR0913 - one for each read
         paused=tuple(sorted(count.queue for count in counts if count.paused)),
         jobs=stats,
         nodes=nodes,
-        queues=tuple(replace(_queue(name, by_queue.get(name), nodes, ahead, whole=len(running) < RUNNING_MAX),
-                             waiting=apart[name].others if name in apart else 0,
-                             in_line=apart[name].lines if name in apart else 0, hours=hours.get(name))
+        queues=tuple(_with_apart(_queue(name, by_queue.get(name), nodes, ahead, told), apart.get(name), hours.get(name))
                      for name in sorted({*by_queue, *served, *hours})),
         running=_running([row for row in running if row.id not in ahead], told),
         unserved=alone,
@@ -303,18 +311,46 @@ def with_more(status: Status, backlogs_s: Mapping[str, float], desired: Sequence
         for queue in status.queues))
 
 
-def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahead: Mapping[str, str], *,
-           whole: bool) -> QueueView:
-    """ahead: jobs that wait on their nodes, all of them if `whole`; they count as assigned."""
+def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None) -> Status:
+    """The same, with what waits in each queue and how that goes on, and what was ordered for it.
+
+    Raises:
+        StoreUnavailable: Raised when the store can't be reached.
+    """
+    counted = [WaitingCount(one.queue, one.waiting, one.in_line) for one in status.queues if one.waiting or one.in_line]
+    hours = {one.queue: one.hours for one in status.queues if one.hours}
+    backlogs, desired = read_backlogs(store, counts, counted, hours, history), store.desired()
+
+    def whole(queue: QueueView) -> QueueView:
+        one = backlogs.get(queue.queue) or Backlog(Waits())
+        return replace(
+            queue, waits=one.waits, stopped=one.stopped, grows=one.grows, empty_in_s=one.empty_in_s,
+            waiting=max(queue.waiting, one.waits.step.jobs), in_line=max(queue.in_line, one.waits.limit.jobs),
+            ordered={order.node: order.slots for order in desired if order.queue == queue.queue})
+
+    return replace(status, queues=tuple(map(whole, status.queues)))
+
+
+def _with_apart(queue: QueueView, apart: WaitingCount | None, hours: Opening | None) -> QueueView:
+    _, others, lines = apart or ("", 0, 0)
+    return replace(queue, waiting=others, in_line=lines, hours=hours,
+                   waits=Waits(Wait(queue.ready), Wait(lines), Wait(others)))
+
+
+def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahead: Mapping[str, str],
+           told: Mapping[str, NodeStatus]) -> QueueView:
+    """ahead: jobs that wait on their nodes, as far as that is known; they count as assigned.
+
+    So does what is beyond the slots, unless nodes say that it runs: a pool that was made smaller lets its jobs end.
+    """
     slots = sum(pool.slots for node in nodes for pool in node.pools if name in pool.queues)
     if counts is None:
         return QueueView(name, 0, 0, 0, 0, 0, 0, 0, paused=False, slots=slots)
-    waiting = sum(queue == name for queue in ahead.values())
-    if not whole:
-        waiting = max(waiting, counts.running - slots)
-    waiting = min(waiting, counts.running)
+    running = max(0, counts.running - sum(queue == name for queue in ahead.values()))
+    if running > slots > 0:
+        running = min(running, max(slots, sum(job[2] == name for status in told.values() for job in status.running)))
     return QueueView(
-        counts.queue, counts.delayed, counts.ready, counts.assigned + waiting, counts.running - waiting, counts.failed,
+        counts.queue, counts.delayed, counts.ready, counts.assigned + counts.running - running, running, counts.failed,
         counts.completed, counts.cancelled, counts.paused, slots, counts.max_depth)
 
 

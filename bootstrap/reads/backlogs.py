@@ -1,24 +1,69 @@
-"""How long what is ready lasts, by the history of the last minutes."""
+"""What waits in each queue, and how long that lasts by the history of the last minutes."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.watching.forecast import LOOK_BACK_MINUTES, minutes_left, pace
+from callboard.core.limits.gates import limit_of
+from callboard.core.notes.waits import read_waits
+from callboard.core.watching.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
 from callboard.core.watching.minutes import History
+from callboard.core.watching.waiting import Waits, within_hours
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
+    from callboard.core.notes.hours import Opening
     from callboard.core.ports import JobStore
-    from callboard.core.records import QueueCounts
+    from callboard.core.records import QueueCounts, WaitingCount
+    from callboard.core.watching.forecast import Pace
 
 _MINUTE_MS = 60_000
 
 
+class Backlog(NamedTuple):
+    """What waits in a queue, and how that goes on; the attributes are those of `callboard.status.QueueView`."""
+
+    waits: Waits
+    stopped: tuple[str, ...] = ()
+    grows: int = 0
+    empty_in_s: float | None = None
+
+
+def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Sequence[WaitingCount],
+                  hours: Mapping[str, Opening], history: History | None = None) -> dict[str, Backlog]:
+    """Of each queue in which something waits. Raises StoreUnavailable.
+
+    Args:
+        store: to read.
+        counts: of all queues.
+        counted: what `store.waiting()` said.
+        hours: of the queues that have some.
+        history: of the last minutes, by who has read them.
+    """
+    now_ms = store.store_now_ms()
+    found = within_hours(read_waits(store, counts, now_ms, counted), hours)
+    paces = _paces(store, [queue for queue, waits in found.items() if waits.due], now_ms, history)
+    stopped = stopped_of(store, {key for waits in found.values() for key in waits.keys})
+    backlogs: dict[str, Backlog] = {}
+    for one in counts:
+        if (waits := found.get(one.queue)) is not None:
+            keys, fast = tuple(key for key in waits.keys if key in stopped), paces.get(one.queue)
+            closed = one.queue in hours and hours[one.queue].closed
+            minutes = None if one.paused or closed or keys else minutes_left(waits.due, fast)
+            backlogs[one.queue] = Backlog(waits, keys, growth(fast), None if minutes is None else minutes * 60)
+    return backlogs
+
+
+def stopped_of(store: JobStore, keys: Collection[str]) -> set[str]:
+    """Those of these keys under which nothing begins until somebody says so. Raises StoreUnavailable."""
+    known = {row.key: row for row in store.key_limits() if row.limit is not None} if keys else {}
+    return {key for key in keys if 0 in limit_of(known, key)[:2]}
+
+
 def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, history: History | None = None,
                ) -> dict[str, float]:
-    """Seconds until a queue is empty, for each of which that can be told. Reads nothing where no job is ready.
+    """Seconds until a queue's ready jobs are gone, for each of which that can be told. Reads nothing where none is.
 
     Args:
         store: whose notes of the last minutes are read.
@@ -27,16 +72,16 @@ def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, hist
         history: of the last minutes, by who has read them.
     """
     waiting = {one.queue: one.ready for one in counts if one.ready and not one.paused}
-    if not waiting:
+    return {queue: minutes * 60 for queue, fast in _paces(store, waiting, now_ms, history).items()
+            if (minutes := minutes_left(waiting[queue], fast)) is not None}
+
+
+def _paces(store: JobStore, queues: Collection[str], now_ms: int, history: History | None) -> dict[str, Pace | None]:
+    if not queues:
         return {}
     if history is None:
         last = now_ms // _MINUTE_MS - 1
         first = last - LOOK_BACK_MINUTES
         history = History(store.minutes(first, last), first, last)
-    found: dict[str, float] = {}
-    for queue, ready in waiting.items():
-        line = history.queue(queue)
-        minutes = minutes_left(ready, pace(line.ended, line.waiting))
-        if minutes is not None:
-            found[queue] = minutes * 60
-    return found
+    lines = {queue: history.queue(queue) for queue in queues}
+    return {queue: pace(line.ended, line.waiting) for queue, line in lines.items()}

@@ -50,6 +50,11 @@ def minutes_left(waiting: int, fast: Pace | None, factor: float = 1.0) -> float 
     return left if left < _FAR_MINUTES else None
 
 
+def growth(fast: Pace | None) -> int:
+    """By how many jobs a minute a backlog grows; 0 where it does not, or that is not known."""
+    return 0 if fast is None else max(0, round(fast.came - fast.ended))
+
+
 def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
     """When a running job is done that says how far it is."""
     if fraction is None or not 0 < fraction <= 1 or now_ms <= started_ms:

@@ -1,0 +1,82 @@
+"""What waits in a queue, for what and since when, as each store tells it."""
+
+from __future__ import annotations
+
+import pytest
+from storekit import Rig, job
+
+from callboard.core.lifecycle import Event
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.notes import waits
+from callboard.core.notes.values import Change, Move
+from callboard.core.records import NewJob
+from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.watching import waiting
+from callboard.core.watching.waiting import Wait, Waits
+from callboard.core.workflows.flowplan import At, StepPlan
+from callboard.core.workflows.flows import pack_body
+
+
+def read(rig: Rig):
+    return waits.read_waits(rig.store, rig.store.counts(), rig.store.store_now_ms())
+
+
+def gated(rig: Rig, queue: str, key: str | None, jobs: int, *, tenant: str = "", delay_s: float = 0.0) -> int:
+    """Push them; when that was. A second goes by."""
+    now_ms = rig.store.store_now_ms()
+    gate = pack_about(About(queue, (key,) if key else (), Tenant(tenant) if tenant else None))
+    rig.store.push([job(f"{now_ms}-{number}", queue, gate=gate, delay_s=delay_s) for number in range(jobs)])
+    rig.clock.advance(1.0)
+    return now_ms
+
+
+def test_each_kind_of_wait_has_its_number_and_its_age(rig: Rig):
+    rig.push("timed", delay_s=600.0)
+    assert read(rig) == {}
+    charges_ms = gated(rig, "q", "stripe", 30)
+    refunds_ms = gated(rig, "refunds", "stripe", 2)
+    gated(rig, "q", "account:1", 1)
+    gated(rig, "q", "stripe", 4, delay_s=600.0)
+    shared_ms = gated(rig, "shared", None, 3, tenant="acme")
+    steps = [StepPlan(step, after, always=False, many=False, delay_s=0.0, jobs=bytearray([at]))
+             for step, after, at in (("a", (), At.OPEN), ("b", ("a",), At.WAITS))]
+    rig.store.push([NewJob("f", FLOW_NAME, "q", pack_body(steps), waits=True), job("f~a"), job("f~b", waits=True)])
+    now_ms = rig.store.store_now_ms()
+    assert read(rig) == {
+        "q": Waits(Wait(1, now_ms), Wait(31, charges_ms), Wait(2, now_ms), ("stripe", "account:1")),
+        "refunds": Waits(limit=Wait(2, refunds_ms), keys=("stripe",)), "shared": Waits(limit=Wait(3, shared_ms))}
+    rig.store.note([Change(moves=[Move("f", Event.GIVE_UP, error=b"\x90")])])
+    assert read(rig)["q"].failed_flow == "f"
+
+
+def test_the_age_is_that_of_who_was_passed_over(rig: Rig):
+    rig.push("humble", priority=-5)
+    pushed_ms = rig.store.store_now_ms()
+    for priority in (0, 7):
+        rig.clock.advance(60.0)
+        rig.push(*(f"{priority}-{number}" for number in range(10)), priority=priority)
+    assert read(rig)["q"].slot == Wait(21, pushed_ms)
+
+
+@pytest.fixture
+def few(monkeypatch):
+    """Stores count ten, and fronts have five."""
+    for module in ("core.watching.waiting", "backends.store.sql.board", "backends.store.redis.board"):
+        monkeypatch.setattr(f"callboard.{module}.WAITING_MAX", 10)
+    monkeypatch.setattr(waits, "_GATED_MAX", 5)
+
+
+@pytest.mark.usefixtures("few")
+def test_beyond_what_a_store_counts_the_numbers_are_true_or_say_that_there_are_more(rig: Rig, monkeypatch):
+    charges_ms = gated(rig, "q", "stripe", 30)
+    refunds_ms = gated(rig, "refunds", "stripe", 12)
+    mails_ms = gated(rig, "mails", "ses", 11)
+    gated(rig, "q", "stripe", 2, delay_s=600.0)
+    rig.push("timed", "timed-too", "timed-as-well", delay_s=600.0)
+    found = read(rig)
+    assert (found["q"].limit, found["mails"].limit) == (Wait(30, charges_ms), Wait(11, mails_ms))
+    assert found["refunds"].limit == Wait(12, refunds_ms), "far back in a line that it shares"
+    monkeypatch.setattr(waiting, "TIMED_MAX", 3)
+    limit = read(rig)["q"].limit
+    assert limit.at_least
+    assert 5 <= limit.jobs <= 30
