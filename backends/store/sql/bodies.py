@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
 from callboard.core.storing.packs import without_pieces
 from callboard.core.storing.runs import rest_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
+    from contextlib import AbstractContextManager
 
     from callboard.core.storing.runs import Run
 
     from .tx import Tx
 
+    Hurry = Callable[[], AbstractContextManager[object]]
 
-def drop_bodies(tx: Tx, runs: Iterable[tuple[int, int, int, int]]) -> None:
+
+def drop_bodies(tx: Tx, runs: Iterable[tuple[int, int, int, int]], hurry: Hurry = nullcontext) -> None:
     """Of these runs, which are locked: pack, how many jobs that has, first, till.
 
     A pack that keeps some is locked before it is read: who has locked another of its runs may do the same.
+    Packs that keep none are emptied within `hurry`: see `PrunePart._hurry`.
     """
     whole: list[int] = []
     parts: dict[tuple[int, int], list[Run]] = {}
@@ -32,4 +37,6 @@ def drop_bodies(tx: Tx, runs: Iterable[tuple[int, int, int, int]]) -> None:
     for pack, jobs, bodies in tx.run("changes.lock_bodies", tx.array(list(some))).fetchall() if some else ():
         if (left := without_pieces(bodies, jobs, some[pack])) != bodies:
             tx.do_for("changes.set_bodies", [pack], left)
-    tx.do_for("changes.set_bodies", whole, b"")
+    if whole:
+        with hurry():
+            tx.do_for("changes.set_bodies", whole, b"")

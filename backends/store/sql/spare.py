@@ -17,6 +17,7 @@ from .bodies import drop_bodies
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from .bodies import Hurry
     from .tx import Call, Tx
 
 SAMPLE: Final = 500
@@ -54,7 +55,7 @@ def carried(finished: int, jobs: int, size: int) -> int:
     return finished * size // jobs if jobs >= min(finished, FEWEST) > 0 else 0
 
 
-def bare(tx: Tx, excess: int, since: Place, limit: int) -> Bared:
+def bare(tx: Tx, excess: int, since: Place, limit: int, hurry: Hurry) -> Bared:
     """Take arguments from runs that are over, the oldest first, until `excess` bytes are gone.
 
     Args:
@@ -62,6 +63,7 @@ def bare(tx: Tx, excess: int, since: Place, limit: int) -> Bared:
         excess: bytes.
         since: where the last one ended.
         limit: runs that may be passed now.
+        hurry: for `drop_bodies`.
     """
     if excess <= 0:
         return Bared(0, since)
@@ -79,5 +81,5 @@ def bare(tx: Tx, excess: int, since: Place, limit: int) -> Bared:
             runs.append((pack, jobs, first, till))
         passed += till - first
         since = finished_ms, pack, till
-    drop_bodies(tx, runs)
+    drop_bodies(tx, runs, hurry)
     return Bared(passed, since)
