@@ -67,10 +67,9 @@ class _Instruments:
         """Around a push."""
         self._here()
         about = _attributes("send", push.queue)
-        if push.count > 1:
-            about["messaging.batch.message_count"] = push.count
+        batch = {"messaging.batch.message_count": push.count} if push.count > 1 else {}  # no series for each size
         with _measured(self._sending, about), self._tracer.start_as_current_span(
-                f"send {push.queue}", kind=SpanKind.PRODUCER, attributes=about) as span:
+                f"send {push.queue}", kind=SpanKind.PRODUCER, attributes=about | batch) as span:
             span.set_attribute("callboard.job.name", ", ".join(push.names[:10]))
             propagate.inject(push.headers)
             yield

@@ -141,3 +141,36 @@ def test_an_async_hook_is_refused():
 
     with pytest.raises(InvalidArgument, match="plain function"):
         callboard.around_push(later)
+
+
+BATCHES = """
+import callboard
+from callboard import testing, tracing
+from opentelemetry import metrics, trace
+from opentelemetry.sdk.metrics import MeterProvider
+from opentelemetry.sdk.metrics.export import InMemoryMetricReader
+from opentelemetry.sdk.trace import TracerProvider
+from opentelemetry.sdk.trace.export import SimpleSpanProcessor
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+reader, spans, provider = InMemoryMetricReader(), InMemorySpanExporter(), TracerProvider()
+provider.add_span_processor(SimpleSpanProcessor(spans))
+trace.set_tracer_provider(provider)
+metrics.set_meter_provider(MeterProvider([reader]))
+tracing.instrument()
+
+@callboard.job
+def greet(): ...
+
+queue = testing.memory_queue()
+for size in (1, 2, 3):
+    queue.push_many([greet.bind()] * size)
+(pushes,) = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
+print([point.count for point in pushes.data.data_points],
+      [span.attributes.get("messaging.batch.message_count") for span in spans.get_finished_spans()])
+"""
+
+
+def test_the_size_of_a_batch_is_in_its_span_and_makes_no_series():
+    done = subprocess.run([sys.executable, "-c", BATCHES], capture_output=True, text=True, timeout=100, check=False)
+    assert done.stdout == "[3] [None, 2, 3]\n", done.stderr
