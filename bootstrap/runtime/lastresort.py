@@ -1,4 +1,4 @@
-"""What callboard's own modules log in a node's process, where nobody has set up logging: events, as all other lines."""
+"""What callboard and its libraries log in a node's process, where nobody has set up logging: events, as all lines."""
 
 from __future__ import annotations
 
@@ -6,12 +6,15 @@ import logging
 import os
 import traceback
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
     from callboard.runtime.logs import EventLog
+
+_OURS: Final = frozenset({"callboard", "psycopg", "pymysql", "redis", "kazoo", "uvicorn", "asyncio", "concurrent"})
+"""Loggers of what a node itself runs: drivers of stores and clusters, and the server of `--web`."""
 
 
 class _AsEvents(logging.Handler):
@@ -21,7 +24,7 @@ class _AsEvents(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """A forked process has no thread that writes events, and a closed log takes none."""
-        if record.name.partition(".")[0] == "callboard" and os.getpid() == self._pid and self._log.writes:
+        if record.name.partition(".")[0] in _OURS and os.getpid() == self._pid and self._log.writes:
             error = record.exc_info[1] if record.exc_info else None
             more = {} if error is None else {"traceback": "".join(traceback.format_exception(error))}
             event = "node.error" if record.levelno > logging.WARNING else "node.warning"

@@ -16,6 +16,16 @@ def alone(name: str) -> logging.Logger:
     return logging.Logger(name)  # noqa: LOG001 - one of `getLogger` has pytest's handlers above it
 
 
+@pytest.mark.parametrize("logger", ["psycopg", "redis.connection", "kazoo.client", "uvicorn.error"])
+def test_what_a_driver_warns_of_is_an_event(logger: str):
+    stream = io.StringIO()
+    log = EventLog("n", SystemClock(), style="json", stream=stream)
+    with logged_as_events(log):
+        alone(logger).warning("error ignored in rollback")
+        log.close()
+    assert json.loads(stream.getvalue())["logger"] == logger
+
+
 def test_warnings_and_faults_are_events(capsys: pytest.CaptureFixture[str]):
     stream, before = io.StringIO(), logging.lastResort
     log = EventLog("n", SystemClock(), style="json", stream=stream)
