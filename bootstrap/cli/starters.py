@@ -51,6 +51,8 @@ EnvironmentFile=-/etc/callboard/node.env
 ExecStart=$program node --node-id %H $options--stop-grace 30 --log-format json
 # SIGTERM is for the node alone, which lets its children finish; what is left at the end is killed.
 KillMode=mixed
+# A job that the kernel kills for memory is one lost run. By default, systemd would stop the whole node for it.
+OOMPolicy=continue
 # 30 s for what runs, and 20 s for the last answers, the session's end and the actors.
 TimeoutStopSec=60
 Restart=on-failure

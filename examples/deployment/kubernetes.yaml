@@ -5,8 +5,8 @@ kind: StatefulSet
 metadata:
   name: callboard
 spec:
-  serviceName: callboard  # nodes need no such Service; examples/monitoring/keda.yaml does
-  replicas: 3
+  serviceName: callboard
+  replicas: 3  # take this line out where KEDA scales them, or each apply sets it again
   podManagementPolicy: Parallel
   selector:
     matchLabels:
@@ -45,7 +45,7 @@ spec:
       containers:
         - name: node
           image: myapp-node
-          args: ["node", "--app", "myapp.jobs", "--node-id", "$(POD_NAME)", "--queue", "default:4", "--stop-grace", "30", "--log-format", "json", "--monitor", "0.0.0.0:9464"]
+          args: ["node", "--app", "myapp.jobs", "--node-id", "$(POD_NAME)", "--queue", "default:4", "--child-memory-max-mb", "400", "--stop-grace", "30", "--log-format", "json", "--monitor", "0.0.0.0:9464"]
           env: *environment
           ports:
             - name: monitor
@@ -67,7 +67,22 @@ spec:
               cpu: 500m
               memory: 512Mi
             limits:
-              memory: 1Gi
+              # Above the slots times --child-memory-max-mb, and 400 MiB for the node: a job that takes too much fails
+              # alone. At this limit, Kubernetes from 1.28 on kills the whole container, with all jobs that run in it.
+              memory: 2Gi
+---
+# For who asks the nodes from outside, as examples/monitoring/keda.yaml does. Nodes need none to find each other.
+apiVersion: v1
+kind: Service
+metadata:
+  name: callboard
+spec:
+  clusterIP: None
+  selector:
+    app: callboard
+  ports:
+    - name: monitor
+      port: 9464
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

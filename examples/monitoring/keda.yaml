@@ -1,4 +1,4 @@
-# KEDA starts and ends nodes by how many jobs could run now. A Service named callboard leads to the nodes' port 9464.
+# KEDA starts and ends nodes by how many jobs could run now. The Service is in examples/deployment/kubernetes.yaml.
 # With no node left nobody could tell that there is work, so one stays.
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject
@@ -14,6 +14,7 @@ spec:
   triggers:
     - type: metrics-api
       metadata:
-        url: http://callboard:9464/scale?queue=default
+        # KEDA asks from its own namespace, so this names the nodes': put in yours for the `default` before `.svc`.
+        url: http://callboard.default.svc:9464/scale?queue=default
         valueLocation: jobs
         targetValue: "4"  # the slots of one node
