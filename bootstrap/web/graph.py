@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from markupsafe import Markup, escape
 
-from callboard.web.strips import number, told
+from callboard.web.strips import number
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -158,7 +158,7 @@ def graph(steps: Mapping[str, Step], now: str) -> Markup:
     line, pin = front([(step, *at[name]) for name, step in steps.items()], height)
     size = f'viewBox="0 0 {number(width)} {number(height)}" width="{number(width)}" height="{number(height)}"'
     return Markup(  # noqa: S704 - numbers and escaped text
-        f'<svg class="graph" {size} {told("The steps, and what each waits for")}>{edges}'
+        f'<svg class="graph" {size} role="group" aria-label="The steps, and what each waits for">{edges}'
         f'<path class="front" d="{line}"/>{boxes}'
         f'<text class="now" x="{number(pin)}" y="12" text-anchor="middle">{escape(now)}</text></svg>')
 
@@ -180,7 +180,9 @@ def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
     if step.mark:
         done += (f'<circle class="mark" cx="{number(x + BOX - 2)}" cy="{number(y + 2)}" r="8"/><text class="sign" '
                  f'x="{number(x + BOX - 2)}" y="{number(y + 6)}" text-anchor="middle">{_SIGNS[step.mark]}</text>')
-    return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
+    after = f"; after {', '.join(step.after)}" if step.after else ""  # what the edges show
+    return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}" '
+            f'aria-label="{escape(f"{name}: {step.text}{after}")}">'
             f'<title>{escape(name)}: {escape(step.text)}</title>'
             f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
             f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(_cut(name, _NAME))}</text>'
