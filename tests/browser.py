@@ -148,6 +148,15 @@ class Browser:
         inner = self.run("return [innerWidth, innerHeight]")
         self.ask("POST", "/window/rect", width=2 * width - inner[0], height=2 * height - inner[1])
 
+    def devtools(self, command: str, **how: Any) -> Any:
+        """A command of Chromium's own protocol: for another time zone, or for what a screen reader is told."""
+        return self.ask("POST", "/goog/cdp/execute", cmd=command, params=how)
+
+    def press(self, *keys: str) -> None:
+        """Press keys one after the other, wherever the keyboard is."""
+        steps = [{"type": way, "value": key} for key in keys for way in ("keyDown", "keyUp")]
+        self.ask("POST", "/actions", actions=[{"type": "key", "id": "keyboard", "actions": steps}])
+
     def picture(self, path: Path) -> None:
         """Keep what it shows as PNG."""
         path.write_bytes(base64.b64decode(self.ask("GET", "/screenshot")))

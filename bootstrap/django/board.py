@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
@@ -53,7 +54,9 @@ async def _ask(scope: dict[str, Any], body: bytes) -> HttpResponse:
     told: list[dict[str, Any]] = []
 
     async def receive() -> dict[str, Any]:
-        return given.pop() if given else {"type": "http.disconnect"}
+        if not given:  # a file is made only until its reader is said to have gone
+            await asyncio.Event().wait()
+        return given.pop()
 
     async def send(message: Any) -> None:
         told.append(message)
@@ -72,7 +75,8 @@ def _board() -> Starlette:
     """One for the process."""
     given = conf.given()
     return callboard.web.app(conf.store().url, given.get("cluster"), login=_login, cluster_key=given.get("cluster_key"),
-                             arguments=given.get("web_arguments", "read"))
+                             arguments=given.get("web_arguments", "read"), masks=given.get("web_masks", ()),
+                             name=given.get("web_name"), colour=given.get("web_colour"))
 
 
 def _login(request: Request) -> tuple[str, str]:

@@ -49,11 +49,13 @@ class Person(NamedTuple):
 
     Attributes:
         sees: also what is in jobs: arguments, results, what they said.
+        masks: names of the arguments that he does not see even so.
     """
 
     name: str
     role: Role
     sees: bool = True
+    masks: tuple[str, ...] = ()
 
 
 def role_of(word: str) -> Role:

@@ -38,6 +38,7 @@ from callboard.web.arrival import Arrival, without_slash
 from callboard.web.bulk import Tasks
 from callboard.web.export import KINDS, export
 from callboard.web.files import Files
+from callboard.web.installation import UNNAMED, Installation, installation_of
 from callboard.web.jobs import ElsewhereError
 from callboard.web.look import Links, Look, Times
 from callboard.web.orders import is_sure, order_of
@@ -45,6 +46,7 @@ from callboard.web.people import ANYBODY, UsersFileError
 from callboard.web.reads import FRESH_S, Reads
 from callboard.web.signin import asked_for, goes_on
 from callboard.web.snapshot import Kept
+from callboard.web.veil import MASKED
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -79,8 +81,11 @@ _CONFLICT: Final = "it has run again since, or another job holds its unique key"
 _STATUS: Final = {NotFound: 404, InvalidArgument: 400, Unavailable: 503}
 
 
-def app(store: str = DEFAULT_STORE, cluster: str | None = None, *, login: Login, hosts: Collection[str] = (),
-        cluster_key: str | None = None, arguments: str = "read") -> Starlette:
+def app(  # noqa: PLR0913 - the board's settings, each by its name
+    store: str = DEFAULT_STORE, cluster: str | None = None, *, login: Login, hosts: Collection[str] = (),
+    cluster_key: str | None = None, arguments: str = "read", masks: Collection[str] = (), name: str | None = None,
+    colour: str | None = None,
+) -> Starlette:
     """The operators' pages, to be mounted into an application of your own, or served by themselves.
 
     Args:
@@ -93,19 +98,24 @@ def app(store: str = DEFAULT_STORE, cluster: str | None = None, *, login: Login,
             given: the application around it sees to that. One with a port ("board.example.org:8080") says where
             browsers find it, too, behind a proxy that changes the Host header.
         arguments: the least role that sees what is in jobs: arguments, results, what they printed and why they failed.
+        masks: names of arguments and headers whose values no page shows, such as "iban" or "card_*", beside those of
+            passwords, secrets and tokens.
+        name: of the installation, such as "production", 40 characters at most: on each page, and in each question.
+        colour: at the top of each page: "green" (None), "red", "amber", "blue", "violet" or "grey".
 
     Raises:
-        UsageError: Raised when an address or the role is wrong.
+        UsageError: Raised when an address, the role, the name or the colour is wrong.
     """
-    seeing = role_of(arguments)
-    return Site(Client(store, cluster, cluster_key=cluster_key), login, seeing=seeing).application(hosts)
+    seeing, installation = role_of(arguments), installation_of(name, colour)
+    client = Client(store, cluster, cluster_key=cluster_key)
+    return Site(client, login, seeing=seeing, masks=masks, installation=installation).application(hosts)
 
 
 class Site:
     """The pages of one cluster."""
 
     def __init__(self, client: Client, login: Login, passwords: Passwords | None = None, *,
-                 seeing: Role = Role.READ) -> None:
+                 seeing: Role = Role.READ, masks: Collection[str] = (), installation: Installation = UNNAMED) -> None:
         """Nothing is read before somebody looks.
 
         Args:
@@ -113,10 +123,14 @@ class Site:
             login: see `app`.
             passwords: who is not known may sign in.
             seeing: the least role that sees what is in jobs.
+            masks: see `app`.
+            installation: its name and colour.
         """
+        self._installation = installation
         self._client = client
         self._login = login
         self._seeing = seeing
+        self._masks = (*MASKED, *([masks] if isinstance(masks, str) else masks))
         self._passwords = passwords
         self._hosts: frozenset[str] = frozenset()
         self._reads = Reads()
@@ -159,7 +173,7 @@ class Site:
         if who is None:
             return None
         role = role_of(who[1])
-        return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._seeing)
+        return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._seeing, masks=self._masks)
 
     def _stranger(self, request: Request, query: Mapping[str, str]) -> Response:
         """Ask who he is, and keep in mind what he wanted."""
@@ -173,8 +187,7 @@ class Site:
             raise RefusedError(not_ours(request.headers, what))
 
     def _look(self, request: Request, person: Person) -> Look:
-        return Look(self._client, self._reads.round(), self._kept, self._tasks, person,
-                    Times(request.cookies.get("callboard_zone", "UTC")),
+        return Look(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
                     Links.of(request), dict(request.query_params))
 
     async def _page(self, path: str, answer: Callable[[str, Request, Look], Response], request: Request) -> Response:
@@ -186,16 +199,17 @@ class Site:
 
     def _answer(self, path: str, request: Request, look: Look) -> Response:
         """The page, or that it is what the browser has."""
-        key = (path, str(request.query_params), look.person, look.times.name, look.to.root)
+        key = (path, str(request.query_params), look.person, look.times.name, look.times.is_his, look.to.root)
         try:
             body = look.reads.get(key, lambda: self._draw(path, look))
         except ElsewhereError as elsewhere:
             return RedirectResponse(str(elsewhere), 303)
         except QueueError as error:
             return self._failed(look, error)
-        mark = f'"{hashlib.sha256(body).hexdigest()[:32]}"'
-        headers = {"ETag": mark, "Cache-Control": "private, no-cache"}
-        if request.headers.get("if-none-match") == mark:
+        mark = hashlib.sha256(body).hexdigest()[:32]
+        headers = {"ETag": f'"{mark}"', "Cache-Control": "private, no-cache"}
+        # A proxy that packs the page changes its mark: nginx to W/"mark", Apache and Caddy to "mark-gzip".
+        if mark in request.headers.get("if-none-match", ""):
             return Response(status_code=304, headers=headers)
         return Response(body, media_type="text/html", headers=headers)
 
@@ -218,7 +232,7 @@ class Site:
         base = {"signs": self._passwords is not None, "look": look, "to": look.to, "at": look.times.at, "tab": "-",
                 "version": self._files.version, "every": FRESH_S, "snapshot": None, "Role": Role, "tabs": tabs,
                 "styles": self._files.of(template, ".css"), "scripts": self._files.of(template, ".js"),
-                "may_give": partial(_may_give, look)}
+                "may_give": partial(_may_give, look), "installation": self._installation}
         return self._templates.get_template(template).render({**base, **more}).encode()
 
     def _failed(self, look: Look, error: QueueError) -> Response:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import math
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.text.printable import json_text, storable
@@ -16,13 +17,20 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from callboard.core.records import JobRecord
-    from callboard.web.look import Look
+    from callboard.web.look import Look, Times
 
 KINDS: Final = {"csv": "text/csv", "json": "application/json"}
 _SLICE: Final = 100
 """Jobs that are read at a time: each may carry a megabyte."""
-_FORMULA: Final = ("=", "+", "-", "@", "\t", "\r", "\n", "\uff1d", "\uff0b", "\uff0d", "\uff20")
+_SIGNS: Final = "=+\\-@\uff1d\uff0b\uff0d\uff20"
 """A spreadsheet takes a text that begins so for a formula; the last ones are wide, as in Japanese."""
+_FORMULA: Final = re.compile(rf'^(?=[\t\r\n])|(?:^|(?<=[;\t\r\n]))(?=[ "]*[{_SIGNS}])')
+"""Where one would begin. A spreadsheet that parts cells at semicolons overlooks our quotes, so also within a text."""
+_FORMULA_IN_JSON: Final = re.compile(rf';(?=[ "]*[{_SIGNS}])')
+_CELL_MAX: Final = 32_000
+"""Excel's cells hold 32,767 characters, and what is more runs into the next row."""
+_UTF_8: Final = "\ufeff"
+"""Without this at its beginning, Excel reads a file in the code page of its Windows."""
 _FIELDS: Final = ("id", "name", "queue", "state", "arguments", "tags", "priority", "attempts", "max_attempts", "losses",
                   "error_kind", "error", "result", "pushed_at", "due_at", "started_at", "finished_at", "node")
 
@@ -30,7 +38,12 @@ _FIELDS: Final = ("id", "name", "queue", "state", "arguments", "tags", "priority
 def export(look: Look, kind: str) -> Iterator[str]:
     """The file, a part at a time. All that is found is found before the first part. Raises QueueError."""
     ids = [one.id for one in find(look, look.query.get("q", ""), looks_s=math.inf).targets]
-    return (_csv if kind == "csv" else _json)(_read(look, ids))
+    rows = _read(look, ids)
+    if kind != "csv":
+        return _json(rows)
+    if look.times.is_his:  # a browser asks
+        return _csv((*_FIELDS, "zone"), (_for_a_person(row, look.times) for row in rows))
+    return _csv(_FIELDS, ([_cell(value) for value in _plain(row).values()] for row in rows))
 
 
 def _read(look: Look, ids: Sequence[str]) -> Iterator[dict[str, Any]]:
@@ -41,8 +54,9 @@ def _read(look: Look, ids: Sequence[str]) -> Iterator[dict[str, Any]]:
 
 
 def _row(look: Look, record: JobRecord) -> dict[str, Any]:
-    view = view_of(look.shown(record))
-    arguments = shown_body(record)[0] if look.person.sees else HIDDEN
+    shown = look.shown(record)
+    view = view_of(shown)
+    arguments = shown_body(shown)[0] if look.person.sees else HIDDEN
     return {**{name: getattr(view, name) for name in _FIELDS}, "arguments": arguments,
             "result": shown_value(shown_result(view))}
 
@@ -55,16 +69,25 @@ def _json(rows: Iterator[dict[str, Any]]) -> Iterator[str]:
     yield "\n]\n" if before == ",\n" else "[]\n"
 
 
-def _csv(rows: Iterator[dict[str, Any]]) -> Iterator[str]:
+def _csv(names: Sequence[str], rows: Iterator[list[Any]]) -> Iterator[str]:
     line = io.StringIO()
-    writer = csv.writer(line, quoting=csv.QUOTE_ALL)  # where a comma is no separator, a semicolon in a text would be
-    writer.writerow(_FIELDS)
+    line.write(_UTF_8)
+    writer = csv.writer(line, quoting=csv.QUOTE_ALL)
+    writer.writerow(names)
     for row in rows:
         yield line.getvalue()
         line.seek(0)
         line.truncate()
-        writer.writerow([_cell(value) for value in _plain(row).values()])
+        writer.writerow(row)
     yield line.getvalue()
+
+
+def _for_a_person(row: dict[str, Any], times: Times) -> list[Any]:
+    """Instants by his clock, as a spreadsheet knows them, and no more than fits into a cell."""
+    cells = [times.at(value.timestamp() * 1_000, "%Y-%m-%d %H:%M:%S") if name.endswith("_at") and value is not None
+             else _cell(value) for name, value in row.items()]
+    return [*(f"{cell[:_CELL_MAX]} (cut here: the JSON file has all)" if isinstance(cell, str) and len(cell) > _CELL_MAX
+              else cell for cell in cells), times.name]
 
 
 def _plain(row: dict[str, Any]) -> dict[str, Any]:
@@ -77,5 +100,6 @@ def _cell(value: Any) -> Any:
     """Users' text stays text in a spreadsheet, too."""
     if value is None or isinstance(value, int):
         return value
-    text = storable(value if isinstance(value, str) else json_text(value))
-    return f"'{text}" if text.startswith(_FORMULA) else text
+    if isinstance(value, str):
+        return _FORMULA.sub("'", storable(value))
+    return _FORMULA.sub("'", _FORMULA_IN_JSON.sub(r"\\u003b", storable(json_text(value))))  # which is the same JSON

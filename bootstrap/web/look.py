@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, Self
-from urllib.parse import urlencode
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, Final, Self
+from urllib.parse import unquote, urlencode
+from zoneinfo import ZoneInfo
 
-from callboard.core.errors import InvalidSchedule
-from callboard.core.scheduling.cron import zone
 from callboard.web.arrival import Arrival
 from callboard.web.jobtexts import CALL_MAX, line_of
 from callboard.web.snapshot import Snapshot, read_snapshot
-from callboard.web.veil import HIDDEN, veiled
+from callboard.web.veil import HIDDEN, masked, veiled
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from datetime import tzinfo
 
     from starlette.requests import Request
 
@@ -28,6 +28,8 @@ if TYPE_CHECKING:
     from callboard.web.jobtexts import Line
     from callboard.web.reads import Round
     from callboard.web.snapshot import Kept
+
+_ZONE_MAX: Final = 64
 
 
 class Links:
@@ -60,14 +62,24 @@ class Links:
 
 
 class Times:
-    """Instants as the clock of who looks has them."""
+    """Instants as the clock of who looks has them.
+
+    Attributes:
+        is_his: his browser named a zone that is known here; else they are in UTC.
+    """
 
     def __init__(self, name: str) -> None:
-        """`name`: of the time zone, as the browser said it; UTC where there is no such one."""
-        try:
-            self._zone, self.name = zone(name), name
-        except InvalidSchedule:
-            self._zone, self.name = zone("UTC"), "UTC"
+        """`name`: of the time zone, as the browser said it."""
+        self._zone: tzinfo
+        try:  # not by cron.zone, which goes through all zones for a hint: this is asked every two seconds
+            self._zone, self.name, self.is_his = ZoneInfo(name), name, True
+        except (KeyError, ValueError, OSError):
+            self._zone, self.name, self.is_his = UTC, "UTC", False
+
+    @classmethod
+    def of(cls, request: Request) -> Self:
+        """By the cookie that the pages' script writes, in which a slash is %2F."""
+        return cls(unquote(request.cookies.get("callboard_zone", ""))[:_ZONE_MAX])
 
     def at(self, ms: float, form: str = "%H:%M") -> str:
         """An instant; a question mark for one that no calendar has."""
@@ -115,7 +127,7 @@ class Look:
 
     def shown(self, record: JobRecord) -> JobRecord:
         """A job as he may see it. Pages draw no other one."""
-        return record if self.person.sees else veiled(record)
+        return masked(record, self.person.masks) if self.person.sees else veiled(record)
 
     def line(self, record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
         """A job on one line, as he may see it."""

@@ -16,6 +16,7 @@ from callboard.web.access import RefusedError, is_loopback, role_of
 from callboard.web.application import PAGES, Site
 from callboard.web.arrival import Arrival, path_of
 from callboard.web.door import Door
+from callboard.web.installation import installation_of
 from callboard.web.people import People
 from callboard.web.proxies import Proxies
 from callboard.web.server import WebServer, address_of
@@ -57,7 +58,9 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     login: Login = passwords.who if passwords else _by_proxy(config, header, people) if header else _as_here(config)
     names = ["localhost", socket.gethostname(), host, *_words(config, "web_hosts")]
     seeing = role_of(str(config.get("web_arguments") or "read"))
-    application = Site(client, login, passwords, seeing=seeing).application(names)
+    installation = installation_of(config.get("web_name"), config.get("web_colour"))
+    application = Site(client, login, passwords, seeing=seeing, masks=_words(config, "web_masks"),
+                       installation=installation).application(names)
     proxies = Proxies(_words(config, "web_proxies") or (LOOPBACK if header else ()))
     return Door(application, proxies, path_of(config.get("web_path") or ""), PAGES), address
 

@@ -5,6 +5,9 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
+from datetime import datetime
+from zoneinfo import ZoneInfo
 
 import pytest
 from webkit import EVIL, Board, body, without_nodes
@@ -29,12 +32,13 @@ def board(monkeypatch):
         yield board
 
 
-def rows(board, kind, **query):
-    answer = board.http.get(f"/jobs.{kind}", params=query)
+def rows(board, kind, headers=None, **query):
+    answer = board.http.get(f"/jobs.{kind}", params=query, headers=headers)
     assert answer.status_code == 200, answer.text
     assert answer.headers["content-disposition"] == f'attachment; filename="jobs.{kind}"'
     assert answer.headers["content-type"].startswith(export.KINDS[kind])
-    return list(csv.DictReader(io.StringIO(answer.text, newline=""))) if kind == "csv" else json.loads(answer.text)
+    text = answer.content.decode("utf-8-sig")
+    return list(csv.DictReader(io.StringIO(text, newline=""))) if kind == "csv" else json.loads(answer.text)
 
 
 @pytest.mark.parametrize("kind", export.KINDS)
@@ -79,6 +83,29 @@ def test_no_cell_is_a_formula(board):
     assert found["evil"]["priority"] == "-1", "a number is none"
     assert not [cell for row in found.values() for name, cell in row.items()
                 if cell.startswith(("=", "+", "-", "@")) and name != "priority"]
+
+
+def test_no_formula_begins_where_a_spreadsheet_parts_cells_at_semicolons(board):
+    """It then overlooks the quotes of all cells but the first."""
+    texts = ["a;=1+1;b", 'a;"=1+1";b', "a\n@SUM(1)", " =1+1", "a\t-1", "a; b"]
+    board.client.store.push([NewJob(f"t{at}", text, "parted", body(to=text)) for at, text in enumerate(texts)])
+    whole = board.http.get("/jobs.csv", params={"q": "queue:parted"}).text
+    assert not [cell for cell in re.split(r"[;\t\r\n]", whole) if cell.lstrip(' "').startswith(("=", "+", "-", "@"))]
+    found = sorted(rows(board, "csv", q="queue:parted"), key=lambda row: row["id"])
+    assert [json.loads(row["arguments"])["to"] for row in found] == texts
+    assert [row["name"].replace("'", "") for row in found] == texts
+
+
+def test_a_spreadsheet_reads_a_person_s_file(board):
+    """Its letters, its times by his clock, and a row for each job."""
+    board.client.store.push([NewJob("long", "Zoë", "wide", body(to="x" * 40_000))])
+    assert board.http.get("/jobs.csv").content.startswith(b"\xef\xbb\xbf")
+    (plain,) = rows(board, "csv", q="id:long")
+    (his,) = rows(board, "csv", {"cookie": "callboard_zone=Asia%2FTokyo"}, q="id:long")
+    there = datetime.fromisoformat(plain["pushed_at"]).astimezone(ZoneInfo("Asia/Tokyo"))
+    assert (his["name"], his["pushed_at"], his["zone"]) == ("Zoë", f"{there:%Y-%m-%d %H:%M:%S}", "Asia/Tokyo")
+    assert (his["finished_at"], len(his["arguments"]) < 32_767) == ("", True)
+    assert json.loads(plain["arguments"]) == {"to": "x" * 40_000}, "a program gets all"
 
 
 def test_nobody_gets_what_he_may_not_see(board):

@@ -15,10 +15,18 @@ function say(text) {
   silence = setTimeout(() => place.replaceChildren(), 4000);
 }
 
+// The server draws times in the browser's zone, once it knows it: the page for signing in tells it, too.
+
+const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+document.cookie = `callboard_zone=${encodeURIComponent(zone)}; path=/; SameSite=Lax; max-age=31536000`;
+
 // News: the page is fetched again while somebody looks at it, and only what differs is changed.
 
+const FIELD = "input:not([type=checkbox]), select, textarea";
+const LATE_MS = 10000, LOST_MS = 60000;
+
 function morph(old, now) {
-  if (old.isEqualNode(now) || old === document.activeElement || old.matches?.("form:focus-within")) return;
+  if (old.isEqualNode(now) || (old.nodeName === "FORM" && old.contains(document.activeElement) && document.activeElement.matches(FIELD))) return;
   if (old.nodeName !== now.nodeName || old.id !== now.id) return old.replaceWith(now);
   if (old.nodeType !== 1) return void (old.data = now.data);
   for (const { name } of [...old.attributes]) if (!now.hasAttribute(name) && !["open", "aria-selected"].includes(name)) old.removeAttribute(name);
@@ -28,32 +36,69 @@ function morph(old, now) {
   before.slice(after.length).forEach((node) => node.remove());
 }
 
-let mark = "", held = false;
+const purpose = (one) => one.getAttribute("href") ?? one.ariaLabel ?? one.textContent;
+
+// Lines move. The keyboard stays with the link or button that it was on, so Enter never gives another line's order.
+function show(page) {
+  const at = $("main :is(a, button, [type=checkbox]):focus"), was = at && purpose(at), chosen = at?.closest("tr[aria-selected]");
+  release();
+  for (const part of ["main", "nav", "#zone"]) morph($(part), $(part, page));
+  if (at && (!at.isConnected || purpose(at) !== was)) {
+    const same = all(`main ${at.localName}`).find((one) => purpose(one) === was);
+    chosen?.removeAttribute("aria-selected");
+    same ? same.focus({ preventScroll: true }) : at.blur();
+    if (chosen) same?.closest("tr")?.setAttribute("aria-selected", "true");
+  }
+  measure();
+}
+
+const title = document.title;
+let mark = "", held = false, asked = 0, fresh = Date.now(), trouble = "";
+
+const isBusy = () => held || $("dialog[open], main :active, main tbody [type=checkbox]:checked") || !getSelection().isCollapsed;
+const write = (node, text) => node.textContent === text || (node.textContent = text);
+
+// Says whether the page is live, and else since when it is not.
+function tell() {
+  const day = new Date(fresh).toDateString() === new Date().toDateString() ? {} : { weekday: "short", day: "numeric", month: "short" };
+  const since = new Date(fresh).toLocaleString("en-GB", { ...day, hour: "2-digit", minute: "2-digit", second: "2-digit" });
+  const state = trouble ? `Not live since ${since}` : isBusy() ? `Held since ${since}` : "Live";
+  write(live, state);
+  live.classList.toggle("off", state !== "Live");
+  document.title = trouble ? `Not live · ${title}` : title;
+  if (!trouble) return $("#old").replaceChildren();
+  write($("#old p") ?? $("#old").appendChild(make("p")), `${state}: this is how things were then. ${trouble}`);
+}
+
+// What is wrong, in the board's own words where it has some; nothing where the page is new.
+async function news() {
+  const answer = await fetch(location.href, { headers: mark ? { "If-None-Match": mark } : {}, redirect: "manual", signal: AbortSignal.timeout(LOST_MS) });
+  if (answer.type === "opaqueredirect") return location.reload(), ""; // he signs in, and comes back to this address
+  if (answer.status !== 304) {
+    const page = new DOMParser().parseFromString(await answer.text(), "text/html");
+    if (!answer.ok || !$(".live", page)) return ($(".brand", page) && $("h1", page)?.textContent) || `The board's address answers with something else (HTTP ${answer.status}).`;
+    if (isBusy()) return "";
+    show(page);
+    mark = answer.headers.get("ETag") || "";
+  }
+  fresh = Date.now();
+  return "";
+}
 
 async function refresh() {
-  if (document.hidden || held || $("dialog[open]") || !getSelection().isCollapsed || all("main :checked:not([type=radio])").length) return;
-  try {
-    const answer = await fetch(location.href, { headers: mark ? { "If-None-Match": mark } : {} });
-    if (answer.redirected) return location.reload();
-    if (answer.status === 200) {
-      mark = answer.headers.get("ETag") || "";
-      const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-      for (const part of ["main", "nav", "footer"]) morph($(part), $(part, page));
-    }
-    live.classList.toggle("off", !answer.ok && answer.status !== 304);
-  } catch {
-    live.classList.add("off");
+  if (asked && Date.now() - asked > LATE_MS) trouble = "The board does not answer.";
+  if (!asked && !document.hidden && !isBusy()) {
+    asked = Date.now();
+    trouble = await news().catch((error) => (console.info(error), "The board does not answer."));
+    asked = 0;
   }
+  tell();
 }
 
 if (live) {
   setInterval(refresh, live.dataset.every * 1000);
   document.addEventListener("visibilitychange", refresh);
-  const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
-  if (live.dataset.zone !== zone) {
-    document.cookie = `callboard_zone=${encodeURIComponent(zone)}; path=/; SameSite=Lax; max-age=31536000`;
-    refresh();
-  }
+  if ($("#zone").dataset.zone !== zone) refresh();
 }
 
 // A workflow wider than the screen opens where the work is.
@@ -65,18 +110,19 @@ if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBounding
 // page of its own.
 
 function ask(button) {
-  const box = document.body.appendChild(make("dialog")), { ask: question, type: typed, tone } = button.dataset;
+  const box = document.body.appendChild(make("dialog", "", { ariaLabel: button.dataset.ask })), { ask: question, type: typed, tone } = button.dataset;
   const form = make("form", "", { method: "dialog" }), row = make("div", "", { className: "row" });
   const field = make("input", "", { name: "typed", autocomplete: "off", inputMode: "numeric" });
   const yes = make("button", button.textContent.replace("…", ""), { value: "yes", className: tone ? "" : "main" });
   if (tone) yes.dataset.tone = tone;
+  if ($(".installation")) form.appendChild(make("p")).append($(".installation").cloneNode(true));
   form.append(make("p", question));
   if (typed) {
-    const label = make("p", `Type ${typed} to go on: `);
+    const label = make("label", `Type ${typed} to go on: `);
     yes.disabled = true;
     field.oninput = () => (yes.disabled = field.value.replace(/\D/g, "") !== typed.replace(/\D/g, ""));
     label.append(field);
-    form.append(label);
+    form.appendChild(make("p")).append(label);
   }
   row.append(make("button", "No", { type: "button", onclick: () => box.close("") }), yes);
   form.append(row);
@@ -122,18 +168,28 @@ document.addEventListener("click", async (event) => {
 
 // Keys
 
-const KEYS = { "/": "find a job", "j k": "next line, line before", "Enter": "open the line", "g b": "board", "g q": "queues", "g j": "jobs",
-  "g f": "failures", "g n": "nodes", "g s": "schedule", "g w": "workflows", ".": "hold the news, or go on" };
+const GOES = { b: "Board", q: "Queues", j: "Jobs", o: "Work", f: "Failures", c: "Changes", n: "Nodes", s: "Schedule", w: "Workflows" };
+const KEYS = { "/": "find a job", "j k": "next line, line before", "Enter": "open the line",
+  ...Object.fromEntries(Object.entries(GOES).map(([key, page]) => [`g ${key}`, page])), ".": "hold the news, or go on" };
+const hasKeys = () => !document.cookie.split("; ").includes("callboard_keys=off");
 let last = "";
 
+// Who dictates, or whose screen reader has these keys itself, turns them off.
 function help() {
-  const box = document.body.appendChild(make("dialog")), list = make("dl", "", { className: "keys" });
+  const box = document.body.appendChild(make("dialog", "", { ariaLabel: "Keys" })), list = make("dl", "", { className: "keys" });
   for (const [key, does] of Object.entries(KEYS)) list.append(make("dt"), make("dd", does)), list.lastChild.previousSibling.append(make("kbd", key));
-  box.append(list);
+  const label = make("label", " Use these keys"), tick = make("input", "", { type: "checkbox", checked: hasKeys() });
+  const row = make("div", "", { className: "row" });
+  tick.onchange = () => (document.cookie = `callboard_keys=${tick.checked ? "on" : "off"}; path=/; SameSite=Lax; max-age=31536000`);
+  label.prepend(tick);
+  row.append(make("button", "Close", { autofocus: true, onclick: () => box.close() }));
+  box.append(list, make("p"), row);
+  list.nextSibling.append(label);
   box.onclose = () => box.remove();
-  box.onclick = () => box.close();
   box.showModal();
 }
+
+$(".help")?.appendChild(make("button", " keys", { onclick: help })).prepend(make("kbd", "?"));
 
 function step(by) {
   const rows = all("main tbody tr").filter((row) => $("a", row)), at = rows.findIndex((row) => row.ariaSelected);
@@ -143,14 +199,14 @@ function step(by) {
 }
 
 document.addEventListener("keydown", (event) => {
-  if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, textarea, select") || $("dialog[open]")) return;
-  const key = event.key, went = last === "g" && all("nav a").find((link) => link.textContent.toLowerCase().startsWith(key));
+  if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, textarea, select") || $("dialog[open]") || !hasKeys()) return;
+  const key = event.key, went = last === "g" && all("nav a").find((link) => link.textContent === GOES[key]);
   last = key;
   if (went) return went.click();
   if (key === "/") event.preventDefault(), $(".find input").focus();
   if (key === "?") help();
   if (key === "j" || key === "k") step(key === "j" ? 1 : -1);
-  if (key === "." && live) held = !held, live.classList.toggle("off", held), (live.textContent = held ? "Held" : "Live");
+  if (key === "." && live) (held = !held), tell();
 });
 
 // The ruler: at a minute of the past, the numbers of that minute.
@@ -158,22 +214,29 @@ document.addEventListener("keydown", (event) => {
 const kept = new Map();
 
 function release() {
-  kept.forEach((text, node) => (node.textContent = text));
+  kept.forEach((children, node) => node.replaceChildren(...children));
   kept.clear();
   $(".ruler")?.remove();
 }
 
-document.addEventListener("pointermove", (event) => {
-  const cell = event.target.closest?.("tbody .past"), sheet = cell?.closest(".sheet"), pin = sheet && $("[data-now]", sheet);
+let pointer = null;
+
+function measure() {
+  const cell = pointer && document.elementFromPoint(pointer.x, pointer.y)?.closest("tbody .past");
+  const sheet = cell?.closest(".sheet"), pin = sheet && $("[data-now]", sheet);
   release();
   if (!pin) return;
-  const box = cell.getBoundingClientRect(), minute = Math.min(59, Math.floor(((event.clientX - box.left) / box.width) * 60));
-  const [hours, minutes] = pin.textContent.split(":").map(Number), then = (hours * 60 + minutes - 60 + minute + 1440) % 1440;
-  const ruler = sheet.appendChild(make("i", "", { className: "ruler" }));
-  ruler.append(make("b", `${String(Math.floor(then / 60)).padStart(2, "0")}:${String(then % 60).padStart(2, "0")}`));
-  ruler.style.left = `${box.left - sheet.getBoundingClientRect().left + ((minute + 0.5) / 60) * box.width}px`;
+  const box = cell.getBoundingClientRect(), minutes = Number(pin.dataset.past ?? 60);
+  const place = (count) => Math.max(0, Math.min(count - 1, Math.floor(((pointer.x - box.left) / box.width) * count)));
+  const then = new Date(pin.dataset.now - (minutes - place(minutes)) * 60000), day = minutes > 1440 ? { weekday: "short" } : {};
+  const ruler = sheet.appendChild(make("i", "", { className: "ruler", ariaHidden: "true" }));
+  ruler.append(make("b", then.toLocaleString("en-GB", { ...day, hour: "2-digit", minute: "2-digit", timeZone: $("#zone").dataset.zone })));
+  ruler.style.left = `${box.left - sheet.getBoundingClientRect().left + ((place(minutes) + 0.5) / minutes) * box.width}px`;
   for (const line of all("svg[data-v]", sheet)) {
-    const number = all(".n", line.closest("tr")).pop();
-    if (number) kept.set(number, number.textContent), (number.textContent = line.dataset.v.split(" ")[minute]);
+    const number = all(".n", line.closest("tr")).pop(), values = line.dataset.v.split(" ");
+    if (number && !kept.has(number)) kept.set(number, [...number.childNodes]), number.replaceChildren(values[place(values.length)]);
   }
-});
+}
+
+document.addEventListener("pointermove", (event) => ((pointer = { x: event.clientX, y: event.clientY }), measure()));
+document.documentElement.addEventListener("pointerleave", () => ((pointer = null), release()));

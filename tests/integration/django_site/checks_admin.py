@@ -2,7 +2,7 @@
 # ruff: noqa: PT009 - Django runs these, not pytest
 
 import uuid
-from functools import partial
+from functools import cache, partial
 from unittest import mock
 
 from django.contrib.auth.models import Permission, User
@@ -90,6 +90,18 @@ class Admin(TestCase):
             with self.settings(**more):
                 done = give()
             self.assertEqual((done.status_code, done.headers["location"]), (303, f"{root}/queue?name=a"))
+
+    @override_settings(CALLBOARD={"WEB_NAME": "production", "WEB_COLOUR": "red", "STORE": "memory://of-the-admin"})
+    def test_the_board_has_the_installation_s_name_and_gives_whole_files(self):
+        self.sign_in("view_job")
+        self.enterContext(mock.patch.object(django_board, "_board", cache(django_board._board.__wrapped__)))
+        queue = callboard.connect("memory://of-the-admin")
+        self.addCleanup(queue.close)
+        queue.push_many([ship.bind([number], "", "", "") for number in range(3)])
+        page = self.client.get("/admin/callboard/job/board/")
+        self.assertContains(page, '<b class="installation">production</b>')
+        self.assertContains(page, 'data-colour="red"')
+        self.assertContains(self.client.get("/admin/callboard/job/board/jobs.csv?q=state:ready"), "admin_ship", count=3)
 
     def test_many_have_pages(self):
         self.sign_in("view_job")

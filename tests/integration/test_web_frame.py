@@ -1,0 +1,106 @@
+"""What is around each page: the zone of who looks, the installation's name, its files, and what is not sent again."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from asgikit import Http
+from webkit import OURS, Board, body, without_nodes
+
+import callboard
+import callboard.web
+from callboard.config.sources import SETTINGS, Config
+from callboard.core.errors import UsageError
+from callboard.core.records import NewJob, ScheduleRow
+from callboard.core.scheduling.schedule import tick_job_id
+from callboard.web.application import PAGES
+from callboard.web.installation import COLOURS
+from callboard.web.standalone import site_of
+
+RAIL = [path for path, (title, *_) in PAGES.items() if title]
+
+
+@pytest.fixture
+def url(monkeypatch):
+    yield from without_nodes(monkeypatch)
+
+
+@pytest.fixture
+def board(url):
+    board = Board(url, name="ada")
+    tick = NewJob(tick_job_id("books", 0), "close", "emails", body())
+    board.client.store.put_schedule(ScheduleRow("books", "0 3 1 1 *", "UTC", "skip", 60.0, tick, 0))
+    return board
+
+
+@pytest.mark.parametrize(("cookie", "says", "fires"), [
+    ("Asia%2FTokyo", "Times are yours: Asia/Tokyo", "12:00"), ("Asia/Tokyo", "Times are yours: Asia/Tokyo", "12:00"),
+    ("Etc%2FGMT%2B2", "Times are yours: Etc/GMT+2", "01:00"), ("UTC", "Times are yours: UTC", "03:00"),
+    *((wrong, "Times are in UTC", "03:00") for wrong in ("", "Mars%2FBase", "Europe", "..%2Fx", "%00", "x" * 3_000)),
+], ids=lambda value: value[:20])
+def test_times_are_in_the_browser_s_zone_or_said_not_to_be(board, cookie, says, fires):
+    page = board.http.get("/schedule", headers={"cookie": f"callboard_zone={cookie}"}).text
+    assert says in page
+    assert re.search(rf"<h1>Next is books, at [^<]*{fires}\.", page)
+
+
+@pytest.mark.parametrize("form", ['"{}"', 'W/"{}"', '"{}-gzip"', '"other", W/"{}"'])
+def test_a_proxy_that_packs_pages_has_none_sent_again(board, monkeypatch, form):
+    """Nor does a page differ because the store was read again, a moment later."""
+    instants = iter([1_800_000_000_123, 1_800_000_002_456])
+
+    def read_anew():
+        now_ms = next(instants)
+        monkeypatch.setattr(type(board.client.store), "store_now_ms", lambda _: now_ms)
+        board.site._reads.renew()
+
+    read_anew()
+    marks = {path: board.http.get(path).headers["etag"].strip('"') for path in ("/schedule", "/nodes")}
+    read_anew()
+    for path, mark in marks.items():
+        assert board.http.get(path, headers={"If-None-Match": form.format(mark)}).status_code == 304, path
+        assert board.http.get(path, headers={"If-None-Match": form.format("0" * 32)}).status_code == 200
+
+
+def test_each_page_has_its_files(board):
+    for path in RAIL:
+        names = re.findall(r'(?:href|src)="(/static/[^"]*)"', board.page(path))
+        assert [board.http.get(name).status_code for name in names] == [200] * len(names)
+        own = f"/static/{PAGES[path][1].removesuffix('.html')}.css"
+        assert any(name.startswith(own) for name in names) == (board.http.get(own).status_code == 200), path
+
+
+def test_the_installation_is_named_on_each_page_and_in_each_question(url, tmp_path):
+    config = Config({"web_hosts": ("board",), "web_role": "operate"},
+                    {"CALLBOARD_WEB_NAME": "<prod>", "CALLBOARD_WEB_COLOUR": "red"}, tmp_path)
+    mounted = callboard.web.app(url, login=lambda _: ("ada", "operate"), name="<prod>", colour="red")
+    for http in (Http(site_of(config, callboard.Client(url))[0]), Http(mounted)):
+        asked = http.post("/order", data={"order": "pause", "queue": "emails"}, headers=OURS).text
+        assert "&lt;prod&gt;" in asked.partition("<main")[2]
+        for page in (asked, http.get("/").text, http.get("/job?id=none").text):
+            assert "<title>&lt;prod&gt; · " in page
+            assert 'data-colour="red"' in page
+            assert "static/pin-red.svg" in page
+
+
+def test_each_colour_has_a_style_and_an_icon(board):
+    assert SETTINGS["web_colour"].choices == COLOURS
+    styles = board.page("static/board.css")
+    for colour in COLOURS[1:]:
+        assert f'[data-colour="{colour}"]' in styles
+        assert board.page(f"static/pin-{colour}.svg").startswith("<svg")
+
+
+@pytest.mark.parametrize(("how", "says"), [({"colour": "gray"}, "'grey'"), ({"name": "x" * 41}, "40 characters"),
+                                           ({"name": "a\nb"}, "one line")])
+def test_a_wrong_name_or_colour_is_said_at_once(url, how, says):
+    with pytest.raises(UsageError, match=says):
+        callboard.web.app(url, login=lambda _: None, **how)
+
+
+def test_buttons_tell_what_they_are_about_and_a_reader_why_he_has_none(board, url):
+    assert re.findall(r'<button[^>]*aria-label="([^"]*)"', board.page("schedule")) == [
+        "Run now: books", "Pause: books", "Remove: books"]
+    assert "orders need the role operate" in Board(url, "read").page("schedule")
+    assert "orders need the role" not in board.page("schedule")
