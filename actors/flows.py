@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from callboard.actors.base import Parts
     from callboard.core.ports import FlowStore, JobStore
     from callboard.core.records import Epoch, FlowNews
+    from callboard.core.watching.stretches import KeyUse
 
 FLOWS_TOPIC: Final = "flows"
 """Rung by stores when there are news."""
@@ -66,7 +67,7 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
         done = done._replace(ready=done.ready + woken.ready, goes_on=done.goes_on or called or woken.goes_on,
                              next_s=woken.next_s)
     asked = [one for one in found.news if one.job_id.startswith(GATE)]
-    if gating is None or (gating.rests and not asked):
+    if gating is None or not (asked or gating.is_due(found.now_ms)):
         return done
     ready, goes_on = gating.advance(epoch, asked, more=found.more)
     return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
@@ -110,6 +111,10 @@ class Flows:
     def has_let_in(self) -> bool:
         """See `Gating.has_let_in`."""
         return self._gating.has_let_in()
+
+    def key_use(self) -> dict[str, KeyUse]:
+        """For the history: see `Census.minute`."""
+        return self._gating.census.minute()
 
     def advance(self, epoch: Epoch, limit: int) -> float:
         """One round; in how many seconds the next one is due. Raises as the leader's acts."""

@@ -7,12 +7,14 @@ from collections import Counter
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from callboard.actors.census import Census
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.lines import unpack_joined
 from callboard.core.notes.gates import STARTED, holders_now
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.notes.jobstates import IDS_MAX, in_parts, states_of
+from callboard.core.notes.stops import tidy_stops
 from callboard.core.records import GatedRow, GateStep, JobState
 from callboard.core.storing.news import GATE
 
@@ -44,15 +46,21 @@ class Gating:
         self.next_s: float | None = None
         """Seconds until it has something to do though there are no news; None: never."""
         self._let_in = False
+        self.census = Census(store)
 
     def begin(self) -> None:
         """A new term: what is known is void, and the store refuses what is still on its way."""
         self._gates = self._unanswered = None
+        self.census = Census(self._store)
 
     @property
     def rests(self) -> bool:
         """There are no jobs with keys or tenants."""
         return self._gates is not None and self._gates.empty
+
+    def is_due(self, now_ms: int) -> bool:
+        """Whether it has something to do though there are no news."""
+        return self._gates is None or not self.rests or self._gates.stops.any_over(now_ms)
 
     def has_let_in(self) -> bool:
         """Whether jobs became ready since this was asked last: their keys stand idle until they are given away."""
@@ -70,15 +78,15 @@ class Gating:
             return 0, True
         store = self._store
         rows, now_ms = self._rows(one.job_id for one in news)
-        if self._gates is None or any(one.job_id == GATE and one.state is JobState.RUNNING for one in news):
-            self._gates = Gates(store.gates(epoch))  # anew also for new numbers of a key
-        gates, self._gates = self._gates, None  # should this fail, nobody knows what was done
+        ordered = [one for one in news if one.job_id == GATE and one.state is JobState.RUNNING]
+        gates = self._known(epoch, now_ms, anew=bool(ordered))
         # With what they were told of their keys: that is heard only of those who hold them.
         waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
         steps = _heard(gates, rows, waiting, now_ms)
-        steps += self._stop(gates, _throttled(gates, rows, waiting), steps, now_ms)
+        stopped = gates.stopped(now_ms) if ordered else set[str]()
+        steps += self._stop(gates, _throttled(gates, rows, waiting) | stopped, steps, now_ms)
         if steps:  # first by itself: who begins again just now keeps its keys
-            return self._carry_out(gates, epoch, waiting, steps), True
+            return self._carry_out(gates, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
         steps = _heard(gates, rows, news, now_ms)
         steps += [] if more else self._look(gates, steps, now_ms)
         lines = gates.lines
@@ -88,12 +96,25 @@ class Gating:
             unheld = {job_id for job_id, state in store.job_states(idle).items() if state is JobState.READY}
             steps += [gates.stand_back(row, now_ms) for row in store.holders(sorted(unheld))]
         ready = self._carry_out(gates, epoch, news, steps)
+        if self._gates is not None and not more:
+            self.census.note(gates, epoch, now_ms)
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
             self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
             return ready, True
         return ready, bool(steps or self._doubtful) or gates.lines < lines  # an empty line may have had others' turns
+
+    def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Gates:
+        """What is known; `anew`: an operator gave an order for a key. It is void until `_carry_out` has its answer."""
+        gates, self._gates = self._gates, None  # should the round fail, nobody knows what was done
+        read = gates is None or anew
+        if gates is None or anew:
+            gates = Gates(self._store.gates(epoch))
+            self.census.goes_by(gates)
+        if gates.stops.all and (read or gates.stops.any_over(now_ms)):
+            tidy_stops(self._store)  # what that changes is news
+        return gates
 
     def _carry_out(self, gates: Gates, epoch: Epoch, news: Sequence[News], steps: Sequence[GateStep]) -> int:
         """How many jobs became ready. If others were faster with one, all is read again."""
@@ -103,6 +124,7 @@ class Gating:
                 self._store.advance_gates, epoch, gates.version, [one.n for one in news], steps, spent))
             ready = receipt.ready
             self._let_in |= ready > 0
+            self.census.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
             gates.version = receipt.version

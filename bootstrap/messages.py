@@ -27,6 +27,7 @@ from callboard.core.messages import (
     SetKeyLimit,
     SetLimits,
     SetPaused,
+    StopKey,
 )
 from callboard.core.records import NewJob
 
@@ -34,5 +35,5 @@ __all__ = [
     "AdoptCluster", "AskStatus", "CancelJob", "Done", "DrainNode", "ForgetFailed", "Message", "NewJob",
     "NodeStatus", "PauseSchedule", "PruneFinished", "PurgeQueue", "PurgeTenant", "PushJobs", "Pushed", "Refused",
     "RemoveSchedule", "RetryAllFailed", "RetryFailed", "RunSchedule", "Scale", "SetHours", "SetKeyLimit", "SetLimits",
-    "SetPaused",
+    "SetPaused", "StopKey",
 ]

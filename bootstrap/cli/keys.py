@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from callboard.cli.output import say_done
+from callboard.core.limits.gatewhy import told_limit
 
 if TYPE_CHECKING:
     from callboard.client import Client
@@ -32,12 +33,8 @@ def limit_key(client: Client, *, key: str | None, running: int | None, rate: int
 
 
 def _told(row: KeyRow) -> str:
-    limit = row.limit
-    if limit is None:
-        return f"{row.key}: no limits"
-    parts = [] if limit.running is None else [f"{limit.running:,} at once"]
-    parts += [] if limit.rate is None else [f"{limit.rate:,} in {limit.per_s:g} s"]
-    return f"{row.key}: {', '.join(parts)}"
+    stopped = "" if row.stop is None else " (stopped: see `callboard key list`)"
+    return f"{row.key}: {told_limit(row.limit)}{stopped}"
 
 
 def _plain(row: KeyRow) -> dict[str, Any]:

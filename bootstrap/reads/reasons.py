@@ -10,6 +10,7 @@ from callboard.core.errors import QueueError
 from callboard.core.leading.shelves import shelved
 from callboard.core.limits.gates import BATCH
 from callboard.core.limits.gatewhy import InLine
+from callboard.core.limits.lines import about_of, key_of_line
 from callboard.core.notes.events import CHILD, For, awaited_at
 from callboard.core.notes.hours import openings
 from callboard.core.records import JobState, Shelves
@@ -18,6 +19,7 @@ from callboard.core.storing.lines import FOR_GATE
 from callboard.core.watching.why import Surroundings, why
 from callboard.core.workflows.flows import plan_of
 from callboard.reads.backlogs import backlogs_s
+from callboard.reads.keywaits import read_keys
 from callboard.reads.sleepers import LOOKED_AT_MAX, sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
@@ -64,8 +66,11 @@ def _line_of(store: JobStore, row: JobRecord) -> InLine | None:
     """Where it waits to be let in. A workflow's job first waits for its step: it is in the line of steps then."""
     if not row.line.startswith(FOR_GATE):
         return None
-    first = [one.id for one in store.in_line(row.line, BATCH)]
-    return InLine(row.line, row.place, store.key_limits(), first.index(row.id) if row.id in first else len(first))
+    first = store.in_line(row.line, BATCH)
+    ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
+    own = about_of(first[ahead].about).keys if ahead < len(first) else ()
+    keys = read_keys(store, filter(None, (key_of_line(row.line), *own)))
+    return InLine(row.line, row.place, list(keys.rows.values()), ahead, own)
 
 
 def _last_step_down(client: Client) -> str:

@@ -32,6 +32,7 @@ from callboard.core.messages import (
     SetKeyLimit,
     SetLimits,
     SetPaused,
+    StopKey,
     decode_message,
 )
 from callboard.core.running.runs import SLOTS_MAX
@@ -54,6 +55,8 @@ ID_SAID_MAX: Final = 1_000
 """Limit of what may be said to be an id, in characters."""
 BY_MAX: Final = 200
 """Limit of the name of who gives an order, in characters."""
+REASON_MAX: Final = 200
+"""Limit of why a key is stopped, in characters."""
 TOLD_MAX: Final = 20
 """Jobs that an event names; its count has them all."""
 _COUNTED: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
@@ -96,7 +99,7 @@ def _check_lists(message: Message) -> None:
     match message:
         case SetLimits():
             _check_limits(message)
-        case SetKeyLimit():
+        case SetKeyLimit() | StopKey():
             _check_key(message)
         case RetryFailed(job_id):
             _check_ids(job_id)
@@ -132,10 +135,25 @@ def _check_limits(order: SetLimits) -> None:
         seconds(min(order.aging_s, DELAY_MAX_S), "aging", above_zero=True)
 
 
-def _check_key(order: SetKeyLimit) -> None:
-    text(order.key, "a limit's key", KEY_MAX)
-    if "*" in order.key[:-1]:
-        raise InvalidArgument(f"a family of keys has its * at the end, not as in {quoted(order.key)}")
+def check_key_name(key: str) -> None:
+    """Check the name of a key, or of a family. Raises InvalidArgument."""
+    if "*" in text(key, "a limit's key", KEY_MAX)[:-1]:
+        raise InvalidArgument(f"a family of keys has its * at the end, not as in {quoted(key)}")
+
+
+def _check_stop(order: StopKey) -> None:
+    if order.until_ms is not None:
+        whole(order.until_ms, "the end of a stop", 1, DEPTH_MAX)
+    for said, what, limit in ((order.reason, "the reason", REASON_MAX), (order.by, "by", BY_MAX)):
+        if said:
+            text(said, what, limit)
+
+
+def _check_key(order: SetKeyLimit | StopKey) -> None:
+    check_key_name(order.key)
+    if isinstance(order, StopKey):
+        _check_stop(order)
+        return
     for number, what in ((order.running, "running"), (order.rate, "rate")):
         if number is not None:
             whole(number, what, 0, KEY_JOBS_MAX)
@@ -172,7 +190,7 @@ def told_of(message: Message) -> dict[str, Any] | None:
     if isinstance(message, _SILENT):
         return None
     about = {_FIELD_NAMES.get(name, name): value[:TOLD_MAX] if name == "job_ids" and value else value
-             for name, value in structs.asdict(message).items() if name != "tokens"}
+             for name, value in structs.asdict(message).items() if name not in {"tokens", "by"}}
     return {"command": type(message).__name__, **about}
 
 

@@ -19,9 +19,10 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.claims import Claims
 from callboard.core.limits.lines import KEY, RESTS, TENANT, about_of, key_of_line, line_of, place_of, queue_of_line
-from callboard.core.limits.permits import ASKS, FREE, PENDING, USED
+from callboard.core.limits.permits import ASKS, FREE, PENDING, UNTOUCHED, USED
 from callboard.core.limits.shares import Shares
 from callboard.core.limits.spent import Spent
+from callboard.core.limits.stops import Stops
 from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
 from callboard.core.storing.lines import GATE_LATER
 
@@ -63,6 +64,7 @@ class Gates:
         self.version = view.version
         self._keys = {row.key: row for row in view.keys}
         self._spent = {row.key: Spent.unpack(row.spent) for row in view.keys if row.spent}
+        self.stops = Stops(view.keys)
         self._changed: set[str] = set()
         self._lines: Counter[str] = Counter()
         self._of_key: dict[str, list[str]] = {}  # the lines that wait for it
@@ -75,6 +77,8 @@ class Gates:
         self._claims = Claims()
         self._slots: Mapping[str, int] = {}
         self._later_ms: int | None = None
+        self.overcounts = True
+        """Lines may be shorter than `lengths` says: see `join` and `seen`."""
         for line, jobs in sorted(view.lines.items()):
             self._meet(line, 0, jobs)
         for row in view.let_in:
@@ -113,7 +117,8 @@ class Gates:
         """When to look again though there are no news; None: not for their time."""
         spent = [self._spent[key].next_ms(now_ms) for key in self._of_key
                  if key in self._spent and self._rate_room(key, now_ms) <= 1]  # the last one may be kept for somebody
-        instants = [instant for instant in spent if instant > now_ms]
+        stopped = [stop.until_ms or 0 for stop in self.stops.all] if self._of_key else []
+        instants = [instant for instant in (*spent, *stopped) if instant > now_ms]
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None:
             instants.append(self._later_ms)
         if self.resting:
@@ -151,7 +156,7 @@ class Gates:
         self._leave(row)
         if state is not JobState.DELAYED:
             return GateStep(row, GONE)
-        return self._to_front(row) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
+        return self._to_front(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
 
     def _keeps(self, row: GatedRow, pause_ms: int) -> bool:
         """Whether a job keeps its keys during a pause. One that is over may have been followed by another by now."""
@@ -168,6 +173,23 @@ class Gates:
     def ended_in_line(self, job_id: str) -> None:
         """A job that held no keys is over."""
         self._claims.drop(job_id)
+        self.overcounts = True
+
+    def recount(self, lengths: Mapping[str, int]) -> None:
+        """The store has so many in each line. Where it has more, news of them are on their way."""
+        self.overcounts = False
+        for line, jobs in list(self._lines.items()):
+            self.seen(line, jobs, lengths.get(line, 0))
+
+    @property
+    def lengths(self) -> Mapping[str, int]:
+        """How many jobs each line is taken to have."""
+        return self._lines
+
+    @property
+    def keys(self) -> Collection[KeyRow]:
+        """As they were read."""
+        return self._keys.values()
 
     @property
     def claimants(self) -> tuple[str, ...]:
@@ -203,12 +225,17 @@ class Gates:
             self._changed.add(key)
         return [job_id for key in keys for job_id in self._held.get(key, ())]
 
+    def stopped(self, now_ms: int) -> set[str]:
+        """Who holds a key that an operator has stopped, for `stop`."""
+        keys = [key for key in self._held if self.stops.of(key, now_ms)] if self.stops.all else []
+        return {job_id for key in keys for job_id in self._held[key]}
+
     def stop(self, row: GatedRow, now_ms: int, *, ready: bool) -> GateStep:
         """A job whose key has to wait goes back into its line; if a node has it, it has no leave to start any more."""
         if not ready:
             return GateStep(row, LET_IN, row.place | USED)
         self._take_back(row, now_ms)
-        return self._to_front(row)
+        return self._to_front(row, now_ms)
 
     def admit(self, rows: Iterable[GatedRow], now_ms: int) -> list[GateStep]:
         """What becomes of the first jobs of a line, in their order."""
@@ -236,6 +263,10 @@ class Gates:
         if about.keys and not self._serves(about.queue):
             self._claims.drop(row.id)
             return self._line_up(row, RESTS + about.queue, place)
+        if stopped := self.stops.first(about.keys, now_ms):  # that may last: nothing is kept for it meanwhile
+            self._claims.drop(row.id)
+            line = line_of(about, stopped)
+            return GateStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
         lacks = [key for key in about.keys if self._room(key, now_ms) <= self._claims.kept(key, place)]
         if key_of_line(row.line) in lacks:
             return GateStep(row, row.line, row.place)
@@ -271,7 +302,9 @@ class Gates:
         return room if limit.running is None else min(room, limit.running - len(self._held.get(key, ())))
 
     def _rate_room(self, key: str, now_ms: int) -> int:
-        """The same by its rate, and by what it was told."""
+        """The same by its rate, by what it was told, and by a stop."""
+        if self.stops.all and self.stops.of(key, now_ms):
+            return 0
         limit, spent = limit_of(self._keys, key), self._spent.get(key)
         room = limit.rate if spent is None else spent.room(limit, now_ms)
         return BATCH if room is None else room - len(self._pending.get(key, ()))
@@ -297,10 +330,11 @@ class Gates:
 
     # What is known
 
-    def _to_front(self, row: GatedRow) -> GateStep:
+    def _to_front(self, row: GatedRow, now_ms: int) -> GateStep:
         """It was let in, and could not start: it has waited long enough."""
         about = about_of(row.about)
-        return self._line_up(row, line_of(about, about.keys[0] if about.keys else None), place_of(about, 0))
+        key = self.stops.first(about.keys, now_ms) or next(iter(about.keys), None)
+        return self._line_up(row, line_of(about, key), place_of(about, 0))
 
     def _line_up(self, row: GatedRow, line: str, place: int) -> GateStep:
         self._out_of(row)
@@ -365,7 +399,7 @@ class Gates:
 
     def _take_back(self, row: GatedRow, now_ms: int) -> None:
         """A job that is ready gives its keys back. It has not started, unless a node had it."""
-        if row.place & USED:
+        if row.place & USED and not row.place & UNTOUCHED:
             self._count(row, now_ms)
         self._leave(row)
 

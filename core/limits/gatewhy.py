@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.gates import BATCH, limit_of
 from callboard.core.limits.lines import key_of_line, resting_queue, tenant_of_line
 from callboard.core.limits.spent import Spent
+from callboard.core.limits.stops import Stops, told_stop
 from callboard.core.storing.lines import GATE_LATER
 from callboard.core.text.printable import span
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.records import KeyRow
+    from callboard.core.records import KeyLimit, KeyRow
 
 
 class InLine(NamedTuple):
@@ -21,18 +23,42 @@ class InLine(NamedTuple):
 
     Attributes:
         line, place: the job's.
-        keys: all that have numbers or have spent some.
+        keys: those that have numbers or a stop, or have spent some.
         ahead: who is before it in its line, as far as was counted.
+        own: the job's keys, where they are known.
     """
 
     line: str
     place: int
     keys: Sequence[KeyRow]
     ahead: int
+    own: Sequence[str] = ()
+
+
+def told_limit(limit: KeyLimit | None) -> str:
+    """Such as `3 at once, 100 in 60 s`."""
+    if limit is None:
+        return "one at a time"
+    parts = [] if limit.running is None else [f"{limit.running:,} at once"]
+    return ", ".join([*parts, *([] if limit.rate is None else [f"{limit.rate:,} in {limit.per_s:g} s"])])
 
 
 def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
     """A word for scripts, and the sentence."""
+    stops, key = Stops(where.keys), key_of_line(where.line)
+    for one in (key, *where.own) if key is not None else where.own:
+        if (stop := stops.last(one)) is None:
+            continue
+        family = "" if stop.key == one else f", with all of {stop.key},"
+        told = (f"key {one}{family} is {told_stop(stop, now_ms)}; `callboard key start {shlex.quote(stop.key)}` starts "
+                "it now")
+        if where.line != GATE_LATER or where.place <= now_ms:
+            return "stopped", told
+        return "delayed", f"it may begin in {span(where.place - now_ms)}. Besides, {told}"
+    return _told_unstopped(where, now_ms)
+
+
+def _told_unstopped(where: InLine, now_ms: int) -> tuple[str, str]:
     line = where.line
     if line == GATE_LATER and where.place <= now_ms:
         return "next", "the leader looks within a second whether there is room for it"
@@ -57,6 +83,8 @@ def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
     if now_ms < spent.until_ms:
         left_ms = spent.until_ms - now_ms
         return f"a job of key {key} was told to come later: nothing begins under it for {span(left_ms)}"
+    if 0 in {limit.running, limit.rate}:
+        return f"key {key} lets none begin, for its limit is 0; `callboard limit --key {key} --running N` changes that"
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
                 f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")

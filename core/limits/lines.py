@@ -81,6 +81,11 @@ def place_of(about: About, asked_ms: int) -> int:
     return (PRIORITY_MAX - about.priority) * _PRIORITY_MS + asked_ms
 
 
+def asked_ms_of(place: int) -> int:
+    """When the job at this place asked; 0: it was let in, and stands in front now."""
+    return place % _PRIORITY_MS
+
+
 @lru_cache(maxsize=4096)
 def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
     """Where a new job stands: its line, and its place behind the store's clock.

@@ -17,6 +17,8 @@ USED: Final = 2
 """No further run may start: a node has taken the leave, or its keys were told to wait."""
 ASKS: Final = 4
 """It came to a node again, and did not start: it is to be let in anew, before others."""
+UNTOUCHED: Final = 8
+"""With USED: a stop took the leave, and no node had. While the job is ready, it has cost its rates nothing."""
 AGAIN_S: Final = 1.0
 """For so long such a job is put off. The leader takes it back into its line meanwhile, or it is put off again."""
 PAUSE_MIN_S: Final = 0.05

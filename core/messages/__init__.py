@@ -67,6 +67,7 @@ from callboard.core.messages.orders import (
     SetKeyLimit,
     SetLimits,
     SetPaused,
+    StopKey,
 )
 from callboard.core.messages.post import AskEvents, EventPage, Nudge, PostDue, SendNudge
 from callboard.core.messages.sessions import (

@@ -1,4 +1,4 @@
-"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 122. See docs/internals/orders.md."""
+"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 123. See docs/internals/orders.md."""
 
 from __future__ import annotations
 
@@ -173,6 +173,24 @@ class SetKeyLimit(Message, frozen=True):
     per_s: float = 1.0
 
 
+@message(123)
+class StopKey(Message, frozen=True):
+    """Have no job of a key started, in any queue, or end that (stopped=False). Its numbers stay. Answered with Done.
+
+    Attributes:
+        key: with a `*` at its end a family of keys.
+        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
+        reason: for those who see it stopped.
+        by: who stops it; `Client.order` fills that in.
+    """
+
+    key: str
+    stopped: bool = True
+    until_ms: int | None = None
+    reason: str = ""
+    by: str = ""
+
+
 @message(119)
 class PauseSchedule(Message, frozen=True):
     """Let a cron entry rest, or go on (paused=False); what comes due meanwhile never fires. Answered with Done."""
@@ -205,6 +223,6 @@ class SetHours(Message, frozen=True):
 
 ORDERS: Final = (Scale, SetPaused, CancelJob, PurgeQueue, DrainNode, SetLimits, RetryFailed, ForgetFailed,
                  RemoveSchedule, AdoptCluster, RetryAllFailed, PruneFinished, RunSchedule, PauseSchedule, SetKeyLimit,
-                 RetryJobs, SetHours, PurgeTenant)
+                 RetryJobs, SetHours, PurgeTenant, StopKey)
 LONG_ORDERS: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
 """They may concern many jobs, up to millions."""

@@ -6,6 +6,7 @@ note, and is as any other, until it ends or waits for another attempt: that is n
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import compress
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -13,10 +14,10 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
 from callboard.core.limits.permits import FREE
-from callboard.core.notes.guarded import GUARD, ask_guard, hold_guard, move_guard
+from callboard.core.notes.guarded import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.notes.lines import LineStore
 from callboard.core.notes.store import NoteStore
-from callboard.core.notes.values import Change, Drop, Expect, InLine, Move, Put, These
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Move, Put, These
 from callboard.core.records import (
     GONE,
     LET_IN,
@@ -27,6 +28,7 @@ from callboard.core.records import (
     JobState,
     KeyLimit,
     KeyRow,
+    KeyStop,
 )
 from callboard.core.storing.lines import FOR_GATE
 from callboard.core.storing.news import GATE
@@ -34,7 +36,7 @@ from callboard.core.storing.news import GATE
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.notes.values import Note
+    from callboard.core.notes.values import Found, Note
     from callboard.core.records import Epoch, GateStep
 
 HOLDS: Final = "holds"
@@ -45,9 +47,17 @@ LIMIT: Final = "limit"
 """A key's or a family's numbers."""
 SPENT: Final = "spent"
 """What the leader notes of a key: `KeyRow.spent`."""
-_KEYS: Final = InLine(LIMIT), InLine(SPENT)
-_GUARD: Final = "gates"
-"""Each advance moves it. So one that arrives late, or twice, does nothing."""
+STOP: Final = "stop"
+"""A key or a family that is stopped (`stops.py`); its place is when it starts again, or 0."""
+GATES: Final = "gates"
+"""A guard that each advance moves. So one that arrives late, or twice, does nothing."""
+STOPS: Final = "stops"
+"""A guard that is there while a key is stopped. Whoever writes numbers or stops meanwhile moves it."""
+ANEW: Final = ((GATE, JobState.RUNNING, None),)
+"""The news that have the leader read all keys again."""
+_KEYS: Final = InLine(LIMIT), InLine(SPENT), InLine(STOP)
+_SHUT: Final = (0, None, 1.0)
+"""What leaders that know no stops read as the numbers of a stopped key. The true ones follow, as a fourth field."""
 
 
 class GateStore(NoteStore, LineStore, Protocol):
@@ -55,9 +65,9 @@ class GateStore(NoteStore, LineStore, Protocol):
 
     def gates(self, epoch: Epoch) -> GateView:
         """Read who was let in, how long the lines are, and the keys' numbers: once a term."""
-        guard, let_in, limits, spent = self.notes([ask_guard(_GUARD), InLine(HOLDS), *_KEYS], epoch).notes
-        return GateView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), _keys(limits, spent),
-                        hold_guard(_GUARD, guard).version)
+        guard, let_in, *keys = self.notes([ask_guard(GATES), InLine(HOLDS), *_KEYS], epoch).notes
+        return GateView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), keys_in(*keys),
+                        hold_guard(GATES, guard).version)
 
     def in_line(self, line: str, limit: int) -> tuple[GatedRow, ...]:
         """The first jobs of a line."""
@@ -75,8 +85,8 @@ class GateStore(NoteStore, LineStore, Protocol):
 
         `spent` is kept beside the keys. `version` is that of the view, or of the advance before.
         """
-        guard = (Expect(GUARD, _GUARD, version),)
-        own = Change([move_guard(_GUARD), *(put_spent(key, data) for key, data in spent.items())], guard)
+        guard = (Expect(GUARD, GATES, version),)
+        own = Change([move_guard(GATES), *(put_spent(key, data) for key, data in spent.items())], guard)
         noted = self.note([*(_change(step, guard) for step in steps), Change(expects=guard, hears=heard), own], epoch)
         return GateReceipt(frozenset(step.row.id for step in compress(steps, noted.done)), noted.ready,
                            noted.version if noted.done[-1] else None)
@@ -87,13 +97,24 @@ class GateStore(NoteStore, LineStore, Protocol):
         self.note([Change(tells=[(GATE + job_id, JobState.RUNNING, str(until_ms).encode())])])
 
     def key_limits(self) -> tuple[KeyRow, ...]:
-        """Keys and families by name: their numbers, and what they have spent."""
-        return _keys(*self.notes(_KEYS).notes)
+        """Keys and families by name: their numbers, what they have spent, and their stops."""
+        return keys_in(*self.notes(_KEYS).notes)
 
     def set_key(self, key: str, limit: KeyLimit | None) -> None:
-        """Order a key's numbers, or with a `*` at its end a family's; None: it has none any more. It is news."""
+        """Order a key's numbers, or with a `*` at its end a family's; None: it has none any more.
+
+        It is news. A key that is stopped stays so.
+        """
         write = Drop(LIMIT, key) if limit is None else put_limit(key, limit)
-        self.note([Change([write], tells=[(GATE, JobState.RUNNING, None)])], durable=True)
+        if not self.note([Change([write], [Expect(GUARD, STOPS, ABSENT)], tells=ANEW)], durable=True).done[0]:
+            decide_and_write(self, [ask_guard(STOPS), InLine(STOP)], partial(_set_beside_stops, key, limit),
+                             "the stops of keys", durable=True)
+
+
+def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[Change, None]:
+    guard, stops = found.notes
+    writes = [write_limit(key, limit, shut=is_shut(key, limit, [stop_in(note) for note in stops]))]
+    return Change([*writes, move_guard(STOPS)] if guard else writes, [hold_guard(STOPS, guard)], tells=ANEW), None
 
 
 def holders_now(store: NoteStore, job_ids: Sequence[str]) -> tuple[tuple[GatedRow, ...], int]:
@@ -115,6 +136,18 @@ def put_flags(job_id: str, flags: int) -> Put:
 def put_limit(key: str, limit: KeyLimit) -> Put:
     """The note of a key's numbers."""
     return Put(LIMIT, key, encode(list(limit), what="a key's numbers"))
+
+
+def is_shut(key: str, limit: KeyLimit | None, stops: Sequence[KeyStop]) -> bool:
+    """Whether the note of these numbers has to let nothing in: a stop is for them, and nothing else would stand in."""
+    return any(stop.key == key or (limit is not None and stop.covers(key)) for stop in stops)
+
+
+def write_limit(key: str, limit: KeyLimit | None, *, shut: bool) -> Put | Drop:
+    """What becomes of the note of a key's numbers."""
+    if shut:
+        return Put(LIMIT, key, encode([*_SHUT, {"stopped": limit and list(limit)}], what="a key's numbers"))
+    return Drop(LIMIT, key) if limit is None else put_limit(key, limit)
 
 
 def put_spent(key: str, spent: bytes) -> Put:
@@ -139,18 +172,44 @@ def _rows(notes: Sequence[Note]) -> tuple[GatedRow, ...]:
     return tuple(GatedRow(note.id, LET_IN, note.place, note.data) for note in notes)
 
 
-def _keys(limits: Sequence[Note], spent: Sequence[Note]) -> tuple[KeyRow, ...]:
-    numbers = {note.id: _limit(note.data) for note in limits}
+def keys_in(limits: Sequence[Note], spent: Sequence[Note], stops: Sequence[Note]) -> tuple[KeyRow, ...]:
+    """What notes of these three kinds say, by name."""
+    numbers = {note.id: limit_in(note.data)[0] for note in limits}
     used = {note.id: note.data for note in spent}
-    return tuple(KeyRow(key, numbers.get(key), used.get(key, b"")) for key in sorted({*numbers, *used}))
+    stopped = {note.id: stop_in(note) for note in stops}
+    return tuple(KeyRow(key, numbers.get(key), used.get(key, b""), stopped.get(key))
+                 for key in sorted({*numbers, *used, *stopped}))
 
 
-def _limit(data: bytes) -> KeyLimit | None:
-    """Numbers that another program wrote are none: the key lets one job run at a time, and is listed so."""
+def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
+    """A key's numbers, and whether their note is shut.
+
+    Numbers that another program wrote are none: the key lets one job run at a time, and is listed so.
+    """
+    match _decoded(data):
+        case [0, None, _, {"stopped": numbers}, *_]:
+            return _limit(numbers), True
+        case numbers:
+            return _limit(numbers), False
+
+
+def stop_in(note: Note) -> KeyStop:
+    """What can't be read stops its key all the same."""
+    match _decoded(note.data):
+        case [str(reason), str(by), int(since_ms), *_]:
+            return KeyStop(note.id, note.place or None, reason, by, since_ms)
+        case _:
+            return KeyStop(note.id, note.place or None, "its note can't be read")
+
+
+def _decoded(data: bytes) -> Any:
     try:
-        found: Any = decode(data)
+        return decode(data)
     except CodecError:
         return None
+
+
+def _limit(found: Any) -> KeyLimit | None:
     match found:
         case [int() | None as running, int() | None as rate, float() | int() as per_s, *_]:
             return KeyLimit(running, rate, float(per_s))

@@ -67,6 +67,7 @@ if TYPE_CHECKING:
         GateView,
         KeyLimit,
         KeyRow,
+        KeyStop,
     )
     from callboard.core.records.lines import (
         Front,

@@ -16,17 +16,43 @@ class KeyLimit(NamedTuple):
     per_s: float = 1.0
 
 
+class KeyStop(NamedTuple):
+    """Somebody stopped a key: none of its jobs starts.
+
+    Attributes:
+        key: with a `*` at its end a family: all keys that begin so, whatever numbers they have.
+        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
+        since_ms: when that was ordered.
+    """
+
+    key: str
+    until_ms: int | None = None
+    reason: str = ""
+    by: str = ""
+    since_ms: int = 0
+
+    def covers(self, name: str) -> bool:
+        """Whether it is for this key, or for all keys of this family."""
+        return name.startswith(self.key[:-1]) if self.key.endswith("*") else name == self.key
+
+    def holds(self, now_ms: int) -> bool:
+        """Whether its time is not over."""
+        return self.until_ms is None or now_ms < self.until_ms
+
+
 class KeyRow(NamedTuple):
     """A key, or with a `*` at its end a family of keys.
 
     Attributes:
         limit: None: nobody ordered one.
         spent: what the leader notes of it, see `core/limits/gates.py`.
+        stop: of this very name; its time may be over.
     """
 
     key: str
     limit: KeyLimit | None
     spent: bytes = b""
+    stop: KeyStop | None = None
 
 
 class GatedRow(NamedTuple):

@@ -1,0 +1,138 @@
+"""`callboard key`."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from callboard.cli.main import SubGroup
+from callboard.cli.options import EXIT_CODES, Seconds, client_of, json_option, store_options
+from callboard.cli.output import ago, count, hint, instant, say, say_done, say_json
+from callboard.cli.tables import table
+from callboard.config.sources import Config
+from callboard.core.checks import did_you_mean
+from callboard.core.limits.stops import told_stop
+from callboard.core.text.printable import printable
+
+if TYPE_CHECKING:
+    from callboard.core.records import KeyStop
+    from callboard.reads.keyuses import KeyView
+
+
+@click.group("key", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
+@click.pass_context
+def key(ctx: click.Context) -> None:
+    """See who waits for which key; stop a key in all queues, and start it again.
+
+    \b
+      callboard key list
+      callboard key stop stripe --for 30m --reason "503 from their side"
+      callboard key start stripe
+
+    Jobs have keys by limit=KEY. `callboard limit --key` sets how many of them run.
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    if ctx.invoked_subcommand is None:
+        click.echo(ctx.get_help())
+
+
+@key.command("list", epilog=EXIT_CODES)
+@store_options
+@json_option
+def list_keys(*, as_json: bool, **flags: Any) -> None:
+    """List keys and families: how many jobs wait and run, their numbers, and their stops.
+
+    \b
+      callboard key list --json
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    from callboard.reads.keyuses import key_uses  # noqa: PLC0415 - as in options.client_of
+
+    uses = key_uses(client_of(Config(flags)).store)
+    now_ms = uses.waits.keys.now_ms
+    if as_json:
+        say_json([_plain(one) for one in uses.views])
+    elif not uses.views:
+        hint('no key is in use; a job has one by limit="stripe"')
+    else:
+        table(["KEY", "WAITING", "SINCE", "RUNNING", "LIMIT", "CALLED BY"], [
+            [one.name, f"{one.waiting:,}", ago(now_ms, one.since_ms) or "-", f"{one.running:,}", one.numbers,
+             ", ".join(one.callers) or "-"] for one in uses.views], cut={"CALLED BY": 20})
+        for one in uses.views:
+            if one.stop is not None:
+                say(f"{printable(one.name)} is {told_stop(one.stop, now_ms)}")
+    for sentence in uses.left_out:
+        hint(sentence)
+
+
+@key.command("stop", epilog=EXIT_CODES)
+@click.argument("name", metavar="KEY")
+@click.option("--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after so long: 90s, 30m, 2h.")
+@click.option("--until", metavar="WHEN", help="Start again then: 2030-01-31T14:30+01:00; UTC without an offset.")
+@click.option("--reason", default="", metavar="TEXT", help="Why, for those who see it stopped.")
+@store_options
+@json_option
+def stop(name: str, *, for_s: float | None, until: str | None, reason: str, as_json: bool, **flags: Any) -> None:
+    """Start no more jobs of a key, in any queue. What runs goes on; the others wait, and the key keeps its numbers.
+
+    \b
+      callboard key stop stripe --for 30m --reason "503 from their side"
+      callboard key stop 'account:*'
+
+    Without a time it holds until `callboard key start`. With a * at its end, KEY is all keys that begin so.
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    from callboard.reads.keyuses import key_uses  # noqa: PLC0415 - as in options.client_of
+
+    if for_s is not None and until is not None:
+        raise click.UsageError("--for and --until both say when it starts again: leave one out")
+    end = for_s if until is None else _when(until)
+    client = client_of(Config(flags))
+    client.stop_key(name, until=end, reason=reason)
+    uses = key_uses(client.store)
+    view = uses.view(name)
+    told = "stopped no more" if view.stop is None else told_stop(view.stop, uses.waits.keys.now_ms)
+    say_done(f"{name} is {told}. Waiting for it: {count(view.waiting, 'job')}", _plain(view), as_json=as_json)
+    if not (view.waiting or view.holding or view.limit):
+        near = did_you_mean(name, [one.name for one in uses.views if one.name != name])
+        hint(f"no job is seen with the key {name!r} just now{near}")
+
+
+def _when(text: str) -> datetime:
+    try:
+        found = datetime.fromisoformat(text)
+    except ValueError:
+        raise click.BadParameter(f"{text!r} is no instant: write 2030-01-31T14:30+01:00, or use --for 30m",
+                                 param_hint="--until") from None
+    return found if found.tzinfo else found.replace(tzinfo=UTC)
+
+
+@key.command("start", epilog=EXIT_CODES)
+@click.argument("name", metavar="KEY")
+@store_options
+@json_option
+def start(name: str, *, as_json: bool, **flags: Any) -> None:
+    """End the stop of a key or a family: its jobs start again, by the numbers that it had.
+
+    \b
+      callboard key start stripe
+    """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
+    from callboard.core.messages import StopKey  # noqa: PLC0415 - as in options.client_of
+
+    client = client_of(Config(flags))
+    done = client.order(StopKey(name, stopped=False))
+    if done.text:
+        told = f"{name} has no stop of its own now; {done.text}"
+    else:
+        told = f"{name} starts again" if done.count else (
+            f"{name} was not stopped{did_you_mean(name, list(client.stopped_keys()))}")
+    say_done(printable(told), {"key": name, "had_stop": bool(done.count), "stopped": bool(done.text)}, as_json=as_json)
+
+
+def _plain(one: KeyView) -> dict[str, Any]:
+    return {"key": one.name, "waiting": one.waiting, "since": instant(one.since_ms) or None, "running": one.running,
+            "limit": one.limit and one.limit._asdict(), "called_by": list(one.callers), "stop": _stop(one.stop)}
+
+
+def _stop(one: KeyStop | None) -> dict[str, Any] | None:
+    return one and {"key": one.key, "until": instant(one.until_ms) or None, "reason": one.reason, "by": one.by,
+                    "since": instant(one.since_ms)}

@@ -1,0 +1,169 @@
+"""Keys and families as a person looks at them: who waits for each, who runs, and which jobs call it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.checks import PAGE_MAX
+from callboard.core.limits.census import For, Names
+from callboard.core.limits.gates import limit_of
+from callboard.core.limits.gatewhy import told_limit
+from callboard.core.limits.lines import about_of, key_of_line
+from callboard.core.notes.gates import HOLDS
+from callboard.core.notes.values import InLine
+from callboard.core.records import JobState
+from callboard.reads.keywaits import key_waits, read_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from callboard.core.limits.held import Keys
+    from callboard.core.ports import JobStore
+    from callboard.core.records import KeyLimit, KeyStop
+    from callboard.reads.keywaits import KeyWaits
+
+VIEWS_MAX: Final = 50
+"""Keys and families that are listed."""
+_CALLERS_READ: Final = 200
+"""Jobs that are read for their names, of all keys together; but some of each."""
+_SOME: Final = 4
+_UNCOUNTED: Final = ("More jobs wait than is said here. So many are counted by the leader, and none of this version "
+                     "has done so yet.")
+
+
+class KeyView(NamedTuple):
+    """A key, or a family.
+
+    Attributes:
+        limit: the numbers that hold for it, or for each of its keys; None: nobody gave any.
+        stop: its own or a family's, the one that ends last; its time may be over.
+        keys: how many of its keys are waited for.
+        worst: of a family the keys that most wait for, each with how many do.
+        holding: jobs that were let in; `running` of them are on a node.
+        callers: names of jobs, the commonest first, as far as a few of those that wait and run tell.
+    """
+
+    name: str
+    limit: KeyLimit | None
+    stop: KeyStop | None
+    waiting: int = 0
+    since_ms: int | None = None
+    keys: int = 0
+    worst: tuple[tuple[str, int], ...] = ()
+    holding: int = 0
+    running: int = 0
+    callers: tuple[str, ...] = ()
+
+    @property
+    def family(self) -> bool:
+        """Whether it stands for all keys that begin alike."""
+        return self.name.endswith("*")
+
+    @property
+    def numbers(self) -> str:
+        """Its limit in words."""
+        return told_limit(self.limit)
+
+
+@dataclass(frozen=True, slots=True)
+class KeyUses:
+    """All keys at one time.
+
+    Attributes:
+        keys: as those of `waits`, and those that are held.
+        views: what is stopped first, then by how many wait and run.
+        held: by key, the ids of the jobs that hold it.
+        states: of these jobs.
+        left_out: what is missing, and why, in sentences.
+    """
+
+    waits: KeyWaits
+    keys: Keys
+    views: tuple[KeyView, ...]
+    held: Mapping[str, Sequence[str]]
+    states: Mapping[str, JobState]
+    left_out: tuple[str, ...]
+
+    def view(self, name: str) -> KeyView:
+        """One that is listed; of another only its numbers and its stop."""
+        return next((one for one in self.views if one.name == name), None) or bare_view(name, self.keys)
+
+
+def bare_view(name: str, keys: Keys) -> KeyView:
+    """A key of which no job is known."""
+    given = any(row.limit is not None and (row.key == name or (row.key.endswith("*") and name.startswith(row.key[:-1])))
+                for row in keys.rows.values())
+    return KeyView(name, limit_of(keys.rows, name) if given else None, keys.stops.last(name))
+
+
+def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str] = ()) -> KeyUses:
+    """Read them: up to four calls beyond those of `key_waits`, for a bounded number of rows. Raises StoreUnavailable.
+
+    Args:
+        store: the cluster's.
+        waits: what `key_waits` has just said; else that is called, too.
+        also: names to list though nothing uses them now.
+    """
+    waits = waits or key_waits(store)
+    (notes,) = store.notes([InLine(HOLDS, limit=PAGE_MAX)]).notes
+    held: dict[str, list[str]] = {}
+    for note in notes:
+        for key in about_of(note.data).keys:
+            held.setdefault(key, []).append(note.id)
+    states = store.job_states([note.id for note in notes]) if held else {}
+    names = Names(waits.keys.rows.values())
+    holders: dict[str, set[str]] = {}
+    for key, job_ids in held.items():
+        holders.setdefault(names.of(key), set()).update(job_ids)
+    sizes = {one.name: one.jobs for one in waits.crowds if one.kind is For.KEY}
+    stopped, lately = {stop.key for stop in waits.keys.stops.all}, set(also)
+    order = sorted({*sizes, *holders, *names.given, *lately} - {""}, key=lambda name: (
+        name not in stopped, -sizes.get(name, 0), -len(holders.get(name, ())), name not in lately, name))
+    listed = order[:VIEWS_MAX]
+    keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
+    callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SOME], *_waiters(waits, name)]
+                               for name in listed})
+    views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)._replace(callers=callers[name])
+                  for name in listed)
+    return KeyUses(waits, keys, views, held, states, _left_out(waits, len(order) - len(listed), len(notes)))
+
+
+def _waiters(waits: KeyWaits, name: str) -> list[str]:
+    return [one.id for crowd in waits.crowds if (crowd.kind, crowd.name) == (For.KEY, name)
+            for line, _ in crowd.lines for one in waits.fronts[line]]
+
+
+def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mapping[str, JobState]) -> KeyView:
+    crowd = next((one for one in waits.crowds if (one.kind, one.name) == (For.KEY, bare.name)), None)
+    inside = [states.get(job_id) for job_id in holders]
+    view = bare._replace(holding=len(inside), running=inside.count(JobState.RUNNING))
+    if crowd is None:
+        return view
+    worst: Counter[str] = Counter()
+    for line, jobs in crowd.lines:
+        worst[key_of_line(line) or ""] += jobs
+    since = [one.since_ms for one in waits.held if one.key == bare.name and one.since_ms is not None]
+    return view._replace(waiting=crowd.jobs, since_ms=min(since, default=None), keys=crowd.keys,
+                         worst=tuple(worst.most_common()) if bare.family else ())
+
+
+def _callers(store: JobStore, seen: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
+    """Of each key's jobs the first few, and others from all along those that were seen."""
+    each = max(_SOME, _CALLERS_READ // max(1, sum(map(bool, seen.values()))) // 2)
+    picked = {name: [*ids[:_SOME // 2], *ids[_SOME // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
+    asked = list(dict.fromkeys(job_id for ids in picked.values() for job_id in ids))
+    named = {job.id: job.name for job in (store.records(asked) if asked else ())}
+    return {name: tuple(one for one, _ in Counter(named[job_id] for job_id in ids if job_id in named).most_common())
+            for name, ids in picked.items()}
+
+
+def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
+    others = next((one for one in waits.crowds if (one.kind, one.name) == (For.KEY, "")), None)
+    told = (
+        (waits.at_least, _UNCOUNTED),
+        (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),
+        (unlisted, f"{unlisted:,} more keys are used less, or not at all."),
+        (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were let in: only so many count as running here."))
+    return tuple(sentence for holds, sentence in told if holds)

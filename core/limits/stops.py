@@ -1,0 +1,66 @@
+"""Which stop holds a key, and what people are told of it. `core/notes/stops.py` keeps them."""
+
+from __future__ import annotations
+
+import math
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING
+
+from callboard.core.text.printable import printable, span
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from callboard.core.records import KeyRow, KeyStop
+
+
+class Stops:
+    """Those of some keys and families.
+
+    Attributes:
+        all: also those whose time is over.
+    """
+
+    def __init__(self, keys: Iterable[KeyRow]) -> None:
+        """As the store has them."""
+        self.all = [row.stop for row in keys if row.stop is not None]
+        self._own = {stop.key: [stop] for stop in self.all if not stop.key.endswith("*")}
+        self._families = [stop for stop in self.all if stop.key.endswith("*")]
+
+    def last(self, key: str) -> KeyStop | None:
+        """Of a key's own and those of its families, the one that ends last, or did."""
+        stops = [*self._own.get(key, ()), *(stop for stop in self._families if stop.covers(key))]
+        return max(stops, key=lambda stop: stop.until_ms or math.inf, default=None)
+
+    def of(self, key: str, now_ms: int) -> KeyStop | None:
+        """The same, if it holds."""
+        stop = self.last(key)
+        return stop if stop is not None and stop.holds(now_ms) else None
+
+    def first(self, keys: Iterable[str], now_ms: int) -> str | None:
+        """The first of a job's keys that is stopped."""
+        return next((key for key in keys if self.of(key, now_ms)), None) if self.all else None
+
+    def any_over(self, now_ms: int) -> bool:
+        """Whether one is kept whose time is over."""
+        return not all(stop.holds(now_ms) for stop in self.all)
+
+
+def told_stop(stop: KeyStop, now_ms: int) -> str:
+    """What follows "key NAME is": until when, by whom and why."""
+    if stop.until_ms is None:
+        end = "until further notice"
+    elif stop.holds(now_ms):
+        end = f"until {_instant(stop.until_ms, now_ms)} ({span(stop.until_ms - now_ms)} more)"
+    else:
+        end = f"though its time ended {span(now_ms - stop.until_ms)} ago (no leader of this version has ended it)"
+    by = f", by {stop.by}" if stop.by else ""
+    return printable(f"stopped {end}{by}{': ' * bool(stop.reason)}{stop.reason}")
+
+
+def _instant(at_ms: int, now_ms: int) -> str:
+    with suppress(OverflowError, ValueError, OSError):
+        at, now = (datetime.fromtimestamp(ms / 1000, UTC) for ms in (at_ms, now_ms))
+        return at.strftime("%H:%M UTC" if at.date() == now.date() else "%Y-%m-%d %H:%M UTC")
+    return "a day that no calendar has"

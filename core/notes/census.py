@@ -1,0 +1,52 @@
+"""The leader's count of who waits to be let in, where they are too many for a reader. Nothing is decided by it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.limits.census import Crowd, For
+from callboard.core.notes.values import Put, These
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.notes.values import Note
+
+CENSUS: Final = "census"
+"""One note, whose place is when it was counted."""
+_NOW: Final = "now"
+_MAX_BYTES: Final = 1 << 20
+ASK_CENSUS: Final = These(CENSUS, (_NOW,))
+
+
+def put_census(crowds: Sequence[Crowd], now_ms: int) -> Put:
+    """The note of who waits now."""
+    rows = [[one.kind.value, one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
+    return Put(CENSUS, _NOW, encode([rows], max_bytes=_MAX_BYTES, what="the count of who waits"), place=now_ms)
+
+
+def census_in(note: Note) -> tuple[Crowd, ...] | None:
+    """None where it can't be read. Kinds of lines that a newer version knows are left out."""
+    match _decoded(note):
+        case [list(rows), *_]:
+            return tuple(crowd for row in rows if (crowd := _crowd(row)) is not None)
+        case _:
+            return None
+
+
+def _crowd(row: Any) -> Crowd | None:
+    match row:
+        case [str(kind), str(name), int(jobs), int(keys), dict(lines), *_] if kind in set(For) and all(
+                type(line) is str and type(length) is int and 0 < length <= jobs for line, length in lines.items()):
+            return Crowd(For(kind), name, jobs, keys, tuple(lines.items()))
+        case _:
+            return None
+
+
+def _decoded(note: Note) -> Any:
+    try:
+        return decode(note.data, max_bytes=_MAX_BYTES)
+    except CodecError:
+        return None

@@ -1,0 +1,187 @@
+"""A key that an operator has stopped: none of its jobs starts, none is lost, and it goes on with the numbers it had."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from storekit import Rig, job
+from test_store_gates import Leader, limited, line_of
+
+from callboard.core.codec import decode
+from callboard.core.errors import InvalidArgument
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.lines import KEY
+from callboard.core.limits.permits import AGAIN_S
+from callboard.core.messages import StopKey
+from callboard.core.notes import gates as notes
+from callboard.core.notes.starts import take_leave
+from callboard.core.notes.stops import order_stop, stopped
+from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.records import JobState, KeyLimit, KeyRow, OutcomeKind
+
+S = JobState
+
+
+def stop(rig: Rig, key: str = "k", for_s: float | None = None) -> None:
+    until_ms = None if for_s is None else rig.store.store_now_ms() + round(for_s * 1000)
+    order_stop(rig.store, StopKey(key, until_ms=until_ms, reason="503", by="ada"))
+
+
+def start(rig: Rig, key: str = "k") -> Any:
+    return order_stop(rig.store, StopKey(key, stopped=False))
+
+
+def numbers(rig: Rig) -> dict[str, KeyLimit | None]:
+    return {row.key: row.limit for row in rig.store.key_limits() if row.limit}
+
+
+def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
+    """Its leader reads the first three fields of a key's numbers, and knows no stops."""
+    patch.setattr(notes, "keys_in", lambda limits, _spent, _stops: tuple(
+        KeyRow(note.id, KeyLimit(*decode(note.data)[:3])) for note in limits))
+
+
+def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
+    rig.store.set_key("k", KeyLimit(3))
+    elsewhere = job("e", queue="other", gate=pack_about(About("other", ("k",))))
+    rig.store.push([*limited(*"abcd"), elsewhere, *limited("free", keys=("another",), priority=-1)])
+    leader = Leader(rig)
+    leader.settle()
+    runs, given = rig.get(session := rig.node(), 2)
+    assert take_leave(rig.store, [runs]).free
+    stop(rig, for_s=600)
+    assert take_leave(rig.store, [given]).refused, "at once, before any leader has heard of it"
+    rig.succeed(session, given, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    rig.succeed(session, runs)
+    assert leader.settle() == Leader(rig).settle() == 0
+    assert [line_of(rig, one) for one in "bcde"] == [f"{KEY}k"] * 4
+    assert (rig.state("a"), rig.state("free")) == (S.COMPLETED, S.READY)
+    assert 590 < leader.gating.next_s <= 600
+    rig.clock.advance(590)
+    leader = Leader(rig)
+    assert leader.settle() == 0
+    rig.clock.advance(11)
+    assert leader.settle() == 3
+    assert [rig.state(one) for one in "bcde"] == [S.READY, S.READY, S.READY, S.WAITING], "in the order that they had"
+    assert rig.store.job("b").attempts == 0
+    assert rig.store.key_limits() == (KeyRow("k", KeyLimit(3)),)
+
+
+def test_a_family_is_stopped_whatever_numbers_its_keys_have(rig: Rig):
+    given = {"account:1": KeyLimit(2), "account:2*": KeyLimit(2), "acc*": KeyLimit(2)}
+    for key, limit in given.items():
+        rig.store.set_key(key, limit)
+    stop(rig, "account:*")
+    stop(rig, "account:1")
+    for key in ("account:1", "account:22", "account:3", "accord"):
+        rig.store.push(limited(f"{key}a", f"{key}b", keys=(key,)))
+    leader = Leader(rig)
+    assert leader.settle() == 2
+    assert numbers(rig) == given
+    assert start(rig, "account:3").text == "it stays stopped with its family account:*"
+    assert start(rig, "account:*").count == 1
+    assert leader.settle() == 4
+    assert list(stopped(rig.store)) == ["account:1"]
+
+
+def test_new_numbers_start_no_stopped_key_and_hold_afterwards(rig: Rig):
+    rig.store.push(limited(*"abc"))
+    stop(rig)
+    rig.store.set_key("k", KeyLimit(2))
+    leader = Leader(rig)
+    assert leader.settle() == 0
+    start(rig)
+    assert leader.settle() == 2
+
+
+def test_a_stop_that_is_undone_has_cost_a_rate_nothing(rig: Rig):
+    rig.store.set_key("k", KeyLimit(None, 2, 3_600.0))
+    rig.store.push(limited(*"abc"))
+    leader = Leader(rig)
+    assert leader.settle() == 2
+    stop(rig)
+    leader.settle()
+    assert rig.state("a") is S.WAITING
+    start(rig)
+    assert leader.settle() == 2
+
+
+def test_what_starts_at_most_once_goes_back_unharmed(rig: Rig):
+    rig.store.push(limited("a", at_most_once=True))
+    leader = Leader(rig)
+    leader.settle()
+    stop(rig)
+    leader.settle()
+    assert rig.state("a") is S.WAITING
+    start(rig)
+    assert leader.settle() == 1
+
+
+def test_who_waits_for_a_stopped_key_holds_up_no_other(rig: Rig):
+    rig.store.set_key("a", KeyLimit(None, 1, 1.0))
+    rig.store.push([*limited("both", keys=("a", "k")), *limited("one", keys=("a",))])
+    leader = Leader(rig)
+    leader.settle()
+    stop(rig)
+    assert leader.settle() == 1
+    assert (line_of(rig, "both"), rig.state("one")) == (f"{KEY}k", S.READY)
+
+
+def test_what_a_leader_decided_before_the_stop_lets_nobody_in(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    rig.store.push(limited("a"))
+    leader = Leader(rig)
+    answered = leader.gating._answered
+
+    def late(act: Any) -> Any:
+        monkeypatch.undo()
+        stop(rig)
+        return answered(act)
+
+    monkeypatch.setattr(leader.gating, "_answered", late)
+    assert leader.settle() == 0
+
+
+@pytest.mark.parametrize("name", ["account:1", "account:*", "*"])
+def test_a_leader_that_knows_no_stops_lets_nobody_in(rig: Rig, name: str, monkeypatch: pytest.MonkeyPatch):
+    rig.store.set_key("account:1*", KeyLimit(2))
+    rig.store.push(limited(*"abc", keys=("account:1",)))
+    stop(rig, name)
+    rig.store.set_key("account:1", KeyLimit(3))
+    as_the_version_before(monkeypatch)
+    leader = Leader(rig)
+    assert leader.settle() == 0
+    rig.store.set_key("account:1", None)
+    assert leader.settle() == 0
+    start(rig, name)
+    assert leader.settle() == 2
+
+
+def test_numbers_that_an_older_program_writes_are_kept_and_shut_again(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    rig.store.push(limited(*"abc"))
+    stop(rig)
+    rig.store.note([Change([notes.put_limit("k", KeyLimit(2))], tells=notes.ANEW)])
+    assert Leader(rig).settle() == 0
+    as_the_version_before(monkeypatch)
+    assert Leader(rig).settle() == 0
+    start(rig)
+    assert Leader(rig).settle() == 2
+
+
+def test_a_leader_without_jobs_ends_a_stop_and_leaves_no_note(rig: Rig):
+    stop(rig, for_s=60)
+    leader = Leader(rig)
+    leader.settle()
+    rig.clock.advance(61)
+    assert stopped(rig.store) == {}
+    leader.settle()
+    assert rig.store.notes([InLine(notes.STOP), InLine(notes.LIMIT)]).notes == ((), ())
+
+
+def test_a_stop_that_cannot_be_read_holds_and_a_past_one_is_refused(rig: Rig):
+    rig.store.note([Change([Put(notes.STOP, "k", b"\xc1")])])
+    rig.store.push(limited("a"))
+    assert Leader(rig).settle() == 0
+    assert stopped(rig.store)["k"].reason == "its note can't be read"
+    with pytest.raises(InvalidArgument, match="would have ended"):
+        stop(rig, for_s=-5)

@@ -1,0 +1,110 @@
+"""Who waits to be let in, as pages and metrics read it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from storekit import Rig, job
+from test_store_gates import Leader, limited
+from test_store_gates_stops import stop
+
+from callboard.actors import census
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.held import Why
+from callboard.core.records import KeyLimit
+from callboard.reads import keywaits
+from callboard.reads.keyuses import key_uses
+from callboard.reads.keywaits import key_waits
+
+if TYPE_CHECKING:
+    import pytest
+
+
+def calling(queue: str, key: str, jobs: int, **options: object) -> list:
+    about = pack_about(About(queue, (key,)))
+    return [job(f"{queue}-{key}-{len(options)}-{n}", queue=queue, gate=about, **options) for n in range(jobs)]
+
+
+def held(rig: Rig) -> list[tuple[str, Why, str, int]]:
+    return [one[:4] for one in key_waits(rig.store).held]
+
+
+def test_each_queue_has_its_counts_reasons_and_ages(rig: Rig):
+    assert held(rig) == []
+    rig.store.set_key("shut", KeyLimit(0))
+    began_ms = rig.store.store_now_ms()
+    rig.store.push([*calling("q", "stripe", 4), *calling("r", "stripe", 2), *calling("r", "shut", 3),
+                    *calling("r", "stripe", 7, delay_s=3_600.0),
+                    *(one for n in range(12) for one in calling("s", f"account:{n}", 2))])
+    leader = Leader(rig)
+    leader.settle()
+    rig.clock.advance(300)
+    assert held(rig) == [("q", Why.LIMIT, "stripe", 3), ("r", Why.SHUT, "shut", 3), ("r", Why.LIMIT, "stripe", 2),
+                         ("s", Why.LIMIT, "account:*", 12)]
+    stop(rig, "stripe")
+    leader.settle()
+    waits = key_waits(rig.store)
+    assert [(one.why, one.jobs, one.needs_a_person) for one in waits.of("q")] == [(Why.STOPPED, 4, True)]
+    assert (waits.jobs("r"), waits.at_least, waits.counted_ms) == (5, False, None)
+    assert all(began_ms <= waits.since_ms(queue) < began_ms + 60_000 for queue in "qrs")
+    rig.clock.advance(3_400)
+    assert ("r", Why.LEADER, "", 7) in held(rig)
+
+
+def test_who_stood_back_has_an_age_too(rig: Rig):
+    rig.store.push(limited("a"))
+    leader = Leader(rig)
+    leader.settle()
+    stop(rig)
+    leader.settle()
+    assert key_waits(rig.store).since_ms("q") == rig.store.job("a").pushed_ms
+
+
+def test_a_queue_behind_those_that_are_looked_at_is_counted(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(keywaits, "_ROWS", 5)
+    rig.store.push([*calling("q", "stripe", 9), *calling("r", "stripe", 2)])
+    assert held(rig) == [("q", Why.LIMIT, "stripe", 9), ("r", Why.UNSEEN, "", 2)]
+
+
+def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypatch: pytest.MonkeyPatch):
+    for module in (keywaits, census):
+        monkeypatch.setattr(module, "WAITING_MAX", 20)
+    rig.store.set_key("account:*", KeyLimit(0))
+    stop(rig, "stripe")
+    rig.store.push([*(one for n in range(30) for one in calling("s", f"account:{n}", 1 + 2 * (n == 17))),
+                    *calling("q", "stripe", 25)])
+    assert key_waits(rig.store).at_least
+    leader = Leader(rig)
+    leader.settle()
+    lines = rig.store.lines
+
+    def uncounted(fronts, *, lengths_of=""):
+        assert not lengths_of
+        assert len(fronts) <= 6
+        return lines(fronts)
+
+    def seen():
+        with monkeypatch.context() as patch:
+            patch.setattr(rig.store, "lines", uncounted)
+            uses = key_uses(rig.store)
+        assert (uses.waits.at_least, uses.left_out) == (False, ())
+        return [(one.name, one.waiting, one.keys, one.worst[:1]) for one in uses.views], uses.waits.jobs("s")
+
+    assert seen() == ([("stripe", 25, 1, ()), ("account:*", 32, 30, (("account:17", 3),))], 32)
+    rig.store.push(limited("runs", keys=("other",)))
+    rig.store.cancel("q-stripe-0-3")
+    rig.clock.advance(61)
+    leader.settle()
+    assert seen()[0][0] == ("stripe", 24, 1, ())
+
+
+def test_the_leader_tells_each_minute_how_many_it_let_in_and_how_many_wait(rig: Rig):
+    rig.store.set_key("stripe", KeyLimit(2))
+    rig.store.push([*calling("q", "stripe", 5), *calling("q", "account:1", 2), *calling("q", "account:2", 1)])
+    leader = Leader(rig)
+    leader.settle()
+    assert leader.gating.census.minute() == {"stripe": (2, 3), "account:*": (2, 1)}
+    assert leader.gating.census.minute() == {"stripe": (0, 3), "account:*": (0, 1)}
+    rig.get_one(rig.node())
+    assert [(one.name, one.holding, one.running, one.numbers) for one in key_uses(rig.store).views] == [
+        ("stripe", 2, 1, "2 at once"), ("account:*", 2, 0, "one at a time")]
