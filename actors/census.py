@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.limits.census import For, Names, crowds_of
 from callboard.core.limits.lines import about_of
 from callboard.core.notes.census import put_census
+from callboard.core.notes.periods import put_keys
 from callboard.core.notes.values import Change
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import LET_IN
@@ -16,12 +17,13 @@ from callboard.core.storing.lines import FOR_GATE
 from callboard.core.watching.stretches import KeyUse
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Mapping
+    from collections.abc import Collection, Iterable
 
     from callboard.core.limits.gates import Gates
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, GateStep
 
+_MINUTE_MS: Final = 60_000
 _LOOK_MS: Final = 5_000
 _LINE_MS: Final = 0.1
 """Added to that for each line: with a million keys, too, putting them together takes a fiftieth of its time."""
@@ -37,7 +39,7 @@ class Census:
     def __init__(self, store: JobStore) -> None:
         """Nothing was counted yet."""
         self._store = store
-        self._gates: Gates | None = None
+        self._minute: int | None = None
         self._names = Names(())
         self._began: Counter[str] = Counter()
         self._written: dict[str, int] = {}
@@ -45,7 +47,7 @@ class Census:
 
     def goes_by(self, gates: Gates) -> None:
         """The leader has read all anew."""
-        self._gates, self._names, self._written = gates, Names(gates.keys), {}
+        self._names, self._written = Names(gates.keys), {}
 
     def count(self, steps: Iterable[GateStep], moved: Collection[str]) -> None:
         """Those of these jobs that were let in."""
@@ -53,14 +55,22 @@ class Census:
             if step.line == LET_IN != step.row.line and step.row.id in moved:
                 self._began.update({self._names.of(key) for key in about_of(step.row.about).keys})
 
-    def minute(self) -> dict[str, KeyUse]:
-        """By key or family: how many were let in since this was asked last, and how many wait. Raises as the store."""
-        lengths: Mapping[str, int] = {} if self._gates is None else self._gates.lengths
-        if 0 < sum(lengths.values()) < WAITING_MAX:  # more are put right by `note`
-            lengths = self._store.lines([], lengths_of=FOR_GATE).lengths
+    def is_due(self, now_ms: int) -> bool:
+        """Whether jobs were let in within a minute that is over, and not noted yet."""
+        return bool(self._began) and now_ms // _MINUTE_MS != self._minute
+
+    def turn(self, gates: Gates, epoch: Epoch, now_ms: int) -> None:
+        """Once a minute is over, note for the history how many were let in and how many wait. Raises as its acts."""
+        minute, self._minute = self._minute, now_ms // _MINUTE_MS
+        if minute is None or minute == self._minute:
+            return
         began, self._began = self._began, Counter()
+        lengths = gates.lengths
+        if gates.keyed and sum(lengths.values()) < WAITING_MAX:  # more are put right by `note`
+            lengths = self._store.lines([], lengths_of=FOR_GATE).lengths
         waiting = {one.name: one.jobs for one in crowds_of(lengths, self._names) if one.kind is For.KEY}
-        return {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}
+        if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
+            self._store.note([Change([put_keys(minute, used)])], epoch)
 
     def note(self, gates: Gates, epoch: Epoch, now_ms: int) -> None:
         """Note who waits, where they are too many for a reader to count. Raises as the leader's acts."""

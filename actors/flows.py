@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from callboard.actors.base import Parts
     from callboard.core.ports import FlowStore, JobStore
     from callboard.core.records import Epoch, FlowNews
-    from callboard.core.watching.stretches import KeyUse
 
 FLOWS_TOPIC: Final = "flows"
 """Rung by stores when there are news."""
@@ -111,10 +110,6 @@ class Flows:
     def has_let_in(self) -> bool:
         """See `Gating.has_let_in`."""
         return self._gating.has_let_in()
-
-    def key_use(self) -> dict[str, KeyUse]:
-        """For the history: see `Census.minute`."""
-        return self._gating.census.minute()
 
     def advance(self, epoch: Epoch, limit: int) -> float:
         """One round; in how many seconds the next one is due. Raises as the leader's acts."""

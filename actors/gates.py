@@ -46,12 +46,12 @@ class Gating:
         self.next_s: float | None = None
         """Seconds until it has something to do though there are no news; None: never."""
         self._let_in = False
-        self.census = Census(store)
+        self._census = Census(store)
 
     def begin(self) -> None:
         """A new term: what is known is void, and the store refuses what is still on its way."""
         self._gates = self._unanswered = None
-        self.census = Census(self._store)
+        self._census = Census(self._store)
 
     @property
     def rests(self) -> bool:
@@ -60,7 +60,8 @@ class Gating:
 
     def is_due(self, now_ms: int) -> bool:
         """Whether it has something to do though there are no news."""
-        return self._gates is None or not self.rests or self._gates.stops.any_over(now_ms)
+        gates = self._gates
+        return gates is None or not gates.empty or gates.stops.any_over(now_ms) or self._census.is_due(now_ms)
 
     def has_let_in(self) -> bool:
         """Whether jobs became ready since this was asked last: their keys stand idle until they are given away."""
@@ -97,7 +98,7 @@ class Gating:
             steps += [gates.stand_back(row, now_ms) for row in store.holders(sorted(unheld))]
         ready = self._carry_out(gates, epoch, news, steps)
         if self._gates is not None and not more:
-            self.census.note(gates, epoch, now_ms)
+            self._census.note(gates, epoch, now_ms)
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
@@ -111,9 +112,10 @@ class Gating:
         read = gates is None or anew
         if gates is None or anew:
             gates = Gates(self._store.gates(epoch))
-            self.census.goes_by(gates)
+            self._census.goes_by(gates)
         if gates.stops.all and (read or gates.stops.any_over(now_ms)):
             tidy_stops(self._store)  # what that changes is news
+        self._census.turn(gates, epoch, now_ms)
         return gates
 
     def _carry_out(self, gates: Gates, epoch: Epoch, news: Sequence[News], steps: Sequence[GateStep]) -> int:
@@ -124,7 +126,7 @@ class Gating:
                 self._store.advance_gates, epoch, gates.version, [one.n for one in news], steps, spent))
             ready = receipt.ready
             self._let_in |= ready > 0
-            self.census.count(steps, receipt.moved)
+            self._census.count(steps, receipt.moved)
             if receipt.version is None or len(receipt.moved) < len({step.row.id for step in steps}):
                 return ready
             gates.version = receipt.version

@@ -187,6 +187,11 @@ class Gates:
         return self._lines
 
     @property
+    def keyed(self) -> bool:
+        """Jobs wait for a key."""
+        return bool(self._of_key)
+
+    @property
     def keys(self) -> Collection[KeyRow]:
         """As they were read."""
         return self._keys.values()

@@ -12,9 +12,11 @@ from callboard.actors import census
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.limits.held import Why
 from callboard.core.records import KeyLimit
+from callboard.core.watching.periods import HOUR
 from callboard.reads import keywaits
 from callboard.reads.keyuses import key_uses
 from callboard.reads.keywaits import key_waits
+from callboard.reads.periods import read_period
 
 if TYPE_CHECKING:
     import pytest
@@ -103,8 +105,11 @@ def test_the_leader_tells_each_minute_how_many_it_let_in_and_how_many_wait(rig: 
     rig.store.push([*calling("q", "stripe", 5), *calling("q", "account:1", 2), *calling("q", "account:2", 1)])
     leader = Leader(rig)
     leader.settle()
-    assert leader.gating.census.minute() == {"stripe": (2, 3), "account:*": (2, 1)}
-    assert leader.gating.census.minute() == {"stripe": (0, 3), "account:*": (0, 1)}
+    for _ in range(2):
+        rig.clock.advance(60)
+        leader.settle()
+    assert [step.keys for step in read_period(rig.store, HOUR).steps if step.keys][:2] == [
+        {"stripe": (2, 3), "account:*": (2, 1)}, {"stripe": (0, 3), "account:*": (0, 1)}]
     rig.get_one(rig.node())
     assert [(one.name, one.holding, one.running, one.numbers) for one in key_uses(rig.store).views] == [
         ("stripe", 2, 1, "2 at once"), ("account:*", 2, 0, "one at a time")]
