@@ -98,7 +98,7 @@ async function refresh() {
 if (live) {
   setInterval(refresh, live.dataset.every * 1000);
   document.addEventListener("visibilitychange", refresh);
-  if ($("#zone").dataset.zone !== zone) refresh();
+  if (!$("#zone").textContent.endsWith(`: ${zone}`)) refresh();
 }
 
 // A workflow wider than the screen opens where the work is.
