@@ -38,7 +38,8 @@ class WebServer:
             raise Unavailable(f"{address} can't be listened on: {error.strerror or error}", cause=error) from error
         self.host, self.port = host, int(self._socket.getsockname()[1])
         config = uvicorn.Config(app, lifespan="off", log_level="warning", access_log=False, server_header=False,
-                                proxy_headers=False, timeout_graceful_shutdown=1)
+                                proxy_headers=False, timeout_graceful_shutdown=1,
+                                log_config=None)  # its own handlers would write plain lines among a node's JSON
         self._server = uvicorn.Server(config)
         self._thread = threading.Thread(target=self._server.run, args=([self._socket],), name="callboard-web",
                                         daemon=True)
