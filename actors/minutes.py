@@ -6,12 +6,17 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
 from callboard.core.notes.hours import openings, waiting_since
-from callboard.core.watching.minutes import QUEUES_MAX, Tally, leaders_note
+from callboard.core.watching.minutes import QUEUES_MAX, leaders_note
+from callboard.core.watching.stopwatch import Stopwatch
+from callboard.core.watching.worktally import WorkTally
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from callboard.actors.base import Parts
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import Clock, JobStore
+    from callboard.core.records import TakenJob, Token
 
 MINUTE_S: Final = 60.0
 _PART_MAX: Final = 255
@@ -36,12 +41,17 @@ def note_waiting(store: JobStore) -> None:
     store.note_minute("", round(MINUTE_S * 1000), leaders_note(counts, first_ms, store.store_now_ms()))
 
 
-class PoolMinutes(Tally):
-    """Of one Worker, by its own thread only: what its pool does, kept by the minute."""
+class PoolMinutes(WorkTally):
+    """Of one Worker, by its own thread only: what its pool does, kept by the minute.
 
-    def __init__(self, parts: Parts, actor: str, pool: str) -> None:
-        """A minute begins."""
+    Attributes:
+        stopwatch: is told what runs and ends.
+    """
+
+    def __init__(self, parts: Parts, actor: str, pool: str, held: Mapping[Token, TakenJob]) -> None:
+        """A minute begins; `held`: the pool's jobs, at any time."""
         super().__init__()
+        self.stopwatch = Stopwatch(self, held)
         self._parts = parts
         self._actor = actor
         self._pool = pool
@@ -51,6 +61,7 @@ class PoolMinutes(Tally):
     def end(self, slots: int, io: IoThread | None) -> None:
         """Have the store keep the minute, if something was done in it, by this thread if there is one; begin anew."""
         parts, now_s = self._parts, self._parts.clock.boot_s()
+        self.stopwatch.lap(now_s)
         if not self.idle:
             part = f"{parts.info.boot_id}:{self._pool}"[:_PART_MAX]
             note = self.note(parts.info.node, self._pool, slots, now_s)

@@ -114,7 +114,7 @@ def settle(*, detail, stale=()):
     """A run of five has ended at 100 s, of which the third was seen running; the store answers."""
     events, minutes, meter, held = [], [], Meter([0.0]), Holding()
     told = EndEvents(lambda event, **fields: events.append((event, fields)), lambda: detail,
-                     SimpleNamespace(add=lambda _queue, _kind, jobs=1: minutes.append(jobs)), meter)
+                     SimpleNamespace(count=lambda _queue, _name, _kind, jobs, _error="": minutes.append(jobs)), meter)
     held.add(HAND)
     told.ended([RUN], [], {HAND.at(2).token: 99.5}, 100.0)
     told.settled([RUN], held, FinishReceipt(5 - len(stale), stale))

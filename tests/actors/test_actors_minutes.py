@@ -86,7 +86,7 @@ def test_a_pool_that_begins_within_a_minute_tells_of_that_minute(early_s):
     clock = Clock(60.0 * MINUTE + 37)
     store = MemoryStore(clock=clock)
     parts = SimpleNamespace(clock=clock, store=store, info=SimpleNamespace(boot_id="b", node="n1"))
-    pool = PoolMinutes(parts, "worker:p", "p")
+    pool = PoolMinutes(parts, "worker:p", "p", {})
     for minute in range(3):
         pool.add("q", OutcomeKind.COMPLETED, minute + 1)
         assert 0 < to_next_minute_s(clock) <= 60.5
