@@ -6,7 +6,10 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
 from callboard.core.notes.hours import openings, waiting_since
-from callboard.core.watching.minutes import QUEUES_MAX, leaders_note
+from callboard.core.notes.minutes import minute_change
+from callboard.core.notes.periods import fold, read_folded
+from callboard.core.records import MinuteNote
+from callboard.core.watching.minutes import QUEUES_MAX, leaders_note, minute_of
 from callboard.core.watching.stopwatch import Stopwatch
 from callboard.core.watching.worktally import WorkTally
 
@@ -34,11 +37,14 @@ def to_next_minute_s(clock: Clock) -> float:
 
 
 def note_waiting(store: JobStore) -> None:
-    """As leader: keep what waited at the end of the minute that is over. Raises as the store does."""
+    """As leader: keep what waited at the last minute's end, and fold older minutes. Raises as the store does."""
     counts = sorted(store.counts(), key=lambda one: one.ready, reverse=True)
     first_ms = store.first_in_line([one.queue for one in counts[:QUEUES_MAX] if one.ready])
     first_ms = waiting_since(first_ms, openings(store)) if first_ms else first_ms
-    store.note_minute("", round(MINUTE_S * 1000), leaders_note(counts, first_ms, store.store_now_ms()))
+    folded = read_folded(store)
+    minute = minute_of(folded.now_ms, round(MINUTE_S * 1000))
+    said = MinuteNote(minute, "", leaders_note(counts, first_ms, folded.now_ms))
+    store.note([minute_change(said), fold(store, folded)])
 
 
 class PoolMinutes(WorkTally):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from types import SimpleNamespace
 
+import pasts
 import pytest
 from kit import eventually
 
@@ -12,8 +13,14 @@ from callboard.actors.minutes import PoolMinutes, to_next_minute_s
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.errors import StoreUnavailable
 from callboard.core.messages import MinuteDue
-from callboard.core.records import OutcomeKind
+from callboard.core.notes.periods import read_folded
+from callboard.core.notes.values import Change, Sweep
+from callboard.core.records import ErrorRecord, OutcomeKind
+from callboard.core.running.runs import EndKind, RunEnd
 from callboard.core.watching.minutes import History
+from callboard.core.watching.periods import HOUR
+from callboard.core.watching.stretches import by_minute, joined
+from callboard.reads.periods import read_period
 
 
 def history(bench):
@@ -94,3 +101,35 @@ def test_a_pool_that_begins_within_a_minute_tells_of_that_minute(early_s):
         pool.end(1, None)
     assert History(store.minutes(MINUTE, MINUTE + 3), MINUTE, MINUTE + 3).queue("q").completed == [1, 2, 3, 0]
     store.close()
+
+
+def test_a_pool_notes_each_job_type_with_its_times_and_the_kinds_of_its_errors(bench):
+    def handle(job):
+        if job.name == "other":
+            raise RuntimeError(RunEnd(job.token, EndKind.RAISED, ErrorRecord("Refused", "no"), duration_s=2.0))
+
+    bench.handler = handle
+    node = bench.node(names=("work", "other"))
+    bench.push_pack(30)
+    bench.push(2, "single")
+    bench.push(3, "bad", name="other", max_attempts=1)
+    node.events.wait("job.completed", 32)
+    node.events.wait("job.failed", 3)
+    node.stop(5.0)
+    assert node.wait(10) == 0
+    minute = bench.store.store_now_ms() // 60_000
+    found = joined(by_minute(bench.store.minutes(minute - 5, minute + 1))[0].values())
+    work, other = found.jobs["default", "work"], found.jobs["default", "other"]
+    assert (work.completed, work.timed, work.errors) == (32, 32, {})
+    assert (other.failed, other.failures, other.p95_s) == (3, {"Refused": 3}, pytest.approx(2.0, rel=0.1))
+
+
+def test_the_leader_folds_the_minutes_that_are_over(bench):
+    minute = bench.store.store_now_ms() // 60_000 - 10
+    pasts.write(bench.store, [pasts.pools_minute(minute, [("q", "work", 7, 1.0)])])
+    node = bench.node()
+    node.events.wait("dispatcher.term_begun")
+    node.tell("dispatcher", MinuteDue())
+    eventually(lambda: read_folded(bench.store).until > minute, 10.0, "the fold")
+    bench.store.note([Change([Sweep("minute")])])
+    assert read_period(bench.store, HOUR).total.runs(name="work").completed == 7
