@@ -5,21 +5,23 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
-from callboard.core.notes.hours import openings, waiting_since
+from callboard.core.notes.hours import openings
 from callboard.core.notes.minutes import minute_change
 from callboard.core.notes.periods import fold, read_folded
+from callboard.core.notes.waits import read_waits
 from callboard.core.records import MinuteNote
-from callboard.core.watching.minutes import QUEUES_MAX, leaders_note, minute_of
+from callboard.core.watching.minutes import leaders_note, minute_of
 from callboard.core.watching.stopwatch import Stopwatch
+from callboard.core.watching.waiting import as_backlogs, within_hours
 from callboard.core.watching.worktally import WorkTally
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
     from callboard.actors.base import Parts
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import Clock, JobStore
-    from callboard.core.records import TakenJob, Token
+    from callboard.core.records import QueueCounts, TakenJob, Token
 
 MINUTE_S: Final = 60.0
 _PART_MAX: Final = 255
@@ -36,15 +38,16 @@ def to_next_minute_s(clock: Clock) -> float:
     return MINUTE_S - into_minute_s(clock)
 
 
-def note_waiting(store: JobStore) -> None:
-    """As leader: keep what waited at the last minute's end, and fold older minutes. Raises as the store does."""
-    counts = sorted(store.counts(), key=lambda one: one.ready, reverse=True)
-    first_ms = store.first_in_line([one.queue for one in counts[:QUEUES_MAX] if one.ready])
-    first_ms = waiting_since(first_ms, openings(store)) if first_ms else first_ms
-    folded = read_folded(store)
-    minute = minute_of(folded.now_ms, round(MINUTE_S * 1000))
-    said = MinuteNote(minute, "", leaders_note(counts, first_ms, folded.now_ms))
+def note_waiting(store: JobStore) -> Sequence[QueueCounts]:
+    """As leader: keep what waited at the last minute's end, and fold older ones; the counts. Raises as the store."""
+    counts, folded = store.counts(), read_folded(store)
+    waits = read_waits(store, counts, folded.now_ms)
+    waits = within_hours(waits, openings(store)) if waits else waits
+    since_ms = {queue: one.due_since_ms for queue, one in waits.items() if one.due_since_ms is not None}
+    said = MinuteNote(minute_of(folded.now_ms, round(MINUTE_S * 1000)), "",
+                      leaders_note(as_backlogs(counts, waits), since_ms, folded.now_ms))
     store.note([minute_change(said), fold(store, folded)])
+    return counts
 
 
 class PoolMinutes(WorkTally):
