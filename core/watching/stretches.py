@@ -167,8 +167,9 @@ def keys_note(keys: Mapping[str, KeyUse]) -> bytes:
 
 def pack(one: Stretch) -> bytes:
     """Within NAMES_MAX and NOTE_MAX_BYTES; the sums stay what they are."""
-    return _fitting(lambda most: [one.minutes, one.led, _job_rows(one.jobs, most), _most_waiting(one.waiting, most),
-                                  _greatest(one.keys, most), _greatest(one.nodes, most)])
+    return _fitting(lambda most: [_bounded(one.minutes), _bounded(one.led), _job_rows(one.jobs, most),
+                                  _most_waiting(one.waiting, most), _greatest(one.keys, most),
+                                  _greatest(one.nodes, most)])
 
 
 def unpack(data: bytes) -> Stretch:
