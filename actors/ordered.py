@@ -9,6 +9,7 @@ from msgspec import structs
 from callboard.core.cluster.commandcheck import BY_MAX
 from callboard.core.messages import (
     CancelJob,
+    Done,
     DrainNode,
     ForgetFailed,
     PauseSchedule,
@@ -25,15 +26,16 @@ from callboard.core.messages import (
     SetPaused,
 )
 from callboard.core.notes import hours
-from callboard.core.notes.changes import Changed, record
+from callboard.core.notes.changes import SAVED, Changed, record
 from callboard.core.notes.slots import DRAINING, EVERY_NODE
 from callboard.core.notes.values import These
 from callboard.core.records import CancelResult
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
-    from callboard.core.messages import Done, Message
+    from callboard.core.messages import Message
     from callboard.core.ports import JobStore
+    from callboard.core.records import ScheduleRow
 
 _COUNTING: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs, RemoveSchedule)
 """Where their answer counts none, nothing has changed."""
@@ -101,6 +103,17 @@ def note_order(store: JobStore, order: Message, before: Message | None, by: str,
     record(store, Changed(type(order).__name__, about, printable(by)[:BY_MAX], fields,
                           None if before is None else _fields(before),
                           done.count if isinstance(order, _COUNTING) else 1))
+
+
+def note_entry(store: JobStore, row: ScheduleRow, was: ScheduleRow | None, by: str) -> None:
+    """Keep that a cron entry was saved, and whether that paused or resumed it. Raises as the store does."""
+    def fields(one: ScheduleRow) -> dict[str, str]:
+        return {"name": one.name, "cron": one.cron, "zone": one.timezone}
+
+    before = None if was is None or was.unreadable else fields(was)
+    record(store, Changed(SAVED, row.name, printable(by)[:BY_MAX], fields(row), before, 1))
+    paused = PauseSchedule(row.name, was is not None and was.paused)
+    note_order(store, PauseSchedule(row.name, row.paused), paused, by, Done())
 
 
 def _fields(order: Message) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import QueueError
+from callboard.core.notes.versions import versions_of
 from callboard.core.text.printable import span
 from callboard.core.watching.forecast import ends_ms
 from callboard.web import strips
@@ -66,7 +67,8 @@ def page(look: Look) -> dict[str, Any]:
     records = look.reads.get("long", lambda: _records(look, shown))
     live = {node.node for node in status.nodes}
     lost = look.reads.get("lost", lambda: _losses(look))
-    rows = [*(_row(look, node, by_node.get(node.node, []), records) for node in status.nodes[:NODES_MAX]),
+    apps = look.reads.get("versions", lambda: _versions(look))
+    rows = [*(_row(look, node, by_node.get(node.node, []), records, apps) for node in status.nodes[:NODES_MAX]),
             *(_gone(look, name, lost) for name in sorted({*snapshot.history.nodes, *lost} - live))]
     nodes = f"{len(live):,} node{'s' * (len(live) != 1)} with {status.slots:,} slot{'s' * (status.slots != 1)}"
     leads = f"{status.leader} leads" if status.leader else "nobody leads"
@@ -79,6 +81,13 @@ def page(look: Look) -> dict[str, Any]:
 
 def _records(look: Look, job_ids: Sequence[str]) -> dict[str, JobRecord]:
     return {record.id: record for record in look.client.store.records(job_ids)} if job_ids else {}
+
+
+def _versions(look: Look) -> dict[str, str]:
+    """Of their apps, by the nodes' names."""
+    store = look.client.store
+    found = versions_of(store, [view.info.boot_id for view in store.sessions()])
+    return {one.node: one.version for one in found.values()}
 
 
 def _losses(look: Look) -> dict[str, str]:
@@ -97,11 +106,14 @@ def _losses(look: Look) -> dict[str, str]:
     return found
 
 
-def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord]) -> Row:
+def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
+         apps: Mapping[str, str]) -> Row:
     snapshot = look.now
     held = min(node.slots, sum(pool.held for pool in node.pools))
     pools = " ".join(f"{','.join(pool.queues)}:{pool.slots}" for pool in node.pools)
     words = [pools or "no pools", f"up {span(max(0, snapshot.now_ms - node.started_ms))}", node.version]
+    if node.node in apps:
+        words.append(f"app {apps[node.node]}")
     if not node.reachable:
         words.append("does not answer")
     if restarts := sum(node.restarts.values()):

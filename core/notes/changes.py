@@ -27,10 +27,12 @@ if TYPE_CHECKING:
 CHANGE: Final = "change"
 DEPLOY: Final = "Deploy"
 LEADER: Final = "Leader"
+SAVED: Final = "SaveSchedule"
+"""A person wrote a cron entry, in Django's admin."""
 KEPT_MS: Final = 7 * 86_400_000
 LINE_CHANGES_MAX: Final = 500
 """Changes of one sort; the oldest go first."""
-NODES_MAX: Final = 20
+NODES_MAX: Final = 50
 """Nodes that a deploy names; its number has them all."""
 ROLLOUT_MS: Final = 30 * 60_000
 """A node that gets a version so soon after the node before belongs to the same deploy."""
@@ -50,7 +52,7 @@ class Changed(NamedTuple):
     """One change.
 
     Attributes:
-        what: DEPLOY, LEADER, or the name of an order's class.
+        what: DEPLOY, LEADER, SAVED, or the name of an order's class.
         about: the queue, key, node, cron entry or app; empty: none of them.
         by: who gave the order.
         fields: what holds from then on; of an order its fields. Numbers and texts, and nothing of jobs.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.notes.changes import DEPLOY, LEADER
+from callboard.core.notes.changes import DEPLOY, LEADER, SAVED
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
@@ -70,6 +70,7 @@ def did_of(what: str, fields: Fields) -> str:
         "SetLimits": f"limited {{}} to {value}" if value else "lifted the limits of {}",
         "SetKeyLimit": f"let {{}} have {value}" if value else "took the numbers of the key {} away",
         "SetHours": f"set the opening hours of {{}} to {value}" if value else "lifted the opening hours of {}",
+        SAVED: f"saved the cron entry {{}} with {value}",
         "RunSchedule": "ran the cron entry {}",
         "RemoveSchedule": "removed the cron entry {}",
         "AdoptCluster": f"had the store obey the cluster backend {fields.get('backend')}"}
@@ -90,6 +91,8 @@ def value_of(what: str, fields: Fields) -> str:
                      (get("rate"), f"{_number(get('rate'))} in {_number(get('per_s'))} s")]
         case "SetHours":
             parts = [(get("open"), f"{get('open')} {get('zone')}")]
+        case _ if what == SAVED:
+            parts = [(get("cron"), f"{get('cron')} {get('zone')}")]
         case _:
             parts = [(get("version"), str(get("version")))]
     return printable(", ".join(text for value, text in parts if value is not None))

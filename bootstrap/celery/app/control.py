@@ -12,6 +12,7 @@ from callboard.celery.exceptions import Unsupported
 from callboard.celery.rates import rate_key
 from callboard.celery.result import AsyncResult
 from callboard.connections import default_queue
+from callboard.core.messages import SetKeyLimit
 
 _INSTEAD: Final = {
     "purge": "use the command callboard purge QUEUE",
@@ -65,7 +66,9 @@ class Control:
         if destination or key is None or wished is None:
             raise Unsupported(f"app.control.rate_limit can't be kept for {task_name}: it changes the rate of a task "
                               "that has one, for all nodes; to add a rate or take it away, change the task")
-        default_queue().store.set_key(key.name, wished.limit)
+        from callboard.control.orders import carry_out  # noqa: PLC0415 - who only pushes needs none of it
+
+        carry_out(default_queue().store, SetKeyLimit(key.name, *wished.limit))
 
     def __getattr__(self, name: str) -> NoReturn:
         """Raises Unsupported."""

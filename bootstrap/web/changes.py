@@ -1,0 +1,235 @@
+"""What broke at a minute, what changed just before, and the way back."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.errors import NotFound
+from callboard.core.notes.changes import DEPLOY, KEPT_MS, LEADER
+from callboard.core.text.printable import span
+from callboard.core.watching.changewords import was_of, words_of
+from callboard.core.watching.periods import HOUR, SCALES, finest_at
+from callboard.core.watching.stretches import joined
+from callboard.core.watching.suspects import BACK_MS, LIKELY, Suspect, suspects
+from callboard.core.watching.troubles import Sort, same_in, trouble_at
+from callboard.web.against import SLOWER, Focus
+from callboard.web.axis import MINUTE_MS, changes_since, link_to, marks, minute_in, sign_of
+from callboard.web.periods import period_of, scale_of
+from callboard.web.strips import number
+from callboard.web.wayback import way_back
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.notes.changes import Changed
+    from callboard.core.watching.periods import Period, Scale
+    from callboard.core.watching.stretches import Stretch
+    from callboard.core.watching.troubles import Trouble
+    from callboard.web.look import Look
+    from callboard.web.orders import Ask
+
+SUSPECTS_MAX: Final = 6
+LISTED_MAX: Final = 50
+TICKS: Final = 4
+_MINUTES_SAID_MAX: Final = 120
+_BEGAN: Final = {Sort.FAILS: "{} began to fail", Sort.SLOWS: "{} became slow", Sort.STANDS: "{} came to a standstill",
+                 Sort.PILES: "jobs began to pile up in {}"}
+
+
+class Line(NamedTuple):
+    """A change in a list; `words`: as `Words.parts`."""
+
+    letter: str
+    kind: str
+    when: str
+    href: str
+    words: tuple[str, str, str, str]
+    note: str
+    back: Ask | None
+    about: str
+
+
+class Then(NamedTuple):
+    """What the page is about.
+
+    Attributes:
+        minute: when the trouble began, else the one that was asked for; None: neither.
+        period: the finest one that tells of it.
+    """
+
+    minute: int | None
+    trouble: Trouble | None
+    period: Period
+
+    def during(self) -> tuple[Stretch, Stretch, int, int]:
+        """The steps of the trouble, or the minute's, or all: as one, the same of the time before, first and last."""
+        period, one = self.period, self.trouble
+        minutes = (one.first, one.last) if one else (period.first, period.last) if self.minute is None else (
+            self.minute, self.minute)
+        first, last = (period.step_of(min(minute, period.last)) or 0 for minute in minutes)
+        return joined(period.steps[first:last + 1]), joined(period.before[first:last + 1]), first, last
+
+
+def page(look: Look) -> dict[str, Any]:
+    """What the template shows. Raises InvalidArgument and NotFound for a wrong minute."""
+    now_ms, asked = look.now.now_ms, _asked(look)
+    kept = _kept(now_ms // MINUTE_MS, asked)
+    shown = _around(look, scale_of(look) if scale_of(look) in kept else kept[0], asked)
+    then = look.reads.get(("then", shown.scale.name, asked), lambda: _then(look, shown, asked))
+    first_ms, last_ms = shown.first * MINUTE_MS, shown.minute_of(shown.scale.steps) * MINUTE_MS
+    live = shown.last >= now_ms // MINUTE_MS - 1
+    read = changes_since(look, first_ms - BACK_MS)
+    before = _before(then, read.changes)
+    cause = before[0].change if before and before[0].weight >= LIKELY else None
+    listed = {id(one.change) for one in before}
+    rest = [Suspect(one) for one in reversed(read.changes)
+            if first_ms <= one.at_ms and (live or one.at_ms < last_ms) and id(one) not in listed]
+    lines = _Lines(look, read.changes, then, cause)
+    when = "" if then.minute is None else look.times.day(then.minute * MINUTE_MS, now_ms)
+    at = asked if then.minute is None else then.minute
+    return {
+        "sentence": _sentence(then, when, cause, shown.scale, len(rest), now_ms // MINUTE_MS), "under": _under(then),
+        "when": when, "live": live, "scale": shown.scale, "broke": then.trouble is not None,
+        "ranges": [(one.name.title(), look.to.page("changes", span=one.name) if asked is None else
+                    link_to(look, asked, span=one.name), one is shown.scale) for one in kept],
+        "link": None if at is None else link_to(look, at, span=shown.scale.name),
+        "x": None if at is None else number(max(0, min(100, (at * MINUTE_MS - first_ms) / (last_ms - first_ms) * 100))),
+        "ticks": [look.times.at(first_ms + (last_ms - first_ms) * tick / TICKS, "%H:%M" if shown.scale is HOUR else
+                                "%a %H:%M") for tick in range(TICKS)],
+        "end": look.times.day(min(last_ms, now_ms), now_ms), "rows": Focus(shown, then.trouble).rows(),
+        "marks": marks(look, first_ms, last_ms, cause), "last_ms": last_ms,
+        "before": list(map(lines.suspect, before)), "back": span(BACK_MS),
+        "rest": list(map(lines.line, rest[:LISTED_MAX])), "more": len(rest) - LISTED_MAX,
+        "left_out": [*shown.left_out, *(
+            [f"Changes that can't be read are left out: {read.unreadable:,}."] if read.unreadable else [])],
+    }
+
+
+def _asked(look: Look) -> int | None:
+    """The minute in the address; one that is to come is the one that goes on."""
+    if not look.query.get("at"):
+        return None
+    minute, now_ms = minute_in(look.query["at"]), look.now.now_ms
+    if (minute + 1) * MINUTE_MS <= now_ms - KEPT_MS - max(one.step_minutes for one in SCALES.values()) * MINUTE_MS:
+        raise NotFound(f"changes are kept for a week, and {look.times.at(minute * MINUTE_MS, '%d %b %Y, %H:%M')} is "
+                       "longer ago")
+    return min(minute, now_ms // MINUTE_MS)
+
+
+def _kept(now_minute: int, minute: int | None) -> list[Scale]:
+    """The scales in which the history still has a minute, the finest first."""
+    finest = HOUR if minute is None else finest_at(minute, now_minute)
+    return [one for one in SCALES.values() if one.step_minutes >= finest.step_minutes]
+
+
+def _around(look: Look, scale: Scale, minute: int | None) -> Period:
+    """The period that has a minute at the begin of its last quarter, or that ends now."""
+    last = None if minute is None else (minute // scale.step_minutes + scale.steps // TICKS) * scale.step_minutes - 1
+    return period_of(look, scale, None if last is None or last >= look.now.now_ms // MINUTE_MS - 1 else last)
+
+
+def _then(look: Look, shown: Period, asked: int | None) -> Then:
+    """A minute is looked at most closely. Where that shows nothing, what is shown may have an older trouble."""
+    if asked is None:
+        trouble = trouble_at(shown, None)
+        return Then(None, None, shown) if trouble is None else _closely(look, Then(trouble.first, trouble, shown))
+    period = _around(look, _kept(look.now.now_ms // MINUTE_MS, asked)[0], asked)
+    if (trouble := trouble_at(period, min(asked, period.last))) is not None:
+        return Then(trouble.first, trouble, period)
+    if shown.scale is not period.scale and (trouble := trouble_at(shown, asked)) and trouble.first < period.first:
+        return _closely(look, Then(trouble.first, trouble, shown))
+    return Then(asked, None, period)
+
+
+def _closely(look: Look, found: Then) -> Then:
+    """The same trouble in finer steps, as far as those are kept and show it."""
+    for scale in reversed(_kept(look.now.now_ms // MINUTE_MS, found.minute)):
+        coarse = found.period.scale.step_minutes
+        if found.trouble is not None and scale.step_minutes < coarse:
+            period = _around(look, scale, found.trouble.first + coarse - 1)
+            if (trouble := same_in(period, found.trouble, coarse)) is not None:
+                found = Then(trouble.first, trouble, period)
+    return found
+
+
+def _before(then: Then, changes: Sequence[Changed]) -> list[Suspect]:
+    if then.minute is None:
+        return []
+    minutes = then.period.scale.step_minutes if then.trouble else 1
+    return suspects(changes, then.minute * MINUTE_MS, (then.minute + minutes) * MINUTE_MS, then.trouble,
+                    then.during()[0].nodes)[:SUSPECTS_MAX]
+
+
+def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, changes: int, now_minute: int) -> str:
+    known, one = then.during()[0].minutes, then.trouble
+    if then.minute is None:
+        changed = f"{changes:,} change{'s' * (changes != 1)}" if changes else "No change is known"
+        return f"{changed} in the last {scale.name}; " + (
+            "nothing began to go wrong." if known else "no node has noted a minute of it.")
+    if one is None:
+        if then.minute >= now_minute:
+            return f"{when} is not over yet."
+        return f"At {when}, nothing began to go wrong." if known else f"No node has noted how it was at {when}."
+    step = then.period.scale.step_minutes
+    began = f"{'At' if step == 1 else f'Within {step} minutes from'} {when}, "
+    began += _BEGAN[one.sort].format(one.name or one.queues[0])
+    if cause is None:
+        return f"{began}."
+    text = words_of(cause).text
+    what = f"version {cause.fields.get('version')} came" if cause.what == DEPLOY else (
+        f"{text.removesuffix(' leads')} began to lead" if cause.what == LEADER else text)
+    apart = _apart(cause, one.first)
+    return f"{began}: {f'{apart} after' if apart else 'just when'} {what}."
+
+
+def _apart(change: Changed, minute: int) -> str:
+    """How long before a minute a change came; empty: it did not."""
+    minutes = minute - change.at_ms // MINUTE_MS
+    if minutes >= _MINUTES_SAID_MAX:
+        return span(minutes * MINUTE_MS)
+    return f"{minutes} minute{'s' * (minutes != 1)}" if minutes > 0 else ""
+
+
+def _under(then: Then) -> str:
+    """The numbers of the time that the sentence is about."""
+    focus, (now, before, first, last) = Focus(then.period, then.trouble), then.during()
+    if not now.minutes:
+        return "Nodes note each minute when it is over."
+    runs, took_before_s = focus.runs(now), focus.runs(before).p95_s
+    said = f"{runs.ended:,} run{'s' * (runs.ended != 1)} ended"
+    if runs.raised:
+        kind = runs.chief_error
+        chiefly = "" if not kind else f" with {kind}" if runs.errors[kind] >= runs.raised else f", chiefly with {kind}"
+        said = f"{runs.raised:,} of {runs.ended:,} runs failed ({runs.failed_share * 100:.0f} %){chiefly}"
+    if runs.p95_s and took_before_s and runs.p95_s >= SLOWER * took_before_s:
+        times = runs.p95_s / took_before_s
+        said += f"; they took {times:,.0f} times as long as {then.period.scale.before} at this hour"
+    waiting, growth = focus.waiting(then.period.steps[last]), round(focus.growth(first, last))
+    more = f"; {growth:,} more each minute" if growth > 0 else ""
+    return f"{said}. {waiting:,} waited{more}." if waiting else f"{said}."
+
+
+class _Lines:
+    """Makes lines of changes."""
+
+    def __init__(self, look: Look, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
+        self._look = look
+        self._newest = {one.subject: one for one in changes}
+        self._trouble = then.trouble
+        self._cause = cause
+
+    def suspect(self, found: Suspect) -> Line:
+        line = self.line(found)
+        if self._trouble is None or found.change is not self._cause:
+            return line
+        apart = _apart(found.change, self._trouble.first)
+        note = "; ".join(filter(None, (line.note, f"{apart} before it began" if apart else "just when it began")))
+        return line._replace(kind="cause", note=f"{note}. {found.sign}".strip())
+
+    def line(self, found: Suspect) -> Line:
+        look, one = self._look, found.change
+        when = look.times.day(one.at_ms, look.now.now_ms)
+        was = was_of(one, lambda ms: look.times.day(ms, look.now.now_ms))
+        note = was if one is self._cause else ". ".join(filter(None, (was, found.sign)))
+        return Line(*sign_of(one), when, link_to(look, one.at_ms // MINUTE_MS), words_of(one).parts, note,
+                    way_back(look, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")
