@@ -41,6 +41,7 @@ from callboard.core.messages import (
     SetKeyLimit,
     SetLimits,
     SetPaused,
+    StopKey,
 )
 from callboard.core.notes import debounce, hours
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
@@ -91,6 +92,10 @@ def act_on(store: JobStore, message: Message, told: Told | None = None) -> Messa
         case SetPaused(queue, paused):
             store.set_paused(queue, paused=paused)
             return Done()
+        case StopKey():
+            from callboard.core.notes.stops import order_stop  # noqa: PLC0415 - who only pushes needs none of it
+
+            return order_stop(store, message)
         case CancelJob(job_id):
             result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])

@@ -24,10 +24,13 @@ from callboard.core.messages import (
     SetKeyLimit,
     SetLimits,
     SetPaused,
+    StopKey,
 )
 from callboard.core.notes import hours
 from callboard.core.notes.changes import SAVED, Changed, record
+from callboard.core.notes.gates import LIMIT, limit_in
 from callboard.core.notes.slots import DRAINING, EVERY_NODE
+from callboard.core.notes.stops import stop_in_force
 from callboard.core.notes.values import These
 from callboard.core.records import CancelResult
 from callboard.core.text.printable import printable
@@ -52,8 +55,11 @@ def in_force(store: JobStore, order: Message) -> Message | None:
         case DrainNode(node):
             return DrainNode(node, bool(store.notes([These(DRAINING, [node])]).notes[0]))
         case SetKeyLimit(key):
-            return next((SetKeyLimit(key, *row.limit) for row in store.key_limits() if row.key == key and row.limit),
-                        SetKeyLimit(key))
+            (found,) = store.notes([These(LIMIT, [key])]).notes
+            limit = limit_in(found[0].data)[0] if found else None
+            return SetKeyLimit(key) if limit is None else SetKeyLimit(key, *limit)
+        case StopKey(key):
+            return stop_in_force(store, key)
         case PauseSchedule(name):
             return next((PauseSchedule(name, row.paused) for row in store.schedules([name])), None)
         case _:

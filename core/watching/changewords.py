@@ -21,6 +21,7 @@ _OF_JOBS: Final = {
 _SWITCHES: Final = {
     "SetPaused": ("paused", "paused {}", "resumed {}"),
     "PauseSchedule": ("paused", "paused the cron entry {}", "resumed the cron entry {}"),
+    "StopKey": ("stopped", "stopped the key {}", "started the key {} again"),
     "DrainNode": ("draining", "drained {}", "gave {} jobs again")}
 """The field, and what was done where it is true, and false."""
 
@@ -54,7 +55,8 @@ def words_of(one: Changed) -> Words:
     if one.what in _OF_JOBS:
         jobs = _OF_JOBS[one.what].format(f"{one.number:,} job{'s' * (one.number != 1)}")
         return Words(one.by, jobs + (" in {}" if one.about else ""), one.about)
-    return Words(one.by, did_of(one.what, one.fields), one.about)
+    reason = f": {one.fields['reason']}" if one.fields.get("reason") else ""
+    return Words(one.by, did_of(one.what, one.fields) + reason, one.about)
 
 
 def did_of(what: str, fields: Fields) -> str:

@@ -1,0 +1,53 @@
+"""`callboard key`, `Client.stop_key` and what `why` says of a stop."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from clikit import Place
+from kit import eventually
+
+from callboard.control.orders import this_user
+from callboard.core.errors import InvalidArgument
+
+
+def test_a_key_is_stopped_by_a_command_and_starts_again_by_itself_under_the_next_leader(tmp_path):
+    place = Place(tmp_path)
+    with place.client as client:
+        with place.node("--executor", "thread", "--queue", "emails:2") as node:
+            node.wait_event("dispatcher.term_begun")
+            client.limit_key("smtp", running=2)
+            said = place.run("key", "stop", "smtp", "--for", "1h", "--reason", "503 from their side")
+            assert "smtp is stopped until" in said.out
+            ids = [client.push_named("send_email", {"to": f"u{n}"}, limit="smtp") for n in range(3)]
+            why = place.run("why", ids[2], "--json").json
+            assert "key smtp is stopped until" in str(why)
+            assert "503 from their side; `callboard key start smtp`" in str(why)
+            (row,) = place.run("key", "list", "--json").json
+            assert (row["waiting"], row["running"], row["limit"]["running"], row["called_by"], row["stop"]["by"]) == (
+                3, 0, 2, ["send_email"], this_user())
+            assert "smtp is stopped until" in place.ok("key", "list")
+        assert not (tmp_path / "sent.txt").exists()
+        client.stop_key("smtp", until=2.0)
+        with place.node("--executor", "thread", "--queue", "emails:2"):
+            eventually(lambda: client.store.counts(["emails"])[0].completed == 3, 30, "all have run")
+        assert (client.stopped_keys(), place.ok("limit", "--key", "smtp").strip()) == ({}, "smtp: 2 at once")
+
+
+def test_what_is_wrong_or_doubtful_is_said(tmp_path):
+    place = Place(tmp_path)
+    with place.client as client:
+        client.limit_key("stripe", running=3)
+        assert "did you mean" in place.run("key", "stop", "strpe").err
+        assert "stripe was not stopped" in place.ok("key", "start", "stripe")
+        assert "strpe starts again" in place.ok("key", "start", "strpe")
+        place.ok("key", "stop", "account:*", "--until", (datetime.now(UTC) + timedelta(days=1)).isoformat())
+        assert "stays stopped with its family account:*" in place.ok("key", "start", "account:1")
+        for wrong in (("--until", "soon"), ("--until", "2001-01-01"), ("--for", "1m", "--until", "2030-01-01")):
+            assert place.run("key", "stop", "stripe", *wrong).code == 2
+        for key, how in (("a*b", {}), ("", {}), ("stripe", {"until": datetime(2030, 1, 1)}),  # noqa: DTZ001 - that is wrong
+                         ("stripe", {"until": 0}), ("stripe", {"reason": "x" * 201})):
+            with pytest.raises(InvalidArgument):
+                client.stop_key(key, **how)
+        assert list(client.stopped_keys()) == ["account:*"]
