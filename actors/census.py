@@ -48,6 +48,7 @@ class Census:
     def goes_by(self, gates: Gates) -> None:
         """The leader has read all anew."""
         self._names, self._written = Names(gates.keys), {}
+        self._next_ms = -math.inf
 
     def count(self, steps: Iterable[GateStep], moved: Collection[str]) -> None:
         """Those of these jobs that were let in."""

@@ -89,10 +89,10 @@ def stop(name: str, *, for_s: float | None, until: str | None, reason: str, as_j
     client = client_of(Config(flags))
     client.stop_key(name, until=end, reason=reason)
     uses = key_uses(client.store)
-    view = uses.view(name)
+    view, waiting = uses.view(name), uses.behind(name)
     told = "stopped no more" if view.stop is None else told_stop(view.stop, uses.waits.keys.now_ms)
-    say_done(f"{name} is {told}. Waiting for it: {count(view.waiting, 'job')}", _plain(view), as_json=as_json)
-    if not (view.waiting or view.holding or view.limit):
+    say_done(f"{name} is {told}. Waiting for it: {count(waiting, 'job')}", _plain(view), as_json=as_json)
+    if not (waiting or view.holding or view.limit or uses.waits.counted_ms):
         near = did_you_mean(name, [one.name for one in uses.views if one.name != name])
         hint(f"no job is seen with the key {name!r} just now{near}")
 

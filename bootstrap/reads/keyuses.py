@@ -13,7 +13,7 @@ from callboard.core.limits.gatewhy import told_limit
 from callboard.core.limits.lines import about_of, key_of_line
 from callboard.core.notes.gates import HOLDS
 from callboard.core.notes.values import InLine
-from callboard.core.records import JobState
+from callboard.core.records import JobState, KeyStop
 from callboard.reads.keywaits import key_waits, read_keys
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.core.limits.held import Keys
     from callboard.core.ports import JobStore
-    from callboard.core.records import KeyLimit, KeyStop
+    from callboard.core.records import KeyLimit
     from callboard.reads.keywaits import KeyWaits
 
 VIEWS_MAX: Final = 50
@@ -90,6 +90,10 @@ class KeyUses:
         """One that is listed; of another only its numbers and its stop."""
         return next((one for one in self.views if one.name == name), None) or bare_view(name, self.keys)
 
+    def behind(self, name: str) -> int:
+        """How many wait for a key, or for the keys of a family, however these are listed."""
+        return sum(one.waiting for one in self.views if KeyStop(name).covers(one.name))
+
 
 def bare_view(name: str, keys: Keys) -> KeyView:
     """A key of which no job is known."""
@@ -113,14 +117,15 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
         for key in about_of(note.data).keys:
             held.setdefault(key, []).append(note.id)
     states = store.job_states([note.id for note in notes]) if held else {}
-    names = Names(waits.keys.rows.values())
+    names = Names(waits.keys.rows.values(), waits.own)
     holders: dict[str, set[str]] = {}
     for key, job_ids in held.items():
         holders.setdefault(names.of(key), set()).update(job_ids)
     sizes = {one.name: one.jobs for one in waits.crowds if one.kind is For.KEY}
     stopped, lately = {stop.key for stop in waits.keys.stops.all}, set(also)
     order = sorted({*sizes, *holders, *names.given, *lately} - {""}, key=lambda name: (
-        name not in stopped, -sizes.get(name, 0), -len(holders.get(name, ())), name not in lately, name))
+        name != waits.own, name not in stopped,
+        -sizes.get(name, 0), -len(holders.get(name, ())), name not in lately, name))
     listed = order[:VIEWS_MAX]
     keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
     callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SOME], *_waiters(waits, name)]

@@ -51,6 +51,7 @@ class KeyWaits:
         crowds: by key or family, and the other lines.
         fronts: the first jobs of the lines that the crowds name.
         counted_ms: when the leader counted them; None: they were counted now.
+        own: as it was asked for.
         at_least: there are more: they are too many to count, and no leader of this version has.
     """
 
@@ -59,6 +60,7 @@ class KeyWaits:
     crowds: tuple[Crowd, ...] = ()
     fronts: Mapping[str, Sequence[Waiter]] = field(default_factory=dict[str, "Sequence[Waiter]"])
     counted_ms: int | None = None
+    own: str = ""
     at_least: bool = False
 
     def of(self, queue: str) -> list[Held]:
@@ -74,37 +76,38 @@ class KeyWaits:
         return min((one.since_ms for one in self.of(queue) if one.since_ms is not None), default=None)
 
 
-def key_waits(store: JobStore, waiting: Sequence[WaitingCount] | None = None) -> KeyWaits:
+def key_waits(store: JobStore, waiting: Sequence[WaitingCount] | None = None, *, own: str = "") -> KeyWaits:
     """Read who waits: one call where nobody does, else up to five. Raises StoreUnavailable.
 
     Args:
         store: the cluster's.
         waiting: what `store.waiting()` has just said; else that is called, too.
+        own: a key or family that is counted by itself, unless the leader counts.
     """
     totals = {one.queue: one.lines for one in (store.waiting() if waiting is None else waiting) if one.lines}
     many = sum(totals.values()) >= WAITING_MAX
     found = store.notes([*_ALL_KEYS, *([ASK_CENSUS] if many else [])])
     named = keys_in(found.notes[0], (), found.notes[1])
     if not totals:
-        return KeyWaits(Keys(named, found.now_ms))
+        return KeyWaits(Keys(named, found.now_ms), own=own)
     counts = [(note.place, crowds) for note in (found.notes[2] if many else ())
               if found.now_ms - note.place < CENSUS_OLD_MS and (crowds := census_in(note)) is not None]
     if counts:
         counted_ms, crowds = counts[0]
     else:
         lengths = _some_lengths(store, named) if many else store.lines([], lengths_of=FOR_GATE).lengths
-        counted_ms, crowds = None, crowds_of(lengths, Names(named))
+        counted_ms, crowds = None, crowds_of(lengths, Names(named, own))
     fronts = _fronts(store, crowds)
     keys = read_keys(store, filter(None, map(key_of_line, fronts)), named)
     held = held_by(crowds, fronts, keys, None if many else totals, _began_ms(store, crowds, fronts))
-    return KeyWaits(keys, held, crowds, fronts, counted_ms, at_least=many and not counts)
+    return KeyWaits(keys, held, crowds, fronts, counted_ms, own, at_least=many and not counts)
 
 
 def read_keys(store: NoteStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:
     """These keys with what they have spent, and all that have numbers or a stop; `named`: those, as they were read."""
     own = sorted(set(keys))
     families = sorted({f"{key[:at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
-    asks: list[Ask] = [These(LIMIT, [*own, *families][:PAGE_MAX]), These(SPENT, own), These(STOP, own)]
+    asks: list[Ask] = [These(kind, [*own, *families][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
     found = store.notes([*asks, *(_ALL_KEYS if named is None else ())])
     named = keys_in(found.notes[3], (), found.notes[4]) if named is None else named
     return Keys((*named, *keys_in(*found.notes[:3])), found.now_ms)

@@ -47,9 +47,9 @@ class Crowd(NamedTuple):
 class Names:
     """Under which name a key is listed."""
 
-    def __init__(self, keys: Iterable[KeyRow]) -> None:
-        """`keys`: those that have numbers or a stop count."""
-        self.given = {row.key for row in keys if row.limit is not None or row.stop is not None}
+    def __init__(self, keys: Iterable[KeyRow], own: str = "") -> None:
+        """`keys`: those that have numbers or a stop count. `own`: one more name that is listed by itself."""
+        self.given = {row.key for row in keys if row.limit is not None or row.stop is not None} | ({own} - {""})
         self._families = sorted((name for name in self.given if name.endswith("*") and name != "*"), key=len,
                                 reverse=True)
 

@@ -44,8 +44,10 @@ def test_each_queue_has_its_counts_reasons_and_ages(rig: Rig):
     assert held(rig) == [("q", Why.LIMIT, "stripe", 3), ("r", Why.SHUT, "shut", 3), ("r", Why.LIMIT, "stripe", 2),
                          ("s", Why.LIMIT, "account:*", 12)]
     stop(rig, "stripe")
+    stop(rig, "account:*", for_s=9_000)
     leader.settle()
     waits = key_waits(rig.store)
+    assert [(one.why, one.jobs, one.needs_a_person) for one in waits.of("s")] == [(Why.STOPPED, 24, False)]
     assert [(one.why, one.jobs, one.needs_a_person) for one in waits.of("q")] == [(Why.STOPPED, 4, True)]
     assert (waits.jobs("r"), waits.at_least, waits.counted_ms) == (5, False, None)
     assert all(began_ms <= waits.since_ms(queue) < began_ms + 60_000 for queue in "qrs")

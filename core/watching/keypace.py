@@ -1,0 +1,23 @@
+"""How fast the jobs of a key are let in, and come, by the minutes that were."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.watching.forecast import pace
+from callboard.core.watching.stretches import KeyUse
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.watching.forecast import Pace
+    from callboard.core.watching.stretches import Stretch
+
+
+def key_pace(name: str, minutes: Sequence[Stretch]) -> Pace | None:
+    """Of a key or a family; None where that is not known. Once it goes on after a standstill, only that counts."""
+    uses = [one.keys.get(name, KeyUse()) if one.keys else None for one in minutes]
+    still = [use is not None and use.waiting > 0 and not use.began for use in uses]
+    ended = [at for at in range(1, len(uses) - 1) if still[at - 1] and still[at] and not any(still[at + 1 :])]
+    uses = uses[ended[0] :] if ended else uses
+    return pace([use.began if use else 0 for use in uses], [None if use is None else use.waiting for use in uses])

@@ -1,0 +1,54 @@
+"""The suite sees a stop of a key that breaks a part of its promise: `docs/internals/limits.md`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+import test_store_gates_stops as stops
+from test_store_mutants_flows import expect_caught, replaced
+
+from callboard.core.limits import gates as deciding
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.stops import Stops
+from callboard.core.notes import gates as numbers
+from callboard.core.notes import stops as noted
+from callboard.core.records import KeyStop
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from mutantkit import Check, Plant
+    from storekit import Rig
+
+
+def patching(test: Callable[..., None], **given: str) -> Check:
+    """A test that patches something itself."""
+    def run(rig: Rig) -> None:
+        with pytest.MonkeyPatch.context() as patch:
+            test(rig, monkeypatch=patch, **given)
+
+    return run
+
+
+PROMISE = stops.test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads
+OLD_LEADER = patching(stops.test_a_leader_that_knows_no_stops_lets_nobody_in, name="account:*")
+BUGS: dict[str, tuple[Plant, Check]] = {
+    "the leader lets in all the same": (replaced(Stops, "of", lambda *_: None), PROMISE),
+    "it never ends": (replaced(KeyStop, "holds", lambda *_: True), PROMISE),
+    "a node starts what it was given": (replaced(noted, "_take_leaves", lambda *_: None), PROMISE),
+    "what is ready stays so": (replaced(Gates, "stopped", lambda *_: set()),
+                               stops.test_what_starts_at_most_once_goes_back_unharmed),
+    "it uses up a rate": (replaced(deciding, "UNTOUCHED", 0), stops.test_a_stop_that_is_undone_has_cost_a_rate_nothing),
+    "a late act lets in": (replaced(noted, "GATES", "another"),
+                           patching(stops.test_what_a_leader_decided_before_the_stop_lets_nobody_in)),
+    "an older leader sees the numbers": (replaced(noted, "is_shut", lambda *_: False), OLD_LEADER),
+    "new numbers open it for an older leader": (replaced(numbers, "is_shut", lambda *_: False), OLD_LEADER),
+}
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_fails_its_test(bug: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    plant, check = BUGS[bug]
+    expect_caught(check, "memory", plant, tmp_path, monkeypatch)
