@@ -8,7 +8,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 _KINDS: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
-_OF_ALL: Final = ("board", "axis")
+_OF_ALL: Final = ("board", "axis", "jobtypes")
 """Names of what each page has."""
 
 
