@@ -12,7 +12,7 @@ from callboard.core.notes import largeends
 from callboard.core.notes.large import files_of
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from callboard.actors.base import Parts
     from callboard.core.records import Epoch
@@ -25,8 +25,9 @@ _MORE_S: Final = 0.2
 class LargeResults:
     """Of one Dispatcher, by its own thread only. Files are removed by another one: no job waits for a slow bucket."""
 
-    def __init__(self, parts: Parts) -> None:
-        """Nothing is asked yet."""
+    def __init__(self, parts: Parts, tags_due: Callable[[], None] = lambda: None) -> None:
+        """Nothing is asked yet. `tags_due` hears when a look finds that the index of tags is to be swept."""
+        self._tags_due = tags_due
         self._parts = parts
         self._look_at_s = parts.clock.boot_s() + LOOK_S
         self._removing: threading.Thread | None = None
@@ -39,7 +40,9 @@ class LargeResults:
         if self._removing is not None and self._removing.is_alive():
             return 5 * _MORE_S
         self._look_at_s = now_s + LOOK_S  # should it fail, too
-        over, more = largeends.look(self._parts.store, epoch)
+        over, more, tags_due = largeends.look(self._parts.store, epoch)
+        if tags_due:
+            self._tags_due()
         if over:
             self._removing = threading.Thread(target=self._remove_files, args=(over,), name="large-results",
                                               daemon=True)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.largeresults import LargeResults
+from callboard.actors.tagsweep import TagSweep
 from callboard.core.leading import pace
 
 if TYPE_CHECKING:
@@ -22,7 +23,8 @@ class Pruner:
         self._most = pace.FIRST
         self._pruned = 0
         self._told_s = 0.0
-        self._large = LargeResults(parts)
+        self._tags = TagSweep(parts)
+        self._large = LargeResults(parts, self._tags.due)
 
     def prune(self, epoch: Epoch) -> float:
         """Remove one batch; in how many seconds to go on. Raises as `LeaderStore.prune`."""
@@ -36,4 +38,5 @@ class Pruner:
         if self._pruned and (went < most or now_s - self._told_s >= config.prune_s):
             self._parts.emit(DISPATCHER, "dispatcher.pruned", jobs=self._pruned)
             self._pruned, self._told_s = 0, now_s
-        return min(pace.prune_pause_s(went, most, now_s - started_s, config.prune_s), self._large.remove(epoch))
+        return min(pace.prune_pause_s(went, most, now_s - started_s, config.prune_s), self._large.remove(epoch),
+                   self._tags.remove(epoch))

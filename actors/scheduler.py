@@ -9,6 +9,7 @@ from callboard.actors.base import ELECTOR, Parts, handles
 from callboard.actors.leading import Leading
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
+from callboard.core.notes import tags
 from callboard.core.notes.debounce import release_due
 from callboard.core.scheduling.schedule import Decision, due, ticks_of
 
@@ -124,6 +125,7 @@ class Scheduler(Leading):
         if not self._trusted():
             return {tick.schedule for tick in ticks}
         try:
+            tags.index(self.parts.store, [job for tick in ticks for job in tick.jobs])
             fired = self.parts.store.fire_ticks(epoch, ticks)
         except QueueFull as error:  # the ticks are not spent: the next look tries them again, within their window
             if len(ticks) > 1:  # the others' queues have room

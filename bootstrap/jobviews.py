@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.body import Body, read_body
 from callboard.core.checks import did_you_mean, whole
 from callboard.core.codec import DEPTH_MAX, is_deep
 from callboard.core.errorrecord import decode_error
-from callboard.core.errors import CodecError, InvalidArgument, Unsealed
+from callboard.core.errors import CodecError, InvalidArgument, NotFound, Unsealed
+from callboard.core.notes import tags
+from callboard.core.notes.values import NUMBER_MAX
 from callboard.core.records import ErrorRecord, JobState
 from callboard.core.running.result import decode_result, is_lost, reference_in
 from callboard.core.storing.storeclock import instant
@@ -24,7 +27,10 @@ if TYPE_CHECKING:
 LIMIT_MAX: Final = 1_000
 """Limit of jobs in one page."""
 LOOKED_AT_MAX: Final = 10_000
-"""Jobs that one call looks at for a name or a tag, which no store has an index for."""
+"""Jobs that one call looks at for a name or a tag."""
+_IN_INDEX: Final = re.compile(r"tag=(-?\d{1,16})\.(\d{1,9})\.(\d{1,19})")
+"""Where a page goes on in the index of tags: a `Mark`, and the ref that all jobs are below. No id has a `=`."""
+_REF_MAX: Final = (1 << 63) - 1
 _PART: Final = 200  # jobs in one read: each may carry a megabyte
 STATES: Final = {state.name.lower(): state for state in JobState if state is not JobState.FORGOTTEN}
 
@@ -82,28 +88,87 @@ class JobPage(list[JobView]):
 
 
 def page_of(store: JobStore, *, state: str | None, queue: str | None, name: str | None, tag: str | None, limit: int,
-            before: str | None) -> JobPage:
+            before: str | None, scan: bool = False) -> JobPage:
     """See `Queue.jobs`."""
     page = JobPage()
-    records, page.next = find(store, state=state, queue=queue, name=name, tag=tag, limit=limit, before=before)
+    records, page.next = find(store, state=state, queue=queue, name=name, tag=tag, limit=limit, before=before,
+                              scan=scan)
     page.extend(view_of(record) for record in records)
     return page
 
 
 def find(store: JobStore, *, state: str | None, queue: str | None, name: str | None, tag: str | None, limit: int,
-         before: str | None) -> tuple[list[JobRecord], str | None]:
-    """The records behind a page, and the id to go on from."""
-    states = _states(state)
+         before: str | None, scan: bool = False) -> tuple[list[JobRecord], str | None]:
+    """The records behind a page, and where to go on."""
+    wanted = _Wanted(_states(state), queue, name, tag)
     number = whole(limit, "limit", 1, LIMIT_MAX)
+    if tag is not None and not scan and (_IN_INDEX.fullmatch(before or "") or _index_helps(store, wanted)):
+        return _by_index(store, wanted, tag, number, before)
+    return _by_scan(store, wanted, number, before)
+
+
+class _Wanted(NamedTuple):
+    states: list[JobState]
+    queue: str | None
+    name: str | None
+    tag: str | None
+
+    def fits(self, job: JobRecord) -> bool:
+        return job.state in self.states and self.queue in (None, job.queue) and self.is_named(job)
+
+    def is_named(self, job: JobRecord) -> bool:
+        return self.name in (None, job.name) and (self.tag is None or self.tag in _body(job).options.get("tags", ()))
+
+
+def _index_helps(store: JobStore, wanted: _Wanted) -> bool:
+    """Not where one call can look at all jobs: that finds those of earlier versions, too, which are in no index."""
+    counted = {"delayed" if state is JobState.WAITING else state.name.lower() for state in wanted.states}
+    counts = store.counts(None if wanted.queue is None else [wanted.queue])
+    return sum(getattr(queue, state) for queue in counts for state in counted) >= LOOKED_AT_MAX and tags.in_use(store)
+
+
+def _by_index(store: JobStore, wanted: _Wanted, tag: str, number: int, before: str | None,
+              ) -> tuple[list[JobRecord], str | None]:
+    mark: tags.Mark | None
+    mark, below = _start_in_index(store, before)
+    found: dict[str, JobRecord] = {}
+    looked_at = 0
+    while mark is not None and len(found) < number and looked_at < LOOKED_AT_MAX:
+        part = min(_PART, max(number - len(found), looked_at))  # more at a time where few of them fit
+        ids, after = tags.read(store, tag, mark, part)
+        records = {record.id: record for record in (store.records(ids) if ids else ())}
+        for at, job_id in enumerate(ids, start=1):
+            if (record := records.get(job_id)) is not None and record.ref < below and wanted.fits(record):
+                found[job_id] = record
+                if len(found) == number and at < len(ids):
+                    after = tags.read(store, tag, mark, at)[1]
+                    break
+        mark, looked_at = after, looked_at + max(len(ids), 1)
+    newest = sorted(found.values(), key=lambda record: record.ref, reverse=True)
+    return newest, None if mark is None else f"tag={mark.place}.{mark.passed}.{below}"
+
+
+def _start_in_index(store: JobStore, before: str | None) -> tuple[tags.Mark, int]:
+    if before is None:
+        return tags.Mark(), _REF_MAX
+    if said := _IN_INDEX.fullmatch(before):
+        return tags.Mark(max(-NUMBER_MAX, min(int(said[1]), NUMBER_MAX)), int(said[2])), int(said[3])
+    job = store.job(before)
+    if job is None:
+        raise NotFound(f"no page goes on from job {before[:200]!r}, which is gone: begin with the first page")
+    return tags.Mark(), job.ref
+
+
+def _by_scan(store: JobStore, wanted: _Wanted, number: int, before: str | None) -> tuple[list[JobRecord], str | None]:
     found: list[JobRecord] = []
     looked_at = 0
     while True:
-        part = min(_PART, number - len(found)) if name is None and tag is None else _PART
-        seen = {record.id: record for one in states for record in store.jobs(one, queue, part, before)}
+        part = min(_PART, number - len(found)) if wanted.name is None and wanted.tag is None else _PART
+        seen = {record.id: record for one in wanted.states for record in store.jobs(one, wanted.queue, part, before)}
         newest = sorted(seen.values(), key=lambda record: record.ref, reverse=True)[:part]
         for record in newest:
             before = record.id
-            if (name is None or record.name == name) and (tag is None or tag in _body(record).options.get("tags", ())):
+            if wanted.is_named(record):
                 found.append(record)
                 if len(found) == number:
                     return found, before

@@ -17,6 +17,7 @@ from callboard.core.errors import (
     StaleToken,
     StoreUnavailable,
 )
+from callboard.core.notes import tags
 from callboard.core.records import RESULT_TTL_S
 from callboard.core.storing.ids import MEMBER, flow_of, step_of
 from callboard.core.workflows.additions import (
@@ -174,6 +175,7 @@ class RunningWorkflow:
         """Whether they are added; else the store knows one of the ids."""
         def push() -> bool:
             try:
+                tags.index(self._store, jobs)
                 return self._store.add_steps(*run, jobs, data, fresh=True)
             except StoreUnavailable:
                 self._unsure = True

@@ -1,13 +1,16 @@
-"""Pushing jobs whose keys are made of their arguments: each has options of its own."""
+"""Pushing jobs whose keys or tags are made of their arguments: each has options of its own."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import cached_property
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.body import read_body
 from callboard.core.defining.argumentkeys import filled, key_defaults
+from callboard.core.defining.options import JobOptions
+from callboard.core.storing.packs import packable
 from callboard.pushes.pushing import JobTemplate
 
 if TYPE_CHECKING:
@@ -16,7 +19,6 @@ if TYPE_CHECKING:
     from msgpack import Packer
 
     from callboard.core.defining.definition import BoundJob, JobDefinition
-    from callboard.core.defining.options import JobOptions
     from callboard.core.records import NewJob
 
 
@@ -27,6 +29,7 @@ class KeyedTemplate(JobTemplate):
         """`patterns`: those of the merged options that are to be filled."""
         super().__init__(definition.name, options, queue, has_failed_hook=definition.has_failed_hook,
                          annotations=definition.annotations)
+        self._only_tags = replace(patterns, tags=None) == JobOptions()
         self._has_failed_hook = definition.has_failed_hook
         self._options = options
         self._patterns = patterns
@@ -34,8 +37,8 @@ class KeyedTemplate(JobTemplate):
 
     @cached_property
     def packable(self) -> bool:
-        """No job with a key shares a pack."""
-        return False
+        """No job with a key shares a pack. Tags stand in each job's own body."""
+        return self._only_tags and packable(self.job("", b""))
 
     def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
         """The `body` of each. Raises InvalidArgument."""
@@ -52,7 +55,7 @@ class KeyedTemplate(JobTemplate):
 
     def job(self, job_id: str, body: bytes) -> NewJob:
         """A job for the store."""
-        return self._own(body).job(job_id, body)
+        return super().job(job_id, body) if self._only_tags else self._own(body).job(job_id, body)
 
     def _own(self, body: bytes) -> JobTemplate:
         keys = filled(self._name, self._patterns, read_body(body), self._defaults)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from callboard.core.notes.events import answer_in
 from callboard.core.notes.large import LARGE
 from callboard.core.notes.runs import EVENT, OF_A_JOB, WAKES
+from callboard.core.notes.tags import TAG, TAGGED
 from callboard.core.notes.values import ABSENT, Drop, Note, Put, These
 
 if TYPE_CHECKING:
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
 
 
 def is_of_a_run(change: Change) -> bool:
-    """Whether it only says what a job waits for, sends an event, or keeps a result: no order, and no push."""
+    """Whether it only says what a job waits for, sends an event, keeps a result or tags: no order, and no push."""
     if change.moves or change.tells or change.jobs or change.hears:
         return False
-    return bool(change.writes) and all(one.kind in (*OF_A_JOB, WAKES, LARGE) for one in change.writes)
+    return bool(change.writes) and all(one.kind in (*OF_A_JOB, WAKES, LARGE, TAG, TAGGED) for one in change.writes)
 
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:

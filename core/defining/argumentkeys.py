@@ -1,4 +1,4 @@
-"""Keys that are made of a job's arguments: `limit="account:{customer}"`, and the same for `unique` and `tenant`.
+"""Keys that are made of a job's arguments: `limit="account:{customer}"`, and the same for `unique`, `tenant`, `tags`.
 
 Only what a class or a decorator says is such a pattern. What a push says is a key as it stands, braces and all.
 Keys are made of the arguments as they are sent, so a push by name gives the same ones as a push with the job's code.
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.body import encode_body, read_body
 from callboard.core.checks import NAME_MAX, did_you_mean
-from callboard.core.defining.options import keys_in
+from callboard.core.defining.options import TAG_MAX, keys_in, tags_of
 from callboard.core.errors import InvalidArgument, InvalidJob
 from callboard.core.limits.gatewords import KEY_MAX, keys_of
 
@@ -60,27 +60,29 @@ def with_patterns(definition: JobDefinition) -> JobDefinition:
     known = [one.name for one in definition.signature.parameters.values()
              if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)]
 
-    def pattern(key: str) -> str:
+    def pattern(key: str, what: str = "key") -> str:
         named = _IN_BRACES.findall(key)
         if not set(named).isdisjoint(known):
             return key
         if named:
             warnings.warn(f"job {definition.name!r}: {named[0]} is no argument of it{did_you_mean(named[0], known)}, "
-                          f"so all its jobs have the one key {key!r}", stacklevel=2)
+                          f"so all its jobs have the one {what} {key!r}", stacklevel=2)
         return key.replace("{", "{{").replace("}", "}}")
 
-    definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern))
+    definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern,
+                                                   lambda tag: pattern(tag, "tag")))
     _check(definition, known)
     return definition
 
 
 def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callable[[str], str],
-          of_tenant: Callable[[str], str]) -> JobOptions:
+          of_tenant: Callable[[str], str], of_tag: Callable[[str], str]) -> JobOptions:
     """The options with another key for each."""
     limit, unique, tenant = options.limit, options.unique, options.tenant
     return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
                    unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
-                   tenant=None if tenant is None else replace(tenant, name=of_tenant(tenant.name)))
+                   tenant=None if tenant is None else replace(tenant, name=of_tenant(tenant.name)),
+                   tags=None if options.tags is None else tags_of([of_tag(one) for one in options.tags]))
 
 
 def _check(definition: JobDefinition, known: list[str]) -> None:
@@ -115,12 +117,13 @@ def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, st
     """
     words: dict[str, str] = {}
     for name, key in _names(patterns).items():
+        what = "tag" if key in (patterns.tags or ()) else "key"
         if name in body.inputs:
-            raise InvalidArgument(f"job {job!r}: its key {key!r} is made at the push, and {name} is the result of a "
-                                  "step, which comes later: give this step a key of its own", job=job)
+            raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made at the push, and {name} is the result of a "
+                                  f"step, which comes later: give this step a {what} of its own", job=job)
         if name not in body.arguments and name not in defaults:
-            raise InvalidArgument(f"job {job!r}: its key {key!r} is made of {name}: give that at the push", job=job)
-        words[name] = _word(job, name, body.arguments[name]) if name in body.arguments else defaults[name]
+            raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made of {name}: give that at the push", job=job)
+        words[name] = _word(job, name, body.arguments[name], what) if name in body.arguments else defaults[name]
 
     def key_of(pattern: str, most: int, barred: str = "") -> str:
         key = "".join(text if name is None else text + words[name] for text, name in _parts(pattern))
@@ -129,16 +132,16 @@ def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, st
         return _fitted(key, most, barred)
 
     return _each(patterns, lambda one: key_of(one, KEY_MAX, "*"), lambda one: key_of(one, NAME_MAX),
-                 lambda one: key_of(one, KEY_MAX))
+                 lambda one: key_of(one, KEY_MAX), lambda one: key_of(one, TAG_MAX))
 
 
-def _word(job: str, name: str, value: object) -> str:
+def _word(job: str, name: str, value: object, what: str = "key") -> str:
     if isinstance(value, datetime):
         return value.isoformat()
     if value is None or isinstance(value, (str, int, float)):
         return str(value)
-    raise InvalidArgument(f"job {job!r}: a key is made of {name}, which is sent as {type(value).__name__}: name an "
-                          "argument that is a text, a number or a time", job=job)
+    raise InvalidArgument(f"job {job!r}: a {what} is made of {name}, which is sent as {type(value).__name__}: name "
+                          "an argument that is a text, a number or a time", job=job)
 
 
 def _fitted(key: str, most: int, barred: str) -> str:

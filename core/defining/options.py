@@ -136,14 +136,15 @@ _values: Final[Callable[[JobOptions], tuple[Any, ...]]] = attrgetter(*(field.nam
 
 
 def keys_in(options: JobOptions) -> tuple[str, ...]:
-    """Its limit keys, its unique key and its tenant's name."""
+    """Its limit keys, its unique key, its tenant's name and its tags."""
     unique, tenant = options.unique, options.tenant
-    return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []))
+    return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []),
+            *(options.tags or ()))
 
 
 def has_patterns(own: JobOptions) -> bool:
     """Whether a job's own options have keys that are made of its arguments: `core/defining/argumentkeys.py`."""
-    if own.limit is None and own.unique is None and own.tenant is None:
+    if own.limit is None and own.unique is None and own.tenant is None and own.tags is None:
         return False
     return any("{" in key or "}" in key for key in keys_in(own))
 
@@ -153,7 +154,7 @@ def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
     if not has_patterns(own):
         return None
     left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
-                      tenant=None if given.tenant else own.tenant)
+                      tenant=None if given.tenant else own.tenant, tags=None if given.tags else own.tags)
     return left if has_patterns(left) else None
 
 
@@ -303,7 +304,7 @@ OPTIONS: Final = {option.name: option for option in (
     Option("result_ttl", "seconds", "how long to keep what it returns; 0 keeps nothing",
            lambda v: seconds(v, "result_ttl"), "result_ttl_s", default="3600", in_code="; see [results](#results)"),
     Option("tags", "words", "up to 20 tags of 100 characters", tags_of, "tags", "t", flag="--tag",
-           in_code=", in `context.tags`"),
+           in_code=", in `context.tags`; see [find a job](#find-a-job)"),
     Option("limit", "words", "keys that bound how many of their jobs run at once, or begin in a time", keys_of, "limit",
            "l", flag="--limit", in_code="; one or a list, see [limits](limits.md)"),
     Option("tenant", "key", "whom the job is for: tenants get equal shares of a queue", tenant_of, "tenant", "n",

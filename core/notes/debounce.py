@@ -15,6 +15,7 @@ from dataclasses import replace
 from itertools import compress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from callboard.core.body import may_have_tags
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError, QueueFull
 from callboard.core.notes.cron import DEBOUNCED, WRITTEN, job_data, job_in
@@ -88,7 +89,7 @@ def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
     return decide_and_write(store, [These(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)
 
 
-def release_due(store: NoteStore, epoch: Epoch) -> Released:
+def release_due(store: JobStore, epoch: Epoch) -> Released:
     """Push the first of those whose time has come. Raises as the leader's acts."""
     found = store.notes([InLine(DEBOUNCE, limit=_PART)])
     (first,) = found.notes
@@ -102,12 +103,20 @@ def release_due(store: NoteStore, epoch: Epoch) -> Released:
             changes[note.id] = _end(note, kept)._replace(jobs=[_job(note, kept)])
         except CodecError as error:
             stuck[note.id] = error
+    _index(store, [job for change in changes.values() for job in change.jobs])
     stuck |= _carry_out(store, epoch, changes)
     if not (left := [note for note in due if note.id in stuck]):
         return Released(0.0, {})
     done = store.note([Change([Put(DEBOUNCE, note.id, None, place=_AGAIN_MS, from_now=True)],
                               [Expect(DEBOUNCE, note.id, note.version)]) for note in left], epoch).done
     return Released(0.0, {note.id: stuck[note.id] for note in compress(left, done)})  # others have changed the rest
+
+
+def _index(store: JobStore, jobs: Sequence[NewJob]) -> None:
+    if any(may_have_tags(job.body) for job in jobs):
+        from callboard.core.notes import tags  # noqa: PLC0415 - for such jobs alone
+
+        tags.index(store, jobs)
 
 
 def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> dict[str, QueueFull]:

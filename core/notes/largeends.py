@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.lifecycle import LIVE
 from callboard.core.notes.large import EXPIRING, LARGE, SOON_MS, kept_in
 from callboard.core.notes.runs import DATA
+from callboard.core.notes.tags import ANY_DUE
 from callboard.core.notes.values import Change, Drop, Expect, InLine, Put, Sweep
 from callboard.core.records import JobState
 from callboard.core.running.result import LARGE_MAX_BYTES
@@ -38,10 +39,12 @@ class Looked(NamedTuple):
     Attributes:
         over: to be given to `remove_files`; else a later look finds them again.
         more: there may be more that are due.
+        tags_due: the index of tags is to be looked at. The same read asks that, so an idle leader makes no other.
     """
 
     over: Sequence[Over]
     more: bool
+    tags_due: bool
 
 
 def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
@@ -58,10 +61,10 @@ def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
 
 def look(store: JobStore, epoch: Epoch) -> Looked:
     """See to the first notes whose time has come: parts that are over go at once. Raises as a leader's act."""
-    found = store.notes([InLine(LARGE, limit=LOOKS_MAX, last=None)], epoch)
+    found = store.notes([InLine(LARGE, limit=LOOKS_MAX, last=None), ANY_DUE], epoch)
     due = _first(found.notes[0])
     if not due:
-        return Looked((), more=False)
+        return Looked((), more=False, tags_due=bool(found.notes[1]))
     # Jobs are read after the notes, and a run that writes changes its note first: so nothing new is taken for old.
     every = [kept for _, kept in due if kept is not None]
     records = {record.id: record for record in store.records([kept.owner for kept in every if kept.expires])}
@@ -77,7 +80,7 @@ def look(store: JobStore, epoch: Epoch) -> Looked:
     noted = store.note([_change(note, kept, stays_ms(kept)) for note, kept in due], epoch)
     over = [Over(note.id, noted.version, kept.files) for (note, kept), done in zip(due, noted.done, strict=True)
             if done and kept is not None and kept.files and not stays_ms(kept)]
-    return Looked(over, more=len(due) == LOOKS_MAX or len(due) < len(found.notes[0]))
+    return Looked(over, more=len(due) == LOOKS_MAX or len(due) < len(found.notes[0]), tags_due=bool(found.notes[1]))
 
 
 def _first(notes: Sequence[Note]) -> list[tuple[Note, Kept | None]]:
