@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.actors.base import Actor, Parts, handles
 from callboard.actors.ends import EndsBuffer
 from callboard.actors.marks import LOOK_S, Marks
+from callboard.actors.printed import PrintedLines
 from callboard.core.errors import QueueError
 from callboard.core.messages import CancelJobs, EndsReady, MarkDue, Marked, ProgressDue
 from callboard.core.records import Hand, Held, Progress
@@ -42,6 +43,7 @@ class Running(Actor):
         self._mark_error = ""
         self._reported_s = -PROGRESS_S
         self._reporting = False
+        self._printed = PrintedLines(parts.store, parts.clock, self._output_lost)
 
     # Jobs that come with a ring
 
@@ -144,6 +146,20 @@ class Running(Actor):
         about = {} if job is None else {
             "name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
         self.emit(event, pid=pid, **about, **fields)
+        if job is not None and event.startswith("job.output") and self.parts.config.keeps_output:
+            self._printed.add(job, event, fields)
+
+    # Output
+
+    def _output_lost(self, lines: int, why: str) -> None:
+        self.emit("worker.output_lost", lines=lines, error=why)
+
+    def on_stop(self) -> None:
+        """Write what jobs have printed last: the store is closed once this actor has ended."""
+        try:
+            self._printed.close()
+        finally:
+            super().on_stop()
 
     # Cancelling
 

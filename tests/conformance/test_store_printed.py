@@ -1,0 +1,90 @@
+"""What a job printed is kept with it, within limits, and goes with it."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING
+
+from kit import eventually
+
+from callboard.actors import printed
+from callboard.core.errors import StoreUnavailable
+from callboard.core.notes import output
+from callboard.core.notes.output import Line, Printed
+from callboard.core.notes.runs import DATA
+from callboard.core.notes.values import Change, InLine, Put
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+
+def lines(*texts: str, at_ms: int = 1, attempt: int = 1) -> Printed:
+    return Printed([Line(at_ms, attempt, "stdout", text) for text in texts])
+
+
+def texts(rig: Rig, job_id: str = "a") -> list[str]:
+    return [line.text for line in output.read(rig.store, job_id).lines]
+
+
+def test_lines_of_all_runs_are_kept_by_time_once_and_go_with_the_job(rig: Rig):
+    rig.push("a")
+    session = rig.node()
+    run = rig.run_one(session)
+    assert output.keep(rig.store, {"a": lines("later", at_ms=9, attempt=2), "none": lines("x")}) == ["none"]
+    rig.succeed(session, run)
+    for _ in range(2):
+        assert output.keep(rig.store, {"a": lines("a secret", "a secret")}) == []
+    assert texts(rig) == ["a secret", "a secret", "later"]
+    ((kept,),) = getattr(rig.store, "_inner", rig.store).notes([InLine(DATA, "a")]).notes
+    assert (b"a secret" in kept.data) is not hasattr(rig.store, "sealing")
+    rig.clock.advance(1)
+    rig.store.prune_finished()
+    assert rig.store.notes([InLine(DATA, "a")]).notes == ((),)
+
+
+def test_the_newest_lines_are_kept_and_the_others_counted(rig: Rig):
+    rig.push("a", "b")
+    output.keep(rig.store, {"a": lines(*map(str, range(400))), "b": lines(*["ü" * 1_000] * 20)})
+    output.keep(rig.store, {"a": lines(*map(str, range(400, 700)), at_ms=2)})
+    assert (texts(rig), output.read(rig.store, "a").earlier) == (list(map(str, range(200, 700))), 200)
+    assert (len(texts(rig, "b")), output.read(rig.store, "b").earlier) == (16, 4)
+
+
+def test_what_another_program_wrote_is_said_and_replaced(rig: Rig):
+    rig.push("a")
+    rig.store.note([Change([Put(DATA, "output a", b"\x92\x00\x91\x01", "a")], owner="a")])
+    assert output.read(rig.store, "a").unreadable == "another program has written it"
+    output.keep(rig.store, {"a": lines("new")})
+    assert texts(rig) == ["new"]
+
+
+class Away:
+    """A store that is away until it is told to be back."""
+
+    def __init__(self, store) -> None:
+        self._store, self.back, self.asked = store, threading.Event(), threading.Event()
+
+    def __getattr__(self, name: str):
+        self.asked.set()
+        if not self.back.is_set():
+            raise StoreUnavailable("away")
+        return getattr(self._store, name)
+
+
+def test_lines_wait_for_the_store_within_a_bound_and_what_is_lost_is_told(rig: Rig, monkeypatch):
+    monkeypatch.setattr(printed, "PAUSE_S", 0.01)
+    rig.push("a", "b")
+    first, second = rig.run(rig.node(), 2)
+    store, lost = Away(rig.store), []
+    writer = printed.PrintedLines(store, rig.clock, lambda *told: lost.append(told))
+    writer.add(first, "job.output", {"stream": "stdout", "line": "x" * 3_000 + "\ud800"})
+    assert store.asked.wait(30)
+    writer.add(first, "job.output_dropped", {"lines": 7})
+    writer.add(first, "job.output", {"stream": "stderr", "line": "last"})
+    monkeypatch.setattr(printed, "WAITING_MAX", 0)
+    writer.add(second, "job.output", {"stream": "stdout", "line": "no room"})
+    store.back.set()
+    eventually(lambda: len(texts(rig)) == 3, 30, "the lines are written")
+    writer.close()
+    assert texts(rig) == ["x" * 2_000 + "…", "7 lines came too fast to be kept", "last"]
+    assert (texts(rig, "b"), lost) == ([], [(1, "jobs print faster than their lines are written")])
