@@ -1,21 +1,23 @@
-"""Jobs that match what an operator typed, with a bound on what is looked at."""
+"""Jobs that match what an operator typed, with a bound on what is looked at, and a way to go on behind it."""
 
 from __future__ import annotations
 
+import re
 import time
 from contextlib import suppress
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+from urllib.parse import parse_qsl, urlencode
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.notes.values import LINE_MAX
+from callboard.core.notes import tags
+from callboard.core.notes.values import LINE_MAX, NUMBER_MAX
 from callboard.core.records import JobState, PageMark
-from callboard.core.watching.search import Term, fits, terms_of
-from callboard.jobviews import STATES, view_of
-from callboard.web.jobtexts import value_text
+from callboard.jobviews import STATES
+from callboard.web.matching import Query
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterator, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, Token
@@ -24,11 +26,19 @@ if TYPE_CHECKING:
 LOOKED_AT_MAX: Final = 10_000
 LOOKS_S: Final = 1.0
 """A search ends after so many jobs, or at this time: then one can go on."""
+BESIDE_INDEX: Final = 1_000
+"""Where the index has answered, so many jobs are looked at besides: the same words may be an argument of others."""
 SHOWN_MAX: Final = 50
 _SLICE: Final = 250
-_TEXT_MAX: Final = 2_000
+_READS_MAX: Final = 100
+"""Of the index in one search: it may name many jobs that are gone."""
 _ORDERED: Final = frozenset({JobState.WAITING, JobState.DELAYED, JobState.READY, JobState.COMPLETED, JobState.FAILED,
                              JobState.CANCELLED})
+_INDEX: Final = "tag"
+"""Is gone through as the states are, and first. Its mark is the number of one of `Query.tags`, and a `tags.Mark`."""
+_IN_INDEX: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
+_SEVERAL: Final = "*"
+"""Begins the text of where to go on, if that has a mark for each state."""
 
 
 class Target(NamedTuple):
@@ -38,39 +48,16 @@ class Target(NamedTuple):
     token: Token | None
 
 
-@dataclass(frozen=True, slots=True)
-class Query:
-    """What was typed.
-
-    Attributes:
-        state: of the jobs; empty: any.
-        terms: what else must be true of them.
-    """
-
-    text: str
-    state: str
-    queue: str | None
-    terms: tuple[Term, ...]
-
-    @classmethod
-    def of(cls, text: str) -> Query:
-        """Its parts. A state that is none of ours matches nothing."""
-        terms = terms_of(text)
-        named: Mapping[str, str] = {term.key: term.pattern for term in terms}
-        queue = next((word.partition(":")[2] for word in text.split() if word.startswith("queue:")), "")
-        whole = queue and "*" not in queue and '"' not in queue
-        rest = tuple(term for term in terms if term.key != "state" and not (whole and term.key == "queue"))
-        return cls(text.strip(), named.get("state", ""), queue if whole else None, rest)
-
-
 class Found(NamedTuple):
     """What matches, of the jobs that were looked at.
 
     Attributes:
         shown: the first ones.
         targets: all of them.
-        next: where to go on, if there are others to look at, and they are of one state.
+        next: where to go on, if there are others to look at.
         whole: there are no others.
+        tag: the one that was looked up in the index; empty: none was.
+        tag_whole: all that the index has of it was looked at.
     """
 
     shown: tuple[JobRecord, ...]
@@ -78,10 +65,12 @@ class Found(NamedTuple):
     looked_at: int
     next: str
     whole: bool
+    tag: str = ""
+    tag_whole: bool = False
 
 
 def find(look: Look, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str = "",
-         looks_s: float | None = None) -> Found:
+         looks_s: float | None = None, skip: int = 0) -> Found:
     """Look for jobs; the same for all who type the same and see the same, and one search at a time.
 
     Args:
@@ -90,37 +79,116 @@ def find(look: Look, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str =
         looked_at_max: jobs of all states together.
         after: of an earlier answer, to go on from there.
         looks_s: how long it may take; LOOKS_S unless given.
+        skip: so many of those that match are not among the shown ones.
     """
 
     def search() -> Found:
         with look.kept.searching:
             until_s = time.monotonic() + (LOOKS_S if looks_s is None else looks_s)
-            found = _search(look, Query.of(text), looked_at_max, after, until_s)
-            return found._replace(shown=tuple(map(look.shown, found.shown)))
+            return _Search(look, Query.of(text), looked_at_max, until_s, skip).run(after)
 
-    return look.reads.get(("found", text, looked_at_max, after, looks_s, look.person.sees), search)
+    return look.reads.get(("found", text, looked_at_max, after, looks_s, skip, look.person.sees), search)
 
 
-def _search(look: Look, query: Query, looked_at_max: int, after: str, until_s: float) -> Found:
-    sees = look.person.sees
-    states = [STATES[name] for name in ([query.state] if query.state else STATES) if name in STATES]
-    shown: list[JobRecord] = []
-    targets: list[Target] = []
-    looked_at, goes_on, whole = 0, "", True
-    for state in states:
-        left = looked_at_max // len(states)
-        if time.monotonic() > until_s:
-            whole = False
-            break
-        for jobs, goes_on in _slices(look, state, query.queue, left, after):
-            left, looked_at = left - len(jobs), looked_at + len(jobs)
-            matching = [job for job in jobs if not query.terms or _matches(job, query.terms, sees=sees)]
-            shown += matching[:max(0, SHOWN_MAX - len(shown))]
-            targets += [Target(job.id, job.token) for job in matching]
-            if goes_on and (left <= 0 or time.monotonic() > until_s):
-                whole = False
+@dataclass(slots=True)
+class _Search:
+    """One search, while it goes on."""
+
+    look: Look
+    query: Query
+    left: int
+    until_s: float
+    skip: int
+    looked_at: int = 0
+    shown: list[JobRecord] = field(default_factory=list["JobRecord"])
+    targets: dict[str, Target] = field(default_factory=dict[str, Target])
+
+    def run(self, after: str) -> Found:
+        store, tag = self.look.client.store, ""
+        marks = _marks_in(after, self.query) if after else _first_marks(store, self.query)
+        if _INDEX in marks:
+            tag, mark = _in_index(marks[_INDEX], self.query)
+            self._go(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
+            self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
+        states = [name for name in marks if name != _INDEX]
+        for number, name in enumerate(states):
+            most = -(-self.left // (len(states) - number))  # what a state does not need is left to the others
+            if most <= 0 or (self.looked_at and time.monotonic() > self.until_s):
                 break
-    return Found(tuple(shown), tuple(targets), looked_at, goes_on if len(states) == 1 and not whole else "", whole)
+            self._go(marks, name, _slices(self.look, STATES[name], self.query.queue, most, marks[name]), most)
+        lone = marks.get(self.query.state) if len(marks) == 1 else None
+        return Found(tuple(map(self.look.shown, self.shown)), tuple(self.targets.values()), self.looked_at,
+                     lone or (_SEVERAL + urlencode(marks) if marks else ""), not marks, tag,
+                     bool(tag) and _INDEX not in marks)
+
+    def _go(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
+            most: int) -> None:
+        """Look at so many; its mark is where to go on then, or gone."""
+        query, looked_at = self.query, 0
+        for jobs, goes_on in slices:
+            looked_at += len(jobs)
+            self._keep([job for job in jobs if (name != _INDEX or _is_where(job, query))
+                        and query.matches(self.look, job)])
+            marks[name] = goes_on
+            if not goes_on or looked_at >= most or time.monotonic() > self.until_s:
+                break
+        if not marks[name]:
+            del marks[name]
+        self.left, self.looked_at = self.left - looked_at, self.looked_at + looked_at
+
+    def _keep(self, jobs: Sequence[JobRecord]) -> None:
+        for job in jobs:
+            if job.id not in self.targets:
+                if self.skip <= len(self.targets) < self.skip + SHOWN_MAX:
+                    self.shown.append(job)
+                self.targets[job.id] = Target(job.id, job.token)
+
+
+def _is_where(job: JobRecord, query: Query) -> bool:
+    return query.state in {"", job.state.name.lower()} and query.queue in (None, job.queue)
+
+
+def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
+    """The index is for the first term that it has jobs of; and for one that is said to be a tag, if it has any."""
+    states = {name: "" for name in STATES if query.state in {"", name}}
+    said = {term.pattern for term in query.terms if term.key == "tag"}
+    for number, tag in enumerate(query.tags):
+        if tags.in_use(store) if tag in said else tags.read(store, tag, tags.Mark(), 1)[0]:
+            return {_INDEX: _index_text(number, tags.Mark()), **states}
+    return states
+
+
+def _marks_in(after: str, query: Query) -> dict[str, str]:
+    """From a page's address. Raises InvalidArgument."""
+    marks = dict(parse_qsl(after[1:], keep_blank_values=True)) if after.startswith(_SEVERAL) else {query.state: after}
+    if not all(name == _INDEX or (name in STATES and query.state in {"", name}) for name in marks):
+        raise InvalidArgument(f"no page of jobs goes on from {after[:60]!r}")
+    return marks
+
+
+def _index_text(number: int, mark: tags.Mark) -> str:
+    return f"{number}.{mark.place}.{mark.passed}"
+
+
+def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
+    """Raises InvalidArgument."""
+    said = _IN_INDEX.fullmatch(text)
+    if said is None or int(said[1]) >= len(query.tags) or abs(int(said[2])) > NUMBER_MAX:
+        raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
+    return query.tags[int(said[1])], tags.Mark(int(said[2]), int(said[3]))
+
+
+def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, most: int,
+             ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    """Jobs that the index has for a tag, the newest first; and where to go on after them."""
+    for _ in range(_READS_MAX):
+        if mark is None or most <= 0:
+            return
+        ids, mark = tags.read(store, tag, mark, min(_SLICE, most))
+        records = {record.id: record for record in (store.records(ids) if ids else ())}
+        most -= len(records)
+        yield ([records[job_id] for job_id in ids if job_id in records],
+               "" if mark is None else _index_text(query.tags.index(tag), mark))
 
 
 def _slices(look: Look, state: JobState, queue: str | None, most: int, after: str,
@@ -187,24 +255,3 @@ def mark_of(text: str) -> PageMark | None:
         if len(mark.line) <= LINE_MAX and "\0" not in mark.line:
             return mark
     raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
-
-
-def _matches(job: JobRecord, terms: Sequence[Term], *, sees: bool) -> bool:
-    texts = _texts(job, sees=sees)
-    return all(fits(term, [text for one in texts.values() for text in one] if not term.key else texts.get(term.key, ()))
-               for term in terms)
-
-
-def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:
-    """What is said of a job, by the keys that can be typed; its own arguments' names go first.
-
-    Who does not see what is in jobs finds none by it, or he could guess it.
-    """
-    view = view_of(job)
-    known = {"id": (view.id,), "name": (view.name,), "queue": (view.queue,), "tag": view.tags,
-             "node": (view.node or "",), "error": (view.error_kind, view.error[:_TEXT_MAX] if sees else "")}
-    return known if not sees else {**known, **{name: (_text(value),) for name, value in view.arguments.items()}}
-
-
-def _text(value: Any) -> str:
-    return value[:_TEXT_MAX] if isinstance(value, str) else value_text(value, _TEXT_MAX)

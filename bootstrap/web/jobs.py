@@ -13,15 +13,16 @@ from callboard.core.text.printable import span
 from callboard.core.watching.asleep import is_asleep
 from callboard.core.watching.causes import error_of
 from callboard.flowviews import is_flow
-from callboard.jobviews import STATES, view_of
+from callboard.jobviews import STATES
+from callboard.web import leads
 from callboard.web.export import KINDS
-from callboard.web.found import LOOKED_AT_MAX, SHOWN_MAX, Query, find
+from callboard.web.found import LOOKED_AT_MAX, SHOWN_MAX, find
+from callboard.web.matching import Query
+from callboard.web.onejob import job_of
 from callboard.web.orders import ORDERS, Ask
 from callboard.web.waits import until
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from callboard.core.records import JobRecord
     from callboard.status import QueueView
     from callboard.web.found import Found
@@ -30,9 +31,6 @@ if TYPE_CHECKING:
 
 SEARCH_EVERY_S: Final = 10.0
 """A page that looks through thousands of jobs is fetched again more rarely."""
-HINTS_MAX: Final = 6
-HINT_MAX: Final = 40
-"""Of what could be added to a search: how many, and the longest value."""
 _ORDERS: Final = {"failed": ("retry", "forget"), "waiting": ("cancel",), "delayed": ("cancel",), "ready": ("cancel",),
                   "running": ("cancel",)}
 _TITLES: Final = {"waiting": ("Waits for", "Since"), "failed": ("Last error", "Failed"), "delayed": ("Why", "Due"),
@@ -67,24 +65,38 @@ class ElsewhereError(Exception):
 def page(look: Look) -> dict[str, Any]:
     """What the template shows. Raises ElsewhereError for a job's id."""
     text = look.query.get("q", "").strip() or "state:failed"
-    query = Query.of(text)
-    if not query.state and len(text) <= NAME_MAX and text.split() == [text] and (
-            look.reads.get(("job", text), lambda: look.client.store.job(text)) is not None):
+    query, after = Query.of(text), look.query.get("after", "")
+    if not query.state and len(text) <= NAME_MAX and text.split() == [text] and job_of(look, text) is not None:
         raise ElsewhereError(look.to.job(text))
     if query.state and query.state not in STATES:
         raise NotFound(f"there is no state {query.state[:60]!r}; there are {', '.join(STATES)}")
-    looked_at_max = LOOKED_AT_MAX if query.terms or not query.state else SHOWN_MAX
-    found = find(look, text, looked_at_max, look.query.get("after", ""))
-    number = len(found.targets) if query.terms or not query.state else _count(look, query)
-    older = look.to.page("jobs", q=text, after=found.next) if found.next else ""
+    skip = int(said) if (said := look.query.get("skip", "")[:9]).isdecimal() else 0
+    found = find(look, text, LOOKED_AT_MAX if query.searches else SHOWN_MAX, after, skip=skip)
+    number = len(found.targets) if query.searches else _count(look, query)
+    named = [] if after or skip else leads.named(look, query)
     return {
-        "query": text, "state": query.state, "states": _states(look), "sentence": _sentence(number),
-        "under": _under(found, query, number), "acts": _acts(look, query, number, found),
-        "titles": _TITLES.get(query.state, ("", "")), "rows": [_row(look, job) for job in found.shown],
-        "older": older, "files": [(kind.upper(), look.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
-        "hints": [(hint, look.to.page("jobs", q=f"{text} {hint}")) for hint in _hints(query, found.shown)],
-        **({"every": SEARCH_EVERY_S} if query.terms else {}),
+        "query": text, "state": query.state, "states": _states(look), "named": named,
+        "sentence": _sentence(found, number, later=bool(after) and query.searches),
+        "under": _under(found, query, number, skip), "acts": [] if after or skip else _acts(look, query, number, found),
+        "titles": _TITLES.get(query.state, ("State", "When")),
+        "rows": [_row(look, job, query.state) for job in found.shown],
+        "onward": _onward(look, query, found, skip), "hints": leads.narrower(look, query, found.shown),
+        "files": [(kind.upper(), look.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
+        "wider": [] if found.shown else leads.wider(look, query),
+        "first": look.to.page("jobs", q=text) if after or skip else "",
+        **({"every": SEARCH_EVERY_S} if query.searches else {}),
     }
+
+
+def _onward(look: Look, query: Query, found: Found, skip: int) -> leads.Lead | None:
+    """The way to the next that match of those that were looked at, else to those that were not."""
+    here = {"q": query.text, **({"after": after} if (after := look.query.get("after")) else {})}
+    if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
+        return leads.Lead(f"The next {min(left, SHOWN_MAX)}", look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
+    if not found.next:
+        return None
+    return leads.Lead("Look further" if query.searches else "The next ones",
+                      look.to.page("jobs", q=query.text, after=found.next))
 
 
 def _count(look: Look, query: Query) -> int:
@@ -105,19 +117,30 @@ def _states(look: Look) -> list[State]:
             for name in _STATES]
 
 
-def _sentence(number: int) -> str:
-    return f"{number:,} job{'s' * (number != 1)} match{'es' * (number == 1)}." if number else "No job matches."
-
-
-def _under(found: Found, query: Query, number: int) -> str:
-    if not query.terms:
-        return f"The first {len(found.shown):,} are shown." if number > len(found.shown) else ""
-    looked = f"{found.looked_at:,} {query.state + ' ' if query.state else ''}job{'s' * (found.looked_at != 1)}"
-    were = "was" if found.looked_at == 1 else "were"
-    first = f" The first {SHOWN_MAX} are shown." if number > SHOWN_MAX else ""
+def _sentence(found: Found, number: int, *, later: bool) -> str:
+    """`later`: other jobs were looked at on the pages before."""
+    if number:
+        return f"{number:,} {'further ' * later}job{'s' * (number != 1)} match{'es' * (number == 1)}."
     if found.whole:
-        return f"All {looked} {were} looked at.{first}"
-    return f"{looked} {were} looked at; there are more{'.' if query.state else ': choose a state to go on.'}{first}"
+        return f"No {'further ' * later}job matches."
+    return "No job in the index matches." if found.tag_whole else "No match so far."
+
+
+def _under(found: Found, query: Query, number: int, skip: int) -> str:
+    if not query.searches:
+        return f"{len(found.shown):,} are shown." if number > len(found.shown) else ""
+    looked = f"{found.looked_at:,} {query.state + ' ' if query.state and not found.tag else ''}job"
+    looked += " was" if found.looked_at == 1 else "s were"
+    shown = f" Numbers {skip + 1:,} to {skip + len(found.shown):,} are shown." if found.shown and (
+        number > len(found.shown)) else ""
+    if found.tag and found.whole:
+        return f"The tag {found.tag} was looked up, and all other jobs were looked at.{shown}"
+    if found.tag_whole:
+        return (f"All jobs with the tag {found.tag} were looked up. Of those that are not in the index, some were "
+                f"looked at; there are more.{shown}")
+    if found.whole:
+        return f"All {looked} looked at.{shown}"
+    return f"{looked} looked at; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
 
 
 def _acts(look: Look, query: Query, number: int, found: Found) -> list[Ask]:
@@ -128,25 +151,13 @@ def _acts(look: Look, query: Query, number: int, found: Found) -> list[Ask]:
         fields["looked"] = str(found.looked_at)
     elif query.state != "failed":
         fields["jobs"] = str(min(number, LOOKED_AT_MAX))
-    return [ORDERS[name].ask(fields) for name in names] if number > 0 and not look.query.get("after") else []
+    return [ORDERS[name].ask(fields) for name in names] if number > 0 else []
 
 
-def _hints(query: Query, jobs: Sequence[JobRecord]) -> list[str]:
-    """What could be added, by the first jobs."""
-    typed = {term.key for term in query.terms} | {"queue" if query.queue else ""}
-    found: dict[str, str] = {}
-    for job in jobs[:5]:
-        view = view_of(job)
-        more = {"queue": job.queue, "name": job.name, "error": view.error_kind, "tag": next(iter(view.tags), ""),
-                **{name: str(value) for name, value in view.arguments.items() if isinstance(value, (str, int))}}
-        short = {key: value for key, value in more.items() if value and len(value) <= HINT_MAX and '"' not in value}
-        found = {**short, **found}
-    return [f'{key}:"{value}"' if " " in value else f"{key}:{value}" for key, value in found.items()
-            if key not in typed][:HINTS_MAX]
-
-
-def _row(look: Look, job: JobRecord) -> Row:
+def _row(look: Look, job: JobRecord, state: str) -> Row:
     note, when = _said(look, job)
+    if not state:
+        note = ": ".join(filter(None, (job.state.name.lower(), note)))
     most = "" if job.max_attempts is None else f" of {job.max_attempts:,}"
     href = look.to.flow(job.id) if is_flow(job) else look.to.job(job.id)
     return Row(look.line(job), href, job.queue, note, f"{job.attempts:,}{most}", when)

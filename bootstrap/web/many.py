@@ -10,7 +10,8 @@ from callboard.core.errors import NotFound
 from callboard.core.messages import CancelJob, ForgetFailed, RetryAllFailed, RetryFailed, RetryJobs
 from callboard.core.workflows.flowplan import At, FlowPlan
 from callboard.core.workflows.flows import Stage, plan_of, stages
-from callboard.web.found import LOOKED_AT_MAX, Query, Target, find
+from callboard.web.found import LOOKED_AT_MAX, Target, find
+from callboard.web.matching import Query
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

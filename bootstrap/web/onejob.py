@@ -3,32 +3,39 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from datetime import datetime
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errorrecord import decode_error
-from callboard.core.errors import CodecError, NotFound, QueueError
+from callboard.core.errors import CodecError, InvalidArgument, NotFound
+from callboard.core.leading.retrynow import waits_to_retry
 from callboard.core.leading.shelves import shelved
 from callboard.core.lifecycle import Event
+from callboard.core.messages import RetryFailed
 from callboard.core.notes.debounce import record_of
-from callboard.core.records import JobState
+from callboard.core.records import JobState, Token
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.text.printable import span
 from callboard.core.watching.asleep import is_asleep, wakes_ms
 from callboard.core.watching.causes import error_of, own_lines
 from callboard.core.watching.forecast import ends_ms
 from callboard.core.watching.history import told_entry
+from callboard.core.watching.search import typed
 from callboard.flowviews import is_flow
-from callboard.jobviews import shown_result, view_of
+from callboard.jobviews import shown_body, shown_result, view_of
 from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import sleeper_of
-from callboard.web import strips, waits
+from callboard.web import edited, strips, waits
+from callboard.web.access import Role
 from callboard.web.jobtexts import CALL_MAX, value_text
-from callboard.web.orders import ORDERS, Ask
+from callboard.web.orders import ORDERS, Ask, Order, bring, field, gives, number_in
+from callboard.web.printedlines import said_of
 from callboard.web.veil import HIDDEN
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord, RunRecord
@@ -36,9 +43,13 @@ if TYPE_CHECKING:
     from callboard.web.look import Look
 
 ARGUMENTS_MAX: Final = 20_000
-EVENTS_MAX: Final = 200
+"""Characters of all arguments on the page, and of what it returned."""
+TITLE_MAX: Final = 160
+"""Of the arguments above the sentence, which must stay in sight."""
 ENTRIES_MAX: Final = 200
 """Of its history, the last ones."""
+EDITING_S: Final = 3_600.0
+"""A page with a form stays as it is."""
 TICKS: Final = 4
 _DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
@@ -67,14 +78,6 @@ class Run(NamedTuple):
     guess: Markup
 
 
-class Output(NamedTuple):
-    """A line that it printed, or an order about it."""
-
-    when: str
-    line: str
-    own: bool
-
-
 class Deed(NamedTuple):
     """A line of its history; `href` leads to what it runs."""
 
@@ -96,11 +99,16 @@ class Scale(NamedTuple):
         return max(0.0, min(100.0, (ms - self.start_ms) / max(1, self.end_ms - self.start_ms) * 100))
 
 
+def job_of(look: Look, job_id: str) -> JobRecord | None:
+    """A job by its id, also one that is debounced."""
+    store = look.client.store
+    return look.reads.get(("job", job_id), lambda: store.job(job_id) or record_of(store, job_id, store.job))
+
+
 def page(look: Look) -> dict[str, Any]:
     """What the template shows. Raises NotFound."""
     job_id = look.query.get("id", "")
-    found: JobRecord | None = look.reads.get(("job", job_id), lambda: (
-        look.client.store.job(job_id) or record_of(look.client.store, job_id, look.client.store.job)))
+    found = job_of(look, job_id)
     if found is None:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
     record = look.shown(found)
@@ -112,7 +120,7 @@ def page(look: Look) -> dict[str, Any]:
     history = look.reads.get(("history", job_id), lambda: read_history(look.client.store, found))
     earlier = len(history.entries) - ENTRIES_MAX
     return {
-        "title": record.name, "job": look.line(record, limit=ARGUMENTS_MAX),
+        "title": record.name, "job": look.line(record, limit=TITLE_MAX),
         "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
         "sentence": _sentence(look, record), "acts": _acts(look, record), "over": over,
         "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(TICKS)],
@@ -120,9 +128,29 @@ def page(look: Look) -> dict[str, Any]:
         "frames": own_lines(error.traceback), "facts": _facts(look, record),
         "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
         "left_out": [*([f"{earlier:,} earlier lines are left out"] if earlier > 0 else []), *history.left_out],
-        "output": [one for one in look.reads.get(("events", job_id), lambda: _output(look, job_id))
-                   if look.person.sees or not one.own],
+        "arguments": _arguments(look, record), **said_of(look, job_id), **_editing(look, found),
+        "tags": [(tag, look.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
     }
+
+
+def _arguments(look: Look, record: JobRecord) -> list[tuple[str, str]]:
+    """Each by its name; the long ones share the room."""
+    arguments = shown_body(record)[0] if look.person.sees else {}
+    texts = [(name, value_text(value, ARGUMENTS_MAX + 1)) for name, value in islice(arguments.items(), ENTRIES_MAX)]
+    most = max(CALL_MAX, ARGUMENTS_MAX // max(1, sum(len(text) > CALL_MAX for _, text in texts)))
+    left_out = [("…", f"{len(arguments) - len(texts):,} more")] if len(arguments) > len(texts) else []
+    return [*((name, text if len(text) <= most else f"{text[:most]}…") for name, text in texts), *left_out]
+
+
+def _editing(look: Look, job: JobRecord) -> dict[str, Any]:
+    """The way to the form, or the form."""
+    why_not = edited.refusal(look, job)
+    if "edit" not in look.query:
+        return {"edit": "" if why_not else look.to.page("job", id=job.id, edit="yes"), "form": None}
+    if why_not:
+        raise InvalidArgument(why_not)
+    ask = edited.ask({"job": job.id, "drawn": str(look.now.now_ms)})
+    return {"edit": "", "form": (ask, edited.arguments_of(look, job)), "every": EDITING_S}
 
 
 def _sentence(look: Look, record: JobRecord) -> str:
@@ -135,14 +163,30 @@ def _sentence(look: Look, record: JobRecord) -> str:
     reason = look.reads.get(("why", record.id, look.person.sees),
                             lambda: reason_of(look.client, record, look.now.history))
     said = waits.without_commands(reason.sentence).removeprefix("it does not wait: ")
-    return f"{said[:1].upper()}{said[1:]}."
+    return f"{said[:1].upper()}{said[1:]}{'.' * (not said.endswith('?'))}"
 
 
 def _acts(look: Look, record: JobRecord) -> list[Ask]:
-    names = ("retry", "forget") if record.state is JobState.FAILED else () if record.state in _DONE else ("cancel",)
+    names: tuple[str, ...] = (("retry", "forget") if record.state is JobState.FAILED else
+                              () if record.state in _DONE else ("cancel",))
     fields = {"id": record.id, "job": record.id}
     asleep = look.reads.get(("asleep", record.id), lambda: sleeper_of(look.client.store, record))
+    if record.token is not None and waits_to_retry(record):
+        names, fields = ("retry-now", *names), {**fields, "epoch": str(record.token[0]), "seq": str(record.token[1])}
     return [*waits.answers(look, asleep), *(ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role))]
+
+
+def _ask_now(fields: Mapping[str, str]) -> Ask:
+    return Ask("retry-now", "Retry now", "", {name: field(fields, name) for name in ("job", "epoch", "seq")},
+               tone="main")
+
+
+def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
+    """Only after the attempt that the page showed."""
+    return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
+
+
+bring({"retry-now": Order(Role.OPERATE, _ask_now, gives(_retry_now), lambda to, fields: to.job(field(fields, "job")))})
 
 
 def _deed(look: Look, record: JobRecord, entry: Entry) -> Deed:
@@ -218,21 +262,6 @@ def _facts(look: Look, record: JobRecord) -> list[tuple[str, str]]:
         facts.append(("Unique key", record.unique))
     if record.expires_ms is not None:
         facts.append(("Expires", look.times.day(record.expires_ms, look.now.now_ms)))
-    if view.tags:
-        facts.append(("Tags", ", ".join(view.tags)))
     if (result := shown_result(view)) is not None:
         facts.append(("Returned", value_text(result, ARGUMENTS_MAX)))
     return [*facts, *((f"Header {name}", value) for name, value in view.headers.items())]
-
-
-def _output(look: Look, job_id: str) -> list[Output]:
-    """What it printed, and who gave orders about it, as the nodes know it still."""
-    found: list[Output] = []
-    with suppress(QueueError):  # no node is there to tell
-        for event in look.client.events(job=job_id, last=EVENTS_MAX):
-            when = look.times.at(datetime.fromisoformat(str(event["time"])).timestamp() * 1_000, "%H:%M:%S")
-            if event["event"] == "job.output":
-                found.append(Output(when, str(event.get("line", "")), own=True))
-            elif event["event"] == "order.given":
-                found.append(Output(when, f"{event.get('by', '')}: {event.get('command', '')}", own=False))
-    return found

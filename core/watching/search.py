@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 SEARCH_MAX: Final = 500
 """Limit of what is typed, in characters."""
-_WORD: Final = re.compile(r'(?:([A-Za-z_][\w.-]*):(?!//))?(?:"([^"]*)"|(\S+))')
+_WORD: Final = re.compile(r'(?:([^\W\d][\w.-]*):(?!//))?(?:"([^"]*)"|(\S+))')
 
 
 class Term(NamedTuple):
@@ -30,6 +30,16 @@ def terms_of(text: str) -> tuple[Term, ...]:
     """`state:failed url:*legacy* "two words"`, in its parts."""
     return tuple(Term(found[1] or "", (found[2] if found[2] is not None else found[3]).lower())
                  for found in _WORD.finditer(text[:SEARCH_MAX]))
+
+
+def words_of(text: str) -> list[str]:
+    """The same parts, as they were typed."""
+    return [found[0] for found in _WORD.finditer(text[:SEARCH_MAX])]
+
+
+def typed(key: str, value: str) -> str:
+    """A term as one would type it."""
+    return f"{key}:{value}" if value.split() == [value] and not value.startswith("//") else f'{key}:"{value}"'
 
 
 def fits(term: Term, texts: Iterable[str]) -> bool:

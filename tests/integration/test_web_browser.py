@@ -139,7 +139,7 @@ def follows_a_long_job(window):
     window.until("tbody", "import_catalogue")
     window.click(".run a", "import_catalogue")
     window.until("h1", "It has run on node app-1")
-    window.until(".trace", "10 rows read")
+    window.until(".printed", "10 rows read")
 
 
 def finds_and_cancels(window, url):

@@ -1,0 +1,43 @@
+"""An operator's "retry now" for a job that waits for its next attempt."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from dayskit import Days
+
+import callboard
+from callboard.actors.commands import act_on
+from callboard.core.errors import NotFound
+from callboard.core.leading.retrynow import waits_to_retry
+from callboard.core.messages import RetryFailed
+from callboard.core.records import JobState, KeyLimit
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+
+@callboard.job(name="retrynow.flaky", max_attempts=5, retry_after=3_600)
+def flaky() -> int:
+    if (attempt := callboard.current_job().attempt) < 3:
+        raise ConnectionError("away")
+    return attempt
+
+
+@pytest.mark.parametrize("options", [{}, {"limit": "api"}], ids=["plain", "limited"])
+def test_it_runs_now_with_the_attempts_that_it_had_and_only_after_the_attempt_that_was_seen(rig: Rig, options):
+    days = Days(rig)
+    rig.store.set_key("api", KeyLimit(1, None, 1.0))
+    job_id = days.queue.push(flaky.bind(), **options)
+    assert (days.work(), days.work(1)) == (1, 0)
+    seen = rig.record(job_id)
+    assert waits_to_retry(seen)
+    with pytest.raises(NotFound):
+        act_on(rig.store, RetryFailed(job_id, None))
+    act_on(rig.store, RetryFailed(job_id, seen.token))
+    assert (days.work(), days.work(1), rig.record(job_id).attempts) == (1, 0, 2)
+    with pytest.raises(NotFound):
+        act_on(rig.store, RetryFailed(job_id, seen.token))
+    act_on(rig.store, RetryFailed(job_id, rig.record(job_id).token))
+    assert (days.work(), rig.state(job_id), days.result(job_id)) == (1, JobState.COMPLETED, 3)
