@@ -35,6 +35,7 @@ from callboard.web.access import (
     role_of,
 )
 from callboard.web.arrival import Arrival, without_slash
+from callboard.web.axis import marks_of_minutes
 from callboard.web.bulk import Tasks
 from callboard.web.export import KINDS, export
 from callboard.web.files import Files
@@ -231,6 +232,7 @@ class Site:
     def _render(self, template: str, look: Look, **more: Any) -> bytes:
         tabs = [(path, title) for path, (title, _, _) in PAGES.items() if title]
         base = {"signs": self._passwords is not None, "look": look, "to": look.to, "at": look.times.at, "tab": "-",
+                "marks_of_minutes": partial(marks_of_minutes, look),
                 "version": self._files.version, "every": FRESH_S, "snapshot": None, "Role": Role, "tabs": tabs,
                 "styles": self._files.of(template, ".css"), "scripts": self._files.of(template, ".js"),
                 "may_give": partial(_may_give, look), "installation": self._installation}

@@ -209,6 +209,16 @@ document.addEventListener("keydown", (event) => {
   if (key === "." && live) (held = !held), tell();
 });
 
+// A click on a minute of any axis opens what changed then.
+
+document.addEventListener("click", (event) => {
+  const cell = !event.target.closest("a, button") && event.target.closest("tbody .past"), axis = cell && $("[data-first]", cell.closest("table"));
+  if (!axis) return;
+  const box = cell.getBoundingClientRect(), { first, last, to } = axis.dataset;
+  const then = new Date(Number(first) + ((event.clientX - box.left) / box.width) * (last - first));
+  location.assign(`${to}?at=${then.toISOString().slice(0, 16)}Z`);
+});
+
 // The ruler: at a minute of the past, the numbers of that minute.
 
 const kept = new Map();
