@@ -19,7 +19,7 @@ from django.utils.translation import gettext, gettext_lazy
 from django.views.decorators.http import require_POST
 
 import callboard
-from callboard.control.orders import carry_out
+from callboard.control.orders import carry_out, entry_saved
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, NotFound, QueueError
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
 from callboard.core.scheduling.cron import next_after, parse
@@ -96,15 +96,17 @@ def _row(object_id: str) -> ScheduleRow:
                    % {"name": gettext("cron entry"), "key": name})
 
 
-def _write(row: ScheduleRow) -> None:
+def _write(row: ScheduleRow, by: str) -> None:
     """Put it over the one of its name. What is switched off never fires with its new line or job."""
     store = callboard.driver().store
+    was = store.schedules([row.name])
     if row.paused:
         store.set_schedule_paused(row.name, paused=True)
     row = row._replace(last_tick_ms=store.store_now_ms())
     push_due(store, [row], store.schedules([row.name]))
     store.put_schedule(row)
     store.set_schedule_paused(row.name, paused=row.paused)
+    entry_saved(store, row, was, by)
 
 
 class CronEntryAdmin(StoreAdmin):
@@ -161,7 +163,7 @@ class CronEntryAdmin(StoreAdmin):
         need(allowed=self.has_add_permission(request))
         taken = {row.name for row in callboard.driver().store.schedules()}
         form = EntryForm(request.POST if request.method == "POST" else None, callable_names(), taken)
-        if self._saved(form):
+        if self._saved(request, form):
             self.log_addition(request, CronEntry(form.row.name), [{"added": {}}])
             return self._back(request, gettext("The {name} “{obj}” was added successfully.").format(
                 name=self.opts.verbose_name, obj=form.row.name))
@@ -180,19 +182,19 @@ class CronEntryAdmin(StoreAdmin):
             need(allowed=request.method != "POST")
             return self.answer(request, "entry", row.name, **context)
         form = EntryForm(request.POST if request.method == "POST" else None, jobs, initial=initial_of(row, shown.call))
-        if self._saved(form):
+        if self._saved(request, form):
             self.log_change(request, CronEntry(row.name), self.construct_change_message(request, form, None))
             return self._back(request, gettext("The {name} “{obj}” was changed successfully.").format(
                 name=self.opts.verbose_name, obj=row.name))
         return self._form(request, gettext("Change %s") % self.opts.verbose_name, form, **context)
 
     @staticmethod
-    def _saved(form: EntryForm) -> bool:
+    def _saved(request: Any, form: EntryForm) -> bool:
         """What the store refuses stands above the form, so that nothing typed is lost."""
         if not form.is_valid():
             return False
         try:
-            _write(form.row)
+            _write(form.row, request.user.get_username())
         except QueueError as error:
             form.add_error(None, error.message)
         return not form.errors
@@ -211,7 +213,7 @@ class CronEntryAdmin(StoreAdmin):
         if request.method != "POST":
             return self.answer(request, "entry_delete", gettext("Delete"), name=row.name,
                                back=self.url("change", object_id), **(extra_context or {}))
-        carry_out(callboard.driver().store, RemoveSchedule(row.name))
+        carry_out(callboard.driver().store, RemoveSchedule(row.name), by=request.user.get_username())
         self.log_deletions(request, [CronEntry(row.name)])
         return self._back(request, gettext("The %(name)s “%(obj)s” was deleted successfully.") % {
             "name": self.opts.verbose_name, "obj": row.name})
@@ -232,10 +234,10 @@ class CronEntryAdmin(StoreAdmin):
     def _act(self, request: Any, action: str, row: ScheduleRow) -> None:
         store = callboard.driver().store
         if action == "run":
-            carry_out(store, RunSchedule(row.name, job_id := new_job_id()))
+            carry_out(store, RunSchedule(row.name, job_id := new_job_id()), by=request.user.get_username())
             text = gettext("“%(name)s” has pushed the job %(id)s.") % {"name": row.name, "id": job_id}
         else:
-            carry_out(store, PauseSchedule(row.name, paused=action == "off"))
+            carry_out(store, PauseSchedule(row.name, paused=action == "off"), by=request.user.get_username())
             text = f"“{row.name}”: {gettext('Disabled') if action == 'off' else gettext('Enabled')}."
         self.log_change(request, CronEntry(row.name), text)
         self.message_user(request, text, messages.SUCCESS)

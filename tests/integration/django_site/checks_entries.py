@@ -12,6 +12,7 @@ from shelf import tasks
 import callboard
 from callboard import testing
 from callboard.celery import Celery
+from callboard.core.notes.changes import read_changes
 from callboard.core.records import ScheduleRow
 from callboard.core.registry import registry
 from callboard.core.scheduling.jobcron import program_of
@@ -97,6 +98,8 @@ class Entries(TestCase):
         self.assertContains(self.client.post(f"{OWN}delete/", follow=True), "was deleted successfully")
         self.assertEqual(self.store.schedules(), ())
         self.assertEqual([one.action_flag for one in LogEntry.objects.order_by("pk")], [1, 2, 2, 2, 3])
+        self.assertEqual({(one.by, one.what) for one in read_changes(self.store).changes},
+                         {("ada0", "SaveSchedule"), ("ada0", "PauseSchedule"), ("ada0", "RemoveSchedule")})
         self.assertContains(self.client.get("/admin/"), f"{OWN}change/")
         self.assertContains(self.client.get(f"{OWN}change/", follow=True), "Perhaps it was deleted")
 
