@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.census import For, Names, crowds_of
+from callboard.core.limits.census import Names, crowds_of
 from callboard.core.limits.lines import about_of
 from callboard.core.notes.census import put_census
 from callboard.core.notes.periods import put_keys
@@ -69,7 +69,7 @@ class Census:
         lengths = gates.lengths
         if gates.keyed and sum(lengths.values()) < WAITING_MAX:  # more are put right by `note`
             lengths = self._store.lines([], lengths_of=FOR_GATE).lengths
-        waiting = {one.name: one.jobs for one in crowds_of(lengths, self._names) if one.kind is For.KEY}
+        waiting = {one.name: one.jobs for one in crowds_of(lengths, self._names)}
         if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
             self._store.note([Change([put_keys(minute, used)])], epoch)
 

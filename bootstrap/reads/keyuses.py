@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
-from callboard.core.limits.census import For, Names
+from callboard.core.limits.census import Names
 from callboard.core.limits.gates import limit_of
 from callboard.core.limits.gatewhy import told_limit
 from callboard.core.limits.lines import about_of, key_of_line
@@ -72,7 +72,7 @@ class KeyUses:
     """All keys at one time.
 
     Attributes:
-        keys: as those of `waits`, and those that are held.
+        keys: those that are listed, and all that have numbers or a stop.
         views: what is stopped first, then by how many wait and run.
         held: by key, the ids of the jobs that hold it.
         states: of these jobs.
@@ -121,7 +121,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     holders: dict[str, set[str]] = {}
     for key, job_ids in held.items():
         holders.setdefault(names.of(key), set()).update(job_ids)
-    sizes = {one.name: one.jobs for one in waits.crowds if one.kind is For.KEY}
+    sizes = {one.name: one.jobs for one in waits.crowds}
     stopped, lately = {stop.key for stop in waits.keys.stops.all}, set(also)
     order = sorted({*sizes, *holders, *names.given, *lately} - {""}, key=lambda name: (
         name != waits.own, name not in stopped,
@@ -136,12 +136,12 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
 
 
 def _waiters(waits: KeyWaits, name: str) -> list[str]:
-    return [one.id for crowd in waits.crowds if (crowd.kind, crowd.name) == (For.KEY, name)
+    return [one.id for crowd in waits.crowds if crowd.name == name
             for line, _ in crowd.lines for one in waits.fronts[line]]
 
 
 def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mapping[str, JobState]) -> KeyView:
-    crowd = next((one for one in waits.crowds if (one.kind, one.name) == (For.KEY, bare.name)), None)
+    crowd = next((one for one in waits.crowds if one.name == bare.name), None)
     inside = [states.get(job_id) for job_id in holders]
     view = bare._replace(holding=len(inside), running=inside.count(JobState.RUNNING))
     if crowd is None:
@@ -149,8 +149,7 @@ def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mappin
     worst: Counter[str] = Counter()
     for line, jobs in crowd.lines:
         worst[key_of_line(line) or ""] += jobs
-    since = [one.since_ms for one in waits.held if one.key == bare.name and one.since_ms is not None]
-    return view._replace(waiting=crowd.jobs, since_ms=min(since, default=None), keys=crowd.keys,
+    return view._replace(waiting=crowd.jobs, since_ms=waits.since_ms.get(bare.name), keys=crowd.keys,
                          worst=tuple(worst.most_common()) if bare.family else ())
 
 
@@ -165,7 +164,7 @@ def _callers(store: JobStore, seen: Mapping[str, Sequence[str]]) -> dict[str, tu
 
 
 def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
-    others = next((one for one in waits.crowds if (one.kind, one.name) == (For.KEY, "")), None)
+    others = next((one for one in waits.crowds if not one.name), None)
     told = (
         (waits.at_least, _UNCOUNTED),
         (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),

@@ -1,12 +1,11 @@
-"""The lines in which jobs wait to be let in, put together: as few rows for 100,000 keys of a family as for ten."""
+"""The lines in which jobs wait for keys, put together: as few rows for 100,000 keys of a family as for ten."""
 
 from __future__ import annotations
 
-from enum import StrEnum
 from heapq import nlargest
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.lines import TENANT, key_of_line, queue_of_line, resting_queue
+from callboard.core.limits.lines import key_of_line
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -14,30 +13,19 @@ if TYPE_CHECKING:
     from callboard.core.records import KeyRow
 
 CROWDS_MAX: Final = 50
-"""Of each kind; the largest. The others are there as one, without a name."""
+"""The largest. The others are there as one, without a name."""
 LINES_MAX: Final = 5
 """Lines that a crowd names; the longest."""
 
 
-class For(StrEnum):
-    """What a line is for."""
-
-    KEY = "key"
-    TENANT = "tenant"
-    QUEUE = "queue"
-    TIME = "time"
-
-
 class Crowd(NamedTuple):
-    """Lines that are alike.
+    """Who waits for a key, or for the keys of a family.
 
     Attributes:
-        name: of a key or a family; of the queue whose tenants take turns, or that gives nothing away.
-        keys: how many keys they are for.
+        keys: how many keys they wait for.
         lines: the longest, each with its jobs.
     """
 
-    kind: For
     name: str
     jobs: int
     keys: int
@@ -62,32 +50,19 @@ class Names:
 
 
 def crowds_of(lengths: Mapping[str, int], names: Names) -> tuple[Crowd, ...]:
-    """All these lines; of each kind the largest crowd first."""
-    found: dict[For, dict[str, list[str]]] = {kind: {} for kind in For}
+    """Those of these lines that are for a key; the largest crowd first."""
+    named: dict[str, list[str]] = {}
     for line in lengths:
-        kind, name = _crowd_of(line, names)
-        found[kind].setdefault(name, []).append(line)
-    crowds: list[Crowd] = []
-    for kind, named in found.items():
-        sizes = {name: sum(lengths[line] for line in lines) for name, lines in named.items()}
-        order = sorted(named, key=lambda name: (-sizes[name], name))
-        crowds += [_crowd(kind, name, named[name], lengths) for name in order[:CROWDS_MAX]]
-        if others := [line for name in order[CROWDS_MAX:] for line in named[name]]:
-            crowds.append(_crowd(kind, "", others, lengths))
+        if (key := key_of_line(line)) is not None:
+            named.setdefault(names.of(key), []).append(line)
+    order = sorted(named, key=lambda name: (-sum(lengths[line] for line in named[name]), name))
+    crowds = [_crowd(name, named[name], lengths) for name in order[:CROWDS_MAX]]
+    if others := [line for name in order[CROWDS_MAX:] for line in named[name]]:
+        crowds.append(_crowd("", others, lengths))
     return tuple(crowds)
 
 
-def _crowd_of(line: str, names: Names) -> tuple[For, str]:
-    if (key := key_of_line(line)) is not None:
-        return For.KEY, names.of(key)
-    if line.startswith(TENANT):
-        return For.TENANT, queue_of_line(line)
-    queue = resting_queue(line)
-    return (For.TIME, "") if queue is None else (For.QUEUE, queue)
-
-
-def _crowd(kind: For, name: str, lines: list[str], lengths: Mapping[str, int]) -> Crowd:
+def _crowd(name: str, lines: list[str], lengths: Mapping[str, int]) -> Crowd:
     longest = nlargest(LINES_MAX, lines, key=lengths.__getitem__)
-    return Crowd(kind, name, sum(lengths[line] for line in lines),
-                 len({key_of_line(line) for line in lines}) if kind is For.KEY else 0,
+    return Crowd(name, sum(lengths[line] for line in lines), len({key_of_line(line) for line in lines}),
                  tuple((line, lengths[line]) for line in longest))

@@ -1,4 +1,4 @@
-"""The leader's count of who waits to be let in, where they are too many for a reader. Nothing is decided by it."""
+"""The leader's count of who waits for which key, where they are too many for a reader. Nothing is decided by it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.limits.census import Crowd, For
+from callboard.core.limits.census import CROWDS_MAX, LINES_MAX, Crowd
 from callboard.core.notes.values import Put, These
 
 if TYPE_CHECKING:
@@ -23,24 +23,25 @@ ASK_CENSUS: Final = These(CENSUS, (_NOW,))
 
 def put_census(crowds: Sequence[Crowd], now_ms: int) -> Put:
     """The note of who waits now."""
-    rows = [[one.kind.value, one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
+    rows = [[one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
     return Put(CENSUS, _NOW, encode([rows], max_bytes=_MAX_BYTES, what="the count of who waits"), place=now_ms)
 
 
 def census_in(note: Note) -> tuple[Crowd, ...] | None:
-    """None where it can't be read. Kinds of lines that a newer version knows are left out."""
+    """None where it can't be read."""
     match _decoded(note):
         case [list(rows), *_]:
-            return tuple(crowd for row in rows if (crowd := _crowd(row)) is not None)
+            crowds = [crowd for row in rows if (crowd := _crowd(row)) is not None]
+            return tuple(crowds) if len(crowds) == len(rows) <= CROWDS_MAX + 1 else None
         case _:
             return None
 
 
 def _crowd(row: Any) -> Crowd | None:
     match row:
-        case [str(kind), str(name), int(jobs), int(keys), dict(lines), *_] if kind in set(For) and all(
+        case [str(name), int(jobs), int(keys), dict(lines), *_] if len(lines) <= LINES_MAX and all(
                 type(line) is str and type(length) is int and 0 < length <= jobs for line, length in lines.items()):
-            return Crowd(For(kind), name, jobs, keys, tuple(lines.items()))
+            return Crowd(name, jobs, keys, tuple(lines.items()))
         case _:
             return None
 

@@ -1,4 +1,4 @@
-"""Who waits to be let in, as pages and metrics read it."""
+"""Who waits for which key, as pages and commands read it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from callboard.core.records import KeyLimit
 from callboard.core.watching.periods import HOUR
 from callboard.reads import keywaits
 from callboard.reads.keyuses import key_uses
-from callboard.reads.keywaits import key_waits
+from callboard.reads.keywaits import key_waits, read_keys
+from callboard.reads.onekey import one_key
 from callboard.reads.periods import read_period
 
 if TYPE_CHECKING:
@@ -27,11 +28,12 @@ def calling(queue: str, key: str, jobs: int, **options: object) -> list:
     return [job(f"{queue}-{key}-{len(options)}-{n}", queue=queue, gate=about, **options) for n in range(jobs)]
 
 
-def held(rig: Rig) -> list[tuple[str, Why, str, int]]:
-    return [one[:4] for one in key_waits(rig.store).held]
+def held(rig: Rig) -> list[tuple[str, Why, int]]:
+    uses = key_uses(rig.store)
+    return [(one.name, uses.keys.why(one.name), one.waiting) for one in uses.views]
 
 
-def test_each_queue_has_its_counts_reasons_and_ages(rig: Rig):
+def test_each_key_has_its_count_its_reason_and_its_age(rig: Rig):
     assert held(rig) == []
     rig.store.set_key("shut", KeyLimit(0))
     began_ms = rig.store.store_now_ms()
@@ -41,18 +43,14 @@ def test_each_queue_has_its_counts_reasons_and_ages(rig: Rig):
     leader = Leader(rig)
     leader.settle()
     rig.clock.advance(300)
-    assert held(rig) == [("q", Why.LIMIT, "stripe", 3), ("r", Why.SHUT, "shut", 3), ("r", Why.LIMIT, "stripe", 2),
-                         ("s", Why.LIMIT, "account:*", 12)]
+    assert held(rig) == [("account:*", Why.LIMIT, 12), ("stripe", Why.LIMIT, 5), ("shut", Why.SHUT, 3)]
     stop(rig, "stripe")
     stop(rig, "account:*", for_s=9_000)
     leader.settle()
-    waits = key_waits(rig.store)
-    assert [(one.why, one.jobs, one.needs_a_person) for one in waits.of("s")] == [(Why.STOPPED, 24, False)]
-    assert [(one.why, one.jobs, one.needs_a_person) for one in waits.of("q")] == [(Why.STOPPED, 4, True)]
-    assert (waits.jobs("r"), waits.at_least, waits.counted_ms) == (5, False, None)
-    assert all(began_ms <= waits.since_ms(queue) < began_ms + 60_000 for queue in "qrs")
-    rig.clock.advance(3_400)
-    assert ("r", Why.LEADER, "", 7) in held(rig)
+    assert held(rig) == [("account:*", Why.STOPPED, 24), ("stripe", Why.STOPPED, 6), ("shut", Why.SHUT, 3)]
+    assert all(began_ms <= one.since_ms < began_ms + 60_000 for one in key_uses(rig.store).views)
+    assert read_keys(rig.store, ["account:3"]).why("account:3") is Why.STOPPED
+    assert [one[1:3] for one in one_key(rig.store, "stripe").callers] == [("q", 4), ("r", 2)]
 
 
 def test_who_stood_back_has_an_age_too(rig: Rig):
@@ -61,13 +59,7 @@ def test_who_stood_back_has_an_age_too(rig: Rig):
     leader.settle()
     stop(rig)
     leader.settle()
-    assert key_waits(rig.store).since_ms("q") == rig.store.job("a").pushed_ms
-
-
-def test_a_queue_behind_those_that_are_looked_at_is_counted(rig: Rig, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(keywaits, "_ROWS", 5)
-    rig.store.push([*calling("q", "stripe", 9), *calling("r", "stripe", 2)])
-    assert held(rig) == [("q", Why.LIMIT, "stripe", 9), ("r", Why.UNSEEN, "", 2)]
+    assert key_waits(rig.store).since_ms == {"k": rig.store.job("a").pushed_ms}
 
 
 def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypatch: pytest.MonkeyPatch):
@@ -92,14 +84,15 @@ def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypa
             patch.setattr(rig.store, "lines", uncounted)
             uses = key_uses(rig.store)
         assert (uses.waits.at_least, uses.left_out) == (False, ())
-        return [(one.name, one.waiting, one.keys, one.worst[:1]) for one in uses.views], uses.waits.jobs("s")
+        return [(one.name, one.waiting, one.keys, one.worst[:1]) for one in uses.views]
 
-    assert seen() == ([("stripe", 25, 1, ()), ("account:*", 32, 30, (("account:17", 3),))], 32)
+    assert seen() == [("stripe", 25, 1, ()), ("account:*", 32, 30, (("account:17", 3),))]
+    assert [one_key(rig.store, f"account:{n}").view.waiting for n in (17, 29, 30)] == [3, 1, 0]
     rig.store.push(limited("runs", keys=("other",)))
     rig.store.cancel("q-stripe-0-3")
     rig.clock.advance(61)
     leader.settle()
-    assert seen()[0][0] == ("stripe", 24, 1, ())
+    assert seen()[0] == ("stripe", 24, 1, ())
 
 
 def test_the_leader_tells_each_minute_how_many_it_let_in_and_how_many_wait(rig: Rig):
