@@ -21,7 +21,7 @@ from callboard.config.settings import DEFAULT_STORE
 from callboard.core.cluster.commandcheck import BY_MAX
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable
 from callboard.core.text.printable import printable
-from callboard.web import board, changes, failures, jobs, nodes, onejob, queues, schedule, workflow, workflows
+from callboard.web import board, changes, failures, jobs, nodes, onejob, queues, schedule, work, workflow, workflows
 from callboard.web.access import (
     HEADERS,
     Person,
@@ -64,6 +64,7 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
     "": ("Board", "board.html", board.page),
     "queue": ("Queues", "queue.html", queues.page),
     "jobs": ("Jobs", "jobs.html", jobs.page),
+    "work": ("Work", "work.html", work.page),
     "failures": ("Failures", "failures.html", failures.page),
     "changes": ("Changes", "changes.html", changes.page),
     "nodes": ("Nodes", "nodes.html", nodes.page),

@@ -1,0 +1,100 @@
+"""The page Work: what the jobs call, and what they cost. With `key` in its address it is that key's page."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.cluster.commandcheck import REASON_MAX, check_key_name
+from callboard.core.errors import InvalidArgument
+from callboard.core.limits.gatewhy import told_limit
+from callboard.core.records import KeyLimit
+from callboard.reads.keyuses import key_uses
+from callboard.reads.onekey import one_key
+from callboard.web import keyorders
+from callboard.web.jobtypes import job_types
+from callboard.web.keyrows import line_of, own_stop, until
+from callboard.web.periods import period_of
+
+if TYPE_CHECKING:
+    from callboard.reads.keyuses import KeyUses, KeyView
+    from callboard.web.look import Look
+    from callboard.web.orders import Ask
+
+_CHOICES: Final = (("15", "15 min"), ("30", "30 min"), ("60", "1 h"), ("240", "4 h"))
+"""For how long a stop may be chosen: minutes, and their words."""
+
+
+def page(look: Look) -> dict[str, Any]:
+    """What its template shows."""
+    if "key" in look.query:
+        return _of_key(look, look.query["key"])
+    period, types = period_of(look), job_types(look)
+    uses = look.reads.get(("keys", period.scale.name), lambda: key_uses(look.client.store, also=period.total.keys))
+    clauses = [clause for clause in (types.headline, _clause(uses)) if clause]
+    return {"one": None, "sentence": f"{', and '.join(clauses) or 'No job has run lately, and none waits for a key'}.",
+            "period": period, "types": types, "lines": [line_of(look, view, uses.keys) for view in uses.views],
+            "left_out": uses.left_out, "toast": _toast(look, uses)}
+
+
+def _wait(jobs: int, *, at_least: bool = False) -> str:
+    return f"{jobs:,}{' or more' * at_least} job{'s' * (jobs != 1)} wait{'s' * (jobs == 1)}" if jobs else "No job waits"
+
+
+def _clause(uses: KeyUses) -> str:
+    """Of the key that most wait for; else of one that is stopped."""
+    worst = max(uses.views, key=lambda one: (one.waiting, one.stop is not None), default=None)
+    if worst is None or not worst.waiting:
+        return f"{worst.name} is stopped" if worst is not None and worst.stop else ""
+    stopped = ", which is stopped" if worst.stop else ""
+    return f"{_wait(worst.waiting, at_least=uses.waits.at_least)} for {worst.name}{stopped}"
+
+
+def _toast(look: Look, uses: KeyUses) -> tuple[str, Ask | None] | None:
+    """What the order did that the address tells of. It says what the store has, for anybody can make up an address."""
+    query, now_ms = look.query, uses.keys.now_ms
+    did, name = query.get("did"), query.get("of", "")
+    undo = keyorders.undo(query)
+    try:
+        check_key_name(name)
+        was = keyorders.limit_order(undo.fields)
+    except InvalidArgument:
+        return None
+    view, stop = uses.view(name), own_stop(name, uses.keys)
+    if did == keyorders.LIMIT:
+        before = None if was.running is was.rate is None else KeyLimit(was.running, was.rate, was.per_s)
+        had = "no numbers of its own" if before is None else told_limit(before)
+        text = f"{name} has {view.numbers} now{'' if query.get('undoes') else f'; it had {had}'}."
+    elif did == keyorders.STOP and stop is not None:
+        text = f"{name} is stopped {until(look, stop, now_ms)}. {_wait(uses.behind(name))}."
+    elif did == keyorders.START and stop is None:
+        text = f"{name} starts again." if view.stop is None else f"{name} stays stopped with all of {view.stop.key}."
+    else:
+        return None
+    end = undo.fields.get("until", "")
+    over = end.isascii() and end.isdecimal() and int(end[:20]) <= now_ms  # it would be refused
+    return text, None if query.get("undoes") or over else undo
+
+
+def _of_key(look: Look, name: str) -> dict[str, Any]:
+    check_key_name(name)
+    one = look.reads.get(("key", name), lambda: one_key(look.client.store, name))
+    view, keys = one.view, one.keys
+    own, row = own_stop(name, keys), keys.rows.get(name)
+    stopped = f", which is stopped {until(look, view.stop, keys.now_ms)}" if view.stop else ""
+    later = own is not None and own.until_ms is not None and own.holds(keys.now_ms)
+    return {
+        "one": one, "title": name, "period": period_of(look), "lines": [line_of(look, view, keys)],
+        "sentence": f"{_wait(view.waiting, at_least=one.at_least)} for {name}{stopped}.",
+        "read": sum(callers.waiting for callers in one.callers), "worst": _worst(view, one.apart),
+        "stop": keyorders.button(keyorders.STOP, "Change the stop" if own else f"Stop {name}", name,
+                                 keyorders.stop_fields(own), "main"),
+        "choices": [*((minutes, f"{words} later" if later else f"for {words}") for minutes, words in _CHOICES),
+                    (keyorders.NEVER, "until further notice")],
+        "reason": own.reason if own else "", "reason_max": REASON_MAX,
+        "limit": keyorders.button(keyorders.LIMIT, "Set", name, keyorders.limit_fields(row.limit if row else None)),
+        "numbers": keyorders.limit_fields(view.limit or KeyLimit(1))}
+
+
+def _worst(view: KeyView, apart: tuple[KeyView, ...]) -> list[tuple[str, int]]:
+    """A family's keys that have a page worth a look."""
+    return sorted([*view.worst, *((one.name, one.waiting) for one in apart)], key=lambda one: -one[1])

@@ -1,0 +1,137 @@
+"""Keys on the page Work: who waits for which, the orders, and the way back from each."""
+
+from __future__ import annotations
+
+import re
+from html import unescape
+
+import pytest
+from pasts import keys_minute, write
+from webkit import EVIL, Board, body, without_nodes
+
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.records import KeyLimit, NewJob
+from callboard.core.watching.keypace import key_pace
+from callboard.core.watching.stretches import KeyUse, Stretch
+
+ODD = '<b onclick="evil()">&'
+
+
+@pytest.fixture
+def url(monkeypatch):
+    yield from without_nodes(monkeypatch)
+
+
+def call(board, key, jobs, name="charge", queue="pay"):
+    gate = pack_about(About(queue, (key,)))
+    store = board.client.store
+    first = sum(one.delayed for one in store.counts())
+    store.push([NewJob(f"j{first + n}", name, queue, body(), gate=gate) for n in range(jobs)])
+
+
+@pytest.fixture
+def board(url):
+    board = Board(url, name="ada")
+    board.client.limit_key("stripe", running=3)
+    call(board, "stripe", 30)
+    call(board, "stripe", 10, "refund", "back")
+    for n in range(12):
+        call(board, f"account:{n}", 1 + 4 * (n == 7), "sync")
+    return board
+
+
+def text(page):
+    return " ".join(unescape(re.sub(r"<[^>]*>", " ", page)).split())
+
+
+def give(board, order, **fields):
+    """The page that follows."""
+    answer = board.give(order, **fields)
+    assert answer.status_code == 303, text(answer.text)
+    return board.http.get(answer.headers["location"]).text
+
+
+def press(board, page, label, **typed):
+    form = next(one for one in re.findall(r"(?s)<form.*?</form>", page) if f">{label}</button>" in one)
+    hidden = {name: unescape(value) for name, value in re.findall(r'type="hidden" name="(\w+)" value="([^"]*)"', form)}
+    return give(board, **hidden, **typed)
+
+
+def test_each_key_and_family_has_a_line(board):
+    now = board.client.store.store_now_ms() // 60_000
+    write(board.client.store, [keys_minute(now - ago, {"stripe": KeyUse(30, 900 - 88 * ago),
+                                                       "account:*": KeyUse(12, 16 + 4 * ago)}) for ago in range(1, 9)])
+    said = text(board.page("work"))
+    assert "40 jobs wait for stripe." in said
+    assert re.search(r"stripe called by charge and refund 40 for \S+ m?s 0 of 3 grows by 88 a minute Stop…", said)
+    assert re.search(r"one at a time for each of 12 keys; account:7 holds 5 up 16 for \S+ m?s 0 empty at", said)
+    assert re.search(r"charge pay 30 \S+ 0 refund back 10", text(board.page("work", key="stripe")))
+    assert "5 jobs wait for account:7." in board.page("work", key="account:7")
+    assert "No job waits for nothing." in board.page("work", key="nothing")
+
+
+def test_a_stop_is_put_off_and_ended_and_each_can_be_taken_back(board):
+    def stop():
+        return board.client.stopped_keys().get("stripe")
+
+    page = press(board, board.page("work", key="stripe"), "Stop stripe", minutes="30", reason="503 from them")
+    first = stop()
+    assert (round((first.until_ms - first.since_ms) / 60_000), first.by, first.reason) == (30, "ada", "503 from them")
+    assert re.search(r"ada stopped it at \S+: 503 from them .* starts again at .* by itself", text(page))
+    assert re.search(r"stripe is stopped until [^.]*\. 40 jobs wait\. Undo", text(page))
+    later = press(board, board.page("work", key="stripe"), "Change the stop", minutes="60")
+    assert stop().until_ms == first.until_ms + 3_600_000
+    assert "Undo" not in press(board, later, "Undo")
+    assert stop()[:4] == first[:4]
+    started = press(board, board.page("work"), "Start now")
+    assert (stop(), "stripe starts again." in started) == (None, True)
+    press(board, started, "Undo")
+    assert stop()[:4] == first[:4]
+    press(board, page, "Undo")
+    assert (stop(), board.client.store.key_limits()[0].limit) == (None, KeyLimit(3))
+
+
+def test_other_numbers_can_be_taken_back(board):
+    for key, had in (("stripe", "3 at once"), ("account:*", "no numbers of its own")):
+        before = board.client.store.key_limits()
+        page = press(board, board.page("work", key=key), "Set", running="1,000", rate="9", per_s="60")
+        assert f"{key} has 1,000 at once, 9 in 60 s now; it had {had}." in page
+        press(board, page, "Undo")
+        assert board.client.store.key_limits() == before
+
+
+def test_a_time_of_day_is_the_next_one_on_his_clock(board):
+    board.give("stop-key", {"sec-fetch-site": "same-origin", "cookie": "callboard_zone=Asia%2FTokyo"},
+               key="account:*", minutes="15", at="9:30")
+    stop = board.client.stopped_keys()["account:*"]
+    assert (stop.until_ms % 86_400_000, 0 < stop.until_ms - stop.since_ms <= 86_400_000) == (30 * 60_000, True)
+    assert "ada stopped all of account:*" in text(board.page("work", key="account:7"))
+
+
+@pytest.mark.parametrize(("order", "fields"), [
+    ("stop-key", {"key": "stripe"}), ("stop-key", {"key": "a*b", "minutes": "5"}),
+    ("stop-key", {"key": "stripe", "at": "25:00"}), ("stop-key", {"key": "stripe", "until": "5"}),
+    ("stop-key", {"key": "stripe", "minutes": "9" * 30}), ("limit-key", {"key": "stripe", "running": "-1"}),
+    ("limit-key", {"key": "stripe", "rate": "1", "per_s": "nan"}), ("start-key", {})])
+def test_what_is_wrong_is_refused_and_changes_nothing(board, order, fields):
+    before = board.client.store.key_limits()
+    assert board.give(order, **fields).status_code == 400
+    assert board.client.store.key_limits() == before
+
+
+def test_a_reader_gets_no_buttons_and_nobody_s_words_are_markup(board, url):
+    call(board, ODD, 1)
+    give(Board(url), "stop-key", key=ODD, minutes="never", reason=EVIL)
+    reader = Board(url, "read")
+    for query in ({}, {"key": ODD}, {"did": "stop-key", "of": ODD, "was_until": "never", "was_reason": EVIL}):
+        page, offered = reader.page("work", **query), board.page("work", **query)
+        assert "until further notice" in page
+        assert ("/order" in page, "Stop…" in page, "/order" in offered) == (False, False, True)
+        assert not re.search("<script>alert|<b onclick", page + offered)
+    assert reader.give("start-key", key=ODD).status_code == 403
+    assert 'id="toast"' not in board.page("work", did="stop-key", of="stripe"), "it is not stopped"
+
+
+def test_the_minutes_of_a_stop_do_not_count_once_a_key_goes_on():
+    uses = [*(KeyUse(0, 10 * n) for n in range(1, 14)), KeyUse(50, 90), KeyUse(50, 50)]
+    assert key_pace("k", [Stretch(keys={"k": use}) for use in uses]) == (50, 10)
