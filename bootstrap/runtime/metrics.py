@@ -9,9 +9,11 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from callboard.core.notes.hours import openings, waiting_since
-from callboard.core.running.meter import BUCKETS_S, Histogram
-from callboard.core.watching.minutes import QUEUES_MAX
+from callboard.core.notes.hours import openings
+from callboard.core.notes.waits import read_waits
+from callboard.core.records import QueueCounts
+from callboard.core.running.meter import BUCKETS_S, OUTCOMES, SERIES_MAX, Histogram
+from callboard.core.watching.waiting import Waits, within_hours
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -19,23 +21,38 @@ if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric
 
     from callboard.actors.base import Parts
+    from callboard.core.defining.jobspec import JobSpec
     from callboard.core.ports import JobStore
     from callboard.status import NodeView
 
+TIMED_AHEAD_MAX: Final = 100
+"""Jobs whose durations have their series before they have run: each has nineteen."""
 _STATES: Final = ("delayed", "ready", "assigned", "running", "failed")
+_OF_A_JOB: Final = ("queue", "name", "exported_job")
+"""`job` is Prometheus's own. It made `exported_job` of ours, so dashboards ask for that: it says the same as `name`."""
 
 
 class NodeMetrics(Collector):
     """What this node did, as sums over its pools; and while it leads, what the cluster has."""
 
-    def __init__(self, parts: Parts) -> None:
-        """Read from these parts at each scrape."""
+    def __init__(self, parts: Parts, specs: Sequence[JobSpec], up_s: float, stored: Sequence[Metric] | None) -> None:
+        """For one scrape.
+
+        Args:
+            parts: the node's.
+            specs: the jobs that its app defines.
+            up_s: for how long it has counted.
+            stored: what it tells of the cluster; None: the store has not answered.
+        """
         self._parts = parts
+        self._specs = specs
+        self._up_s = up_s
+        self._stored = stored
 
     def collect(self) -> Iterator[Metric]:
         """All families."""
         parts = self._parts
-        yield from _of_jobs(parts)
+        yield from _of_jobs(parts, self._specs)
         slots = GaugeMetricFamily("callboard_node_slots", "Jobs that this node runs side by side", labels=["pool"])
         busy = GaugeMetricFamily("callboard_node_busy_slots", "Slots of this node that run a job", labels=["pool"])
         for pool in list(parts.pools.values()):
@@ -43,45 +60,55 @@ class NodeMetrics(Collector):
             busy.add_metric([pool.report.name], min(pool.report.slots, len(pool.running())))
         yield slots
         yield busy
-        leads = bool(parts.epoch[0])
-        yield _leads(leads)
-        if leads:  # one node alone tells of the cluster, or sums over nodes would be multiples
-            yield from of_cluster(parts.store)
+        yield GaugeMetricFamily("callboard_node_uptime_seconds", "For how long this node has counted", value=self._up_s)
+        yield _leads(bool(parts.epoch[0]))
+        yield from ClusterMetrics(self._stored).collect()
 
 
 class ClusterMetrics(Collector):
-    """What the cluster has, for who is no node of it; nothing while the leader's own numbers are read."""
+    """Whether the store has answered, and what it has said."""
 
-    def __init__(self, store: JobStore, nodes: Sequence[NodeView]) -> None:
-        """`nodes`: those that live."""
-        self._store = store
-        self._leader = next((node for node in nodes if node.leader), None)
+    def __init__(self, stored: Sequence[Metric] | None) -> None:
+        """`stored`: None where it has not."""
+        self._stored = stored
 
     def collect(self) -> Iterator[Metric]:
-        """All families, or none: two who tell of them would make sums twice as large."""
-        if self._leader is None or not self._leader.scraped:
-            yield _leads(self._leader is not None)
-            yield from of_cluster(self._store)
+        """All families."""
+        yield GaugeMetricFamily("callboard_store_up", "1 if the store answered", value=self._stored is not None)
+        yield from self._stored or ()
+
+
+def in_leaders_place(store: JobStore, nodes: Sequence[NodeView]) -> Iterator[Metric]:
+    """The cluster's, for who is no node of it. Nothing while the leader's own are read: sums would have them twice."""
+    leader = next((node for node in nodes if node.leader), None)
+    if leader is None or not leader.scraped:
+        yield _leads(leader is not None)
+        yield from of_cluster(store)
 
 
 def _leads(leads: bool) -> Metric:  # noqa: FBT001 - the metric's value
     return GaugeMetricFamily("callboard_node_leads", "1 while this node is the leader", value=leads)
 
 
-def _of_jobs(parts: Parts) -> Iterator[Metric]:
+def _of_jobs(parts: Parts, specs: Sequence[JobSpec]) -> Iterator[Metric]:
+    """What is known to come is there with 0: of a series that begins with 40, Prometheus sees no increase."""
     meters = list(parts.meters.values())
-    ended = CounterMetricFamily("callboard_jobs_ended", "Runs of jobs that ended", labels=["queue", "job", "outcome"])
-    counts: dict[tuple[str, ...], int] = {}
+    served = {share.queue for pool in list(parts.pools.values()) for share in pool.report.queues}
+    known = [(queue, spec.name) for spec in specs if (queue := spec.options.queue or "default") in served][:SERIES_MAX]
+    counts = {(queue, name, outcome): 0 for queue, name in known for outcome in OUTCOMES.values()}
     for meter in meters:
         for series, jobs in meter.ended.copy().items():
             counts[series] = counts.get(series, 0) + jobs
-    for key, jobs in counts.items():
-        ended.add_metric(key, jobs)
+    ended = CounterMetricFamily("callboard_jobs_ended", "Runs of jobs that ended", labels=[*_OF_A_JOB, "outcome"])
+    for (queue, name, outcome), jobs in counts.items():
+        ended.add_metric([queue, name, name, outcome], jobs)
     yield ended
-    yield _histogram("callboard_job_duration_seconds", "How long jobs ran; below 5 ms it counts as 0",
-                     ["queue", "job"], ({(*key,): one for key, one in meter.took.copy().items()} for meter in meters))
+    took = [dict.fromkeys(known[:TIMED_AHEAD_MAX], Histogram()), *(meter.took.copy() for meter in meters)]
+    yield _histogram("callboard_job_duration_seconds", "How long jobs ran; below 5 ms it counts as 0", [*_OF_A_JOB],
+                     ({(queue, name, name): one for (queue, name), one in part.items()} for part in took))
+    waited = [dict.fromkeys(sorted(served), Histogram()), *(meter.waited.copy() for meter in meters)]
     yield _histogram("callboard_job_wait_seconds", "How long jobs waited from when they were due to their start",
-                     ["queue"], ({(queue,): one for queue, one in meter.waited.copy().items()} for meter in meters))
+                     ["queue"], ({(queue,): one for queue, one in part.items()} for part in waited))
 
 
 def _histogram(name: str, help_text: str, labels: list[str],
@@ -101,32 +128,51 @@ def _histogram(name: str, help_text: str, labels: list[str],
 
 
 def of_cluster(store: JobStore) -> Iterator[Metric]:
-    """Queues and nodes, as the store knows them."""
+    """Queues and nodes, as the store knows them. A queue that a node serves is there before its first job."""
     counts, sessions, now_ms = store.counts(), store.sessions(), store.store_now_ms()
+    hours = openings(store)
+    by_queue: dict[str, int] = {}
+    for view in sessions:
+        for pool in view.pools:
+            for share in pool.report.queues:
+                by_queue[share.queue] = by_queue.get(share.queue, 0) + (0 if view.draining else pool.report.slots)
+    queues = {queue: QueueCounts(queue, 0, 0, 0, 0, 0, 0, 0, paused=False) for queue in by_queue}
+    queues |= {one.queue: one for one in counts}
     jobs = GaugeMetricFamily("callboard_jobs", "Jobs by queue and state", labels=["queue", "state"])
     paused = GaugeMetricFamily("callboard_queue_paused", "1 while nothing of the queue is started", labels=["queue"])
     closed = GaugeMetricFamily("callboard_queue_closed", "1 outside the queue's opening hours", labels=["queue"])
-    waits = GaugeMetricFamily("callboard_queue_wait_seconds", "How long the next job in line has waited",
-                              labels=["queue"])
     slots = GaugeMetricFamily("callboard_slots", "Slots of live nodes by queue; a pool's queues share them",
                               labels=["queue"])
-    busiest = sorted((one for one in counts if one.ready), key=lambda one: one.ready, reverse=True)[:QUEUES_MAX]
-    hours = openings(store)
-    first_ms = waiting_since(store.first_in_line([one.queue for one in busiest]), hours)
-    for one in counts:
+    for queue, one in queues.items():
         for state in _STATES:
-            jobs.add_metric([one.queue, state], getattr(one, state))
-        paused.add_metric([one.queue], one.paused)
-        closed.add_metric([one.queue], one.queue in hours and hours[one.queue].closed)
-        waits.add_metric([one.queue], max(0, now_ms - first_ms.get(one.queue, now_ms)) / 1000)
-    by_queue: dict[str, int] = {}
-    for pool in (pool for view in sessions if not view.draining for pool in view.pools):
-        for share in pool.report.queues:
-            by_queue[share.queue] = by_queue.get(share.queue, 0) + pool.report.slots
-    for queue, number in by_queue.items():
-        slots.add_metric([queue], number)
-    yield from (jobs, paused, closed, waits, slots)
+            jobs.add_metric([queue, state], getattr(one, state))
+        paused.add_metric([queue], one.paused)
+        closed.add_metric([queue], queue in hours and hours[queue].closed)
+        slots.add_metric([queue], by_queue.get(queue, 0))
+    yield from (jobs, paused, closed, slots)
+    found = within_hours(read_waits(store, counts, now_ms), hours)
+    yield from _of_waits({queue: found.get(queue, Waits()) for queue in queues}, now_ms)
     yield GaugeMetricFamily("callboard_nodes", "Live nodes", value=len(sessions))
+
+
+def _of_waits(queues: Mapping[str, Waits], now_ms: int) -> Iterator[Metric]:
+    def age_s(since_ms: int | None) -> float:
+        return 0.0 if since_ms is None else max(0, now_ms - since_ms) / 1000
+
+    jobs = GaugeMetricFamily("callboard_jobs_waiting", "Jobs that wait for a slot, a limit or a step, not for a time",
+                             labels=["queue", "reason"])
+    ages = GaugeMetricFamily("callboard_longest_wait_seconds", "The longest wait among these",
+                             labels=["queue", "reason"])
+    late = GaugeMetricFamily("callboard_queue_wait_seconds", "The longest wait for a slot or a limit", labels=["queue"])
+    held = GaugeMetricFamily("callboard_queue_behind_failure", "1 while steps of a workflow wait for one that failed",
+                             labels=["queue"])
+    for queue, waits in queues.items():
+        for reason, wait in (("slot", waits.slot), ("limit", waits.limit), ("step", waits.step)):
+            jobs.add_metric([queue, reason], wait.jobs)
+            ages.add_metric([queue, reason], age_s(wait.since_ms))
+        late.add_metric([queue], age_s(waits.due_since_ms))
+        held.add_metric([queue], bool(waits.failed_flow))
+    yield from (jobs, ages, late, held)
 
 
 def exposition(collector: Collector, accept: str) -> tuple[str, bytes]:

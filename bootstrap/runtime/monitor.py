@@ -13,9 +13,15 @@ import pykka
 from callboard.actors.base import SUPERVISOR
 from callboard.core.messages import Hello
 from callboard.runtime.listener import Answer, Listener, said
+from callboard.runtime.scrapes import StoreReading
 
 if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from prometheus_client.metrics_core import Metric
+
     from callboard.actors.base import Parts
+    from callboard.core.defining.jobspec import JobSpec
     from callboard.core.ports import JobStore
     from callboard.runtime.metrics import NodeMetrics
 
@@ -26,9 +32,12 @@ ANSWER_S: Final = 2.0
 class Monitor(Listener):
     """A node's answers."""
 
-    def __init__(self, parts: Parts, address: str) -> None:
-        """Listen. Raises UsageError when the address can't be had."""
+    def __init__(self, parts: Parts, address: str, specs: Callable[[], Sequence[JobSpec]]) -> None:
+        """Listen; `specs` gives the jobs that the app defines. Raises UsageError when the address can't be had."""
         self._parts = parts
+        self._specs = specs
+        self._begun_s = parts.clock.boot_s()
+        self._stored = StoreReading(self._read_store)
         self._compare_clocks()
         self._stopping = False
         super().__init__(address)
@@ -64,12 +73,18 @@ class Monitor(Listener):
         return said(HTTPStatus.SERVICE_UNAVAILABLE, why)
 
     def numbers(self) -> NodeMetrics:
-        """Of this node; of the cluster, too, while it leads."""
+        """Of this node; of the cluster, too, while it leads and the store answers."""
         from callboard.runtime.metrics import NodeMetrics  # noqa: PLC0415 - an extra
 
+        self._parts.scraped_s[0] = now_s = self._parts.clock.boot_s()
+        return NodeMetrics(self._parts, self._specs(), now_s - self._begun_s, self._stored.get())
+
+    def _read_store(self) -> list[Metric]:
+        """One node alone tells of the cluster, or sums over nodes would be multiples."""
+        from callboard.runtime.metrics import of_cluster  # noqa: PLC0415 - an extra
+
         self._compare_clocks()
-        self._parts.scraped_s[0] = self._parts.clock.boot_s()
-        return NodeMetrics(self._parts)
+        return list(of_cluster(self._parts.store)) if self._parts.epoch[0] else []
 
     def store(self) -> JobStore:
         """The node's."""

@@ -6,8 +6,11 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 
 from callboard.runtime.listener import Answer, Listener, said
+from callboard.runtime.scrapes import StoreReading
 
 if TYPE_CHECKING:
+    from prometheus_client.metrics_core import Metric
+
     from callboard.client import Client
     from callboard.core.ports import JobStore
     from callboard.runtime.metrics import ClusterMetrics
@@ -19,6 +22,7 @@ class ClusterMonitor(Listener):
     def __init__(self, client: Client, address: str) -> None:
         """Listen. Raises UsageError when the address can't be had."""
         self._client = client
+        self._stored = StoreReading(self._read_store)
         super().__init__(address)
 
     def live(self) -> Answer:
@@ -34,7 +38,12 @@ class ClusterMonitor(Listener):
         """Of the cluster."""
         from callboard.runtime.metrics import ClusterMetrics  # noqa: PLC0415 - an extra
 
-        return ClusterMetrics(self._client.store, self._client.status().nodes)
+        return ClusterMetrics(self._stored.get())
+
+    def _read_store(self) -> list[Metric]:
+        from callboard.runtime.metrics import in_leaders_place  # noqa: PLC0415 - an extra
+
+        return list(in_leaders_place(self._client.store, self._client.status().nodes))
 
     def store(self) -> JobStore:
         """The cluster's."""

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import http.client
 import json
+import re
 import signal
 import socket
+import threading
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -15,11 +18,23 @@ from clikit import Place
 from kit import eventually, hours_from
 from prometheus_client.parser import text_string_to_metric_families
 
+import callboard
+from callboard import testing
+from callboard.client import Client
 from callboard.core.errors import InvalidArgument
+from callboard.runtime import scrapes
 from callboard.runtime.listener import address_of
+from callboard.runtime.metrics import of_cluster
+from callboard.web.monitor import ClusterMonitor
 
 EXAMPLES = Path(__file__).parents[2] / "examples" / "monitoring"
 HOSTILE = 'a"b\\n# <script>{x="1"} 9'
+REASONS = ("slot", "limit", "step")
+
+
+@callboard.job(name="monitor.fails", max_attempts=1)
+def fails():
+    raise ValueError("no")
 
 
 @pytest.fixture
@@ -42,7 +57,7 @@ def samples(port):
     """Values by name and labels."""
     status, text = ask(port, "/metrics")
     assert status == 200
-    return {(sample.name, *sorted(sample.labels.values())): sample.value
+    return {(sample.name, *sorted(set(sample.labels.values()))): sample.value
             for family in text_string_to_metric_families(text) for sample in family.samples}
 
 
@@ -56,6 +71,11 @@ def test_a_node_tells_what_it_has_done_and_the_leader_what_there_is(place):
         port = port_of(node)
         assert ask(port, "/live") == (200, "it lives\n")
         assert ask(port, "/ready") == (200, "it takes jobs\n")
+        fresh = eventually(lambda: ("callboard_slots", "default") in (seen := samples(port)) and seen, 20.0, "a pool")
+        for key in (("callboard_jobs_ended_total", "boom", "default", "failed"), ("callboard_jobs", "default", "ready"),
+                    ("callboard_job_duration_seconds_count", "boom", "default"),
+                    ("callboard_job_wait_seconds_count", "default"), ("callboard_jobs_waiting", "default", "limit")):
+            assert fresh[key] == 0, "it is there before the first job"
         for number in range(3):
             place.push("send_email", "--arg", f"to={number}", "--queue", "default")
         place.push("boom", "--queue", "default")
@@ -114,10 +134,59 @@ def test_without_its_store_a_node_lives_and_is_not_ready(place):
         node.wait_event("heartbeat.store_away")
         assert ask(port, "/ready")[0] == 503
         assert ask(port, "/live")[0] == 200
-        status, text = ask(port, "/metrics")
-        assert (status, "can't be reached" in text or "closed" in text or "refused" in text) == (503, True), text
+        found = samples(port)
+        assert (found["callboard_store_up",], ("callboard_nodes",) in found) == (0, False)
+        assert found["callboard_node_busy_slots", "default"] == 0
+        node.wait_event("node.warning", logger="callboard.runtime.scrapes")
         server.start()
         eventually(lambda: ask(port, "/ready")[0] == 200, 30.0, "ready again")
+        assert samples(port)["callboard_store_up",] == 1
+        assert [line for line in node.other if "the app prints" not in line] == [], "each line of its log is JSON"
+
+
+def test_a_store_that_hangs_holds_up_no_scrape_and_takes_one_thread(monkeypatch, caplog):
+    monkeypatch.setattr(scrapes, "STORE_S", 0.0)
+    answers, reads = threading.Event(), []
+
+    def read():
+        reads.append(answers.wait(30.0))
+        return "numbers"
+
+    reading = scrapes.StoreReading(read)
+    assert [reading.get() for _ in range(3)] == [None] * 3
+    assert caplog.text.count("has not answered") == 1
+    answers.set()
+    assert (reading._last.result(30.0), reads) == ("numbers", [True])
+    monkeypatch.setattr(scrapes, "STORE_S", 30.0)
+    assert reading.get() == "numbers"
+
+
+def test_the_board_answers_without_its_store():
+    with servers.redis() as server, closing(Client(server.url)) as client, closing(
+            ClusterMonitor(client, "0")) as monitor:
+        assert samples(monitor.port)["callboard_store_up",] == 1
+        server.kill()
+        assert samples(monitor.port) == {("callboard_store_up",): 0}
+
+
+def test_what_waits_for_a_limit_or_a_step_is_counted_and_has_an_age():
+    clock = testing.FakeClock()
+    queue = testing.memory_queue(clock=clock)
+    queue.push(callboard.chain(fails.bind(), fails.bind()), queue="flows")
+    testing.drain(queue)
+    queue.push(fails.bind(), queue="charges", limit="stripe")
+    queue.push(fails.bind(), queue="mail")
+    clock.advance(100)
+    queue.push(fails.bind(), queue="mail", priority=9)
+    queue.push(fails.bind(), queue="mail", delay=3_600)
+    clock.advance(20)
+    found = {(sample.name.removeprefix("callboard_"), *sample.labels.values()): sample.value
+             for family in of_cluster(queue.store) for sample in family.samples}
+    for name, reason, jobs in (("charges", "limit", 1), ("mail", "slot", 2), ("flows", "step", 1)):
+        assert {why: found["jobs_waiting", name, why] for why in REASONS} == dict.fromkeys(REASONS, 0) | {reason: jobs}
+        assert found["longest_wait_seconds", name, reason] == 120
+        assert found["queue_wait_seconds", name] == (0 if reason == "step" else 120)
+        assert found["queue_behind_failure", name] == (reason == "step")
 
 
 def test_a_node_that_gets_no_jobs_is_not_ready_and_says_why(place):
@@ -181,22 +250,31 @@ def test_what_is_no_address_is_refused(text):
         address_of(text)
 
 
-def test_prometheus_reads_a_node_and_every_rule_and_panel_finds_its_numbers(place):
-    with place.node("--monitor", "0") as node:
+def test_prometheus_reads_two_nodes_and_every_rule_and_panel_finds_its_numbers(place):
+    rules = EXAMPLES / "alerts.yml"
+    with place.node("--monitor", "0") as node, place.node("--monitor", "0", "--node-id", "two") as other:
         node.wait_event("dispatcher.term_begun")
-        with servers.prometheus([f"127.0.0.1:{port_of(node)}"], EXAMPLES / "alerts.yml") as prometheus:
-            checked = prometheus.check_rules(EXAMPLES / "alerts.yml")
+        with servers.prometheus([f"127.0.0.1:{port_of(one)}" for one in (node, other)], rules) as prometheus:
+            checked = prometheus.check_rules(rules)
             assert checked.returncode == 0, checked.stdout + checked.stderr
-            eventually(lambda: prometheus.query("callboard_nodes"), 30.0, "a first scrape")
-            place.push("send_email", "--arg", "to=a", "--queue", "default")
-            place.push("boom", "--queue", "default")
+            eventually(lambda: len(prometheus.query("callboard_node_slots")) == 2, 60.0, "a first scrape of each")
+            client = place.client
+            for _ in range(11):
+                client.push_named("boom", {})
             place.push("boom", "--queue", "nobody-serves-this")
             panels = json.loads((EXAMPLES / "dashboard.json").read_text())["panels"]
-            asked = {target["expr"].replace("$__rate_interval", "20s") for panel in panels
-                     for target in panel["targets"]}
-            for text in asked:
-                eventually(lambda text=text: prometheus.query(text), 30.0, text)
-            eventually(lambda: "CallboardNoNodeServes" in {
-                alert["labels"]["alertname"] for alert in prometheus.ask("alerts")["alerts"]}, 30.0, "a pending alert")
-            rules = prometheus.ask("rules")["groups"][0]["rules"]
-            assert [rule["health"] for rule in rules] == ["ok"] * len(rules)
+            for target in (target for panel in panels for target in panel["targets"]):
+                text = target["expr"].replace("$__rate_interval", "5m")
+                first, *_ = eventually(lambda text=text: prometheus.query(text), 30.0, text)
+                assert set(re.findall(r"{{(\w+)}}", target["legendFormat"])) <= set(first["metric"]), text
+
+            def alerts():
+                return {one["labels"]["alertname"]: one for one in prometheus.ask("alerts")["alerts"]}
+
+            eventually(lambda: set(alerts()) == {"CallboardNoNodeServes", "CallboardJobsFail"}, 30.0, "two alerts")
+            assert " jobs boom failed for good" in alerts()["CallboardJobsFail"]["annotations"]["summary"]
+            assert {rule["health"] for rule in prometheus.ask("rules")["groups"][0]["rules"]} == {"ok"}
+            assert set(re.findall(r"callboard_\w+", rules.read_text())) <= set(prometheus.ask("label/__name__/values"))
+            (failed,) = prometheus.query(
+                'sum by (job, name, exported_job) (callboard_jobs_ended_total{outcome="failed"}) > 0')
+            assert failed["metric"] == {"job": "callboard", "name": "boom", "exported_job": "boom"}

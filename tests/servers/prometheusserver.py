@@ -56,6 +56,13 @@ class PrometheusServer(Server):
         """It has read its settings."""
         return "version" in self.ask("status/buildinfo")
 
+    def test_rules(self, tests: Sequence[dict[str, Any]]) -> subprocess.CompletedProcess[str]:
+        """What its own tool says of these tests of the rules, which it runs in a time of its own; it need not run."""
+        file = self.write("tests.yml", json.dumps(
+            {"rule_files": [str(self._rules)], "evaluation_interval": "1m", "tests": tests}))
+        return subprocess.run([self.programs["promtool"], "test", "rules", str(file)], check=False, text=True,
+                              capture_output=True, env=self.programs.environment())
+
     def check_rules(self, rules: Path) -> subprocess.CompletedProcess[str]:
         """What its own tool says of a file of rules."""
         return subprocess.run([self.programs["promtool"], "check", "rules", str(rules)], check=False, text=True,

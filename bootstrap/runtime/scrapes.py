@@ -1,0 +1,61 @@
+"""What a scrape needs of the store, read so that a store that is away, or hangs, does not hold up the answer."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from concurrent.futures import Future, wait
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
+
+from callboard.core.errors import QueueError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+T = TypeVar("T")
+STORE_S: Final = 5.0
+"""How long the store may take: half of what Prometheus waits by default."""
+_LOG: Final = logging.getLogger(__name__)
+
+
+class StoreReading(Generic[T]):
+    """One read at a time, on a thread of its own: scrapes that come meanwhile share it, so threads don't pile up."""
+
+    def __init__(self, read: Callable[[], T]) -> None:
+        """Nothing is read yet."""
+        self._read = read
+        self._lock = threading.Lock()
+        self._last: Future[T] | None = None
+        self._until_s = 0.0
+        self._away = False
+
+    def get(self) -> T | None:
+        """What was read; None where the store fails or takes too long, which is logged once for each outage."""
+        with self._lock:
+            if self._last is None or self._last.done():
+                begun = Future[T]()
+                threading.Thread(target=self._run, args=(begun,), name="callboard-scrape", daemon=True).start()
+                self._last, self._until_s = begun, time.monotonic() + STORE_S
+            reading, until_s = self._last, self._until_s
+        if not wait([reading], max(0.0, until_s - time.monotonic())).done:
+            self._tell(f"it has not answered within {STORE_S:g} s")
+            return None
+        try:
+            found = reading.result()
+        except QueueError as error:
+            self._tell(error.message)
+            return None
+        self._away = False
+        return found
+
+    def _run(self, reading: Future[T]) -> None:
+        try:
+            reading.set_result(self._read())
+        except Exception as error:  # noqa: BLE001 - it is raised to who waits
+            reading.set_exception(error)
+
+    def _tell(self, why: str) -> None:
+        if not self._away:
+            self._away = True
+            _LOG.warning("/metrics is without the store's numbers until it answers again: %s", why)
