@@ -94,6 +94,8 @@ def _as_stored(order: Message) -> Message:
             return SetHours(queue, found.text, found.zone)
         case SetKeyLimit(key, None, None):
             return SetKeyLimit(key)
+        case StopKey(key, False):
+            return StopKey(key, stopped=False)
         case _:
             return order
 

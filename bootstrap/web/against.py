@@ -16,17 +16,20 @@ if TYPE_CHECKING:
 
     from markupsafe import Markup
 
-    from callboard.core.watching.periods import Period
+    from callboard.core.watching.periods import Period, Scale
     from callboard.core.watching.runs import JobKey, Runs
     from callboard.core.watching.stretches import Stretch
     from callboard.core.watching.troubles import Trouble
 
-LAST_STEPS: Final = 5
-"""What is said right of a line is of so many steps at its end."""
 SAME_SHARE: Final = 0.2
 """A smaller difference is none."""
 SLOWER: Final = 2
 _UNKNOWN: Final = "?"
+
+
+def last_steps(scale: Scale) -> int:
+    """The numbers beside a line are of so many steps at its end."""
+    return 5 if scale.step_minutes == 1 else 2
 
 
 class Row(NamedTuple):
@@ -47,6 +50,7 @@ class Focus:
         """Of this period."""
         self._period = period
         self._trouble = trouble
+        self._last = last_steps(period.scale)
         self.name = "" if trouble is None else trouble.name or trouble.queues[0]
 
     def _has(self, key: JobKey) -> bool:
@@ -87,7 +91,7 @@ class Focus:
         return now, before
 
     def _ends(self) -> tuple[Stretch, Stretch]:
-        return joined(self._period.steps[-LAST_STEPS:]), joined(self._period.before[-LAST_STEPS:])
+        return joined(self._period.steps[-self._last:]), joined(self._period.before[-self._last:])
 
     def _finished(self, name: str, note: str, *, others: bool) -> Row:
         def rate(step: Stretch) -> float:
@@ -120,11 +124,11 @@ class Focus:
     def _waiting(self) -> Row:
         now, before = self._lines(self.waiting)
         where = self._trouble.queues if self._trouble else ()
-        last = next((one for one in reversed(now[-LAST_STEPS:]) if one is not None), None)
+        last = next((one for one in reversed(now[-self._last:]) if one is not None), None)
         row = Row("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
                   _area(now, before, "Jobs that waited", _count))
-        growth = round(self.growth(len(now) - LAST_STEPS, len(now) - 1))
-        if growth and abs(growth) * LAST_STEPS * self._period.scale.step_minutes > SAME_SHARE / 2 * (last or 0):
+        growth = round(self.growth(len(now) - self._last, len(now) - 1))
+        if growth and abs(growth) * self._last * self._period.scale.step_minutes > SAME_SHARE / 2 * (last or 0):
             return row._replace(said=f"{'grows' if growth > 0 else 'shrinks'} by {abs(growth):,} a minute",
                                 tone="worse" if growth > 0 else "same")
         return row if before[-1] is None else row._replace(said=f"{_count(before[-1])} {self._period.scale.before}")

@@ -12,7 +12,7 @@ from callboard.core.watching.periods import HOUR, SCALES, finest_at
 from callboard.core.watching.stretches import joined
 from callboard.core.watching.suspects import BACK_MS, LIKELY, Suspect, suspects
 from callboard.core.watching.troubles import Sort, same_in, trouble_at
-from callboard.web.against import SLOWER, Focus
+from callboard.web.against import SLOWER, Focus, last_steps
 from callboard.web.axis import MINUTE_MS, changes_since, link_to, marks, minute_in, sign_of
 from callboard.web.periods import period_of, scale_of
 from callboard.web.strips import number
@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 SUSPECTS_MAX: Final = 6
 LISTED_MAX: Final = 50
 TICKS: Final = 4
+_FLAG_PERCENT: Final = 5
+_TICK_PERCENT: Final = 10
 _MINUTES_SAID_MAX: Final = 120
 _BEGAN: Final = {Sort.FAILS: "{} began to fail", Sort.SLOWS: "{} became slow", Sort.STANDS: "{} came to a standstill",
                  Sort.PILES: "jobs began to pile up in {}"}
@@ -93,9 +95,7 @@ def page(look: Look) -> dict[str, Any]:
         "ranges": [(one.name.title(), look.to.page("changes", span=one.name) if asked is None else
                     link_to(look, asked, span=one.name), one is shown.scale) for one in kept],
         "link": None if at is None else link_to(look, at, span=shown.scale.name),
-        "x": None if at is None else number(max(0, min(100, (at * MINUTE_MS - first_ms) / (last_ms - first_ms) * 100))),
-        "ticks": [look.times.at(first_ms + (last_ms - first_ms) * tick / TICKS, "%H:%M" if shown.scale is HOUR else
-                                "%a %H:%M") for tick in range(TICKS)],
+        **_axis(look, shown, at), "lately": span(last_steps(shown.scale) * shown.scale.step_minutes * MINUTE_MS),
         "end": look.times.day(min(last_ms, now_ms), now_ms), "rows": Focus(shown, then.trouble).rows(),
         "marks": marks(look, first_ms, last_ms, cause), "last_ms": last_ms,
         "before": list(map(lines.suspect, before)), "back": span(BACK_MS),
@@ -103,6 +103,15 @@ def page(look: Look) -> dict[str, Any]:
         "left_out": [*shown.left_out, *(
             [f"Changes that can't be read are left out: {read.unreadable:,}."] if read.unreadable else [])],
     }
+
+
+def _axis(look: Look, shown: Period, minute: int | None) -> dict[str, Any]:
+    """Where a minute is, in percent; and the times above the lines, but for one that its flag would cover."""
+    minutes, form = shown.scale.steps * shown.scale.step_minutes, "%H:%M" if shown.scale is HOUR else "%a %H:%M"
+    x = None if minute is None else max(0.0, min(100.0, (minute - shown.first) / minutes * 100))
+    ticks = ["" if x is not None and -_FLAG_PERCENT < x - 100 * tick / TICKS < _FLAG_PERCENT + _TICK_PERCENT else
+             look.times.at((shown.first + minutes * tick // TICKS) * MINUTE_MS, form) for tick in range(TICKS)]
+    return {"x": None if x is None else number(x), "ticks": ticks}
 
 
 def _asked(look: Look) -> int | None:
@@ -131,8 +140,11 @@ def _around(look: Look, scale: Scale, minute: int | None) -> Period:
 def _then(look: Look, shown: Period, asked: int | None) -> Then:
     """A minute is looked at most closely. Where that shows nothing, what is shown may have an older trouble."""
     if asked is None:
-        trouble = trouble_at(shown, None)
-        return Then(None, None, shown) if trouble is None else _closely(look, Then(trouble.first, trouble, shown))
+        finer = [one for one in SCALES.values() if one.step_minutes < shown.scale.step_minutes]
+        for scale in (shown.scale, *finer):  # a short trouble is lost in long steps
+            if (trouble := trouble_at(period := period_of(look, scale), None)) is not None:
+                return _closely(look, Then(trouble.first, trouble, period))
+        return Then(None, None, shown)
     period = _around(look, _kept(look.now.now_ms // MINUTE_MS, asked)[0], asked)
     if (trouble := trouble_at(period, min(asked, period.last))) is not None:
         return Then(trouble.first, trouble, period)
@@ -164,8 +176,9 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
     known, one = then.during()[0].minutes, then.trouble
     if then.minute is None:
         changed = f"{changes:,} change{'s' * (changes != 1)}" if changes else "No change is known"
-        return f"{changed} in the last {scale.name}; " + (
-            "nothing began to go wrong." if known else "no node has noted a minute of it.")
+        calm = "nothing began to go wrong" if scale is HOUR else (
+            f"no trouble shows in steps of {span(scale.step_minutes * MINUTE_MS)}")
+        return f"{changed} in the last {scale.name}; {calm if known else 'no node has noted a minute of it'}."
     if one is None:
         if then.minute >= now_minute:
             return f"{when} is not over yet."
@@ -200,10 +213,13 @@ def _under(then: Then) -> str:
     if runs.raised:
         kind = runs.chief_error
         chiefly = "" if not kind else f" with {kind}" if runs.errors[kind] >= runs.raised else f", chiefly with {kind}"
-        said = f"{runs.raised:,} of {runs.ended:,} runs failed ({runs.failed_share * 100:.0f} %){chiefly}"
+        percent = round(runs.failed_share * 100) or "under 1"
+        said = f"{runs.raised:,} of {runs.ended:,} runs failed ({percent} %){chiefly}"
     if runs.p95_s and took_before_s and runs.p95_s >= SLOWER * took_before_s:
         times = runs.p95_s / took_before_s
-        said += f"; they took {times:,.0f} times as long as {then.period.scale.before} at this hour"
+        said += f"; a run took {times:,.0f} times as long as {then.period.scale.before} at this hour"
+    if then.trouble is None:
+        return f"{said}."
     waiting, growth = focus.waiting(then.period.steps[last]), round(focus.growth(first, last))
     more = f"; {growth:,} more each minute" if growth > 0 else ""
     return f"{said}. {waiting:,} waited{more}." if waiting else f"{said}."

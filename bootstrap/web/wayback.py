@@ -59,8 +59,10 @@ def way_back(look: Look, one: Changed) -> Ask | None:
         return None if not new or one.before is None else _drain_new({
             "app": one.about, "version": version, "nodes": some(new, len(new), 4),
             "left": str(len(serving) - len(new)), **place})
-    until_ms = one.fields.get("until_ms")
-    if one.before is None or one.what not in _KINDS or (isinstance(until_ms, int) and until_ms <= look.now.now_ms):
+    if one.before is None or one.what not in _KINDS:
+        return None
+    ends = one.fields.get("until_ms"), one.before.get("until_ms")
+    if any(isinstance(until_ms, int) and until_ms <= look.now.now_ms for until_ms in ends):  # a stop that is over
         return None
     try:
         return _set_back({"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **place})

@@ -37,6 +37,7 @@ NODES_MAX: Final = 50
 ROLLOUT_MS: Final = 30 * 60_000
 """A node that gets a version so soon after the node before belongs to the same deploy."""
 _TOGETHER_MS: Final = 60_000
+_AHEAD_MAX_MS: Final = 3_600_000
 _DATA_MAX_BYTES: Final = 16 << 10
 _DROPS_MAX: Final = 100
 _JOBS: Final = "jobs"
@@ -151,7 +152,7 @@ def read_changes(store: NoteStore, first_ms: int = 0, last_ms: int = NUMBER_MAX)
     """Those between two instants, both included, of the last week. One read."""
     found = store.notes([InLine(CHANGE, line, LINE_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for line in _LINES])
     notes = [note for line in found.notes for note in line if note.place > found.now_ms - KEPT_MS]
-    changes = [one for one in map(_changed, notes) if one is not None]
+    changes = [one for note in notes if (one := _changed(note, found.now_ms)) is not None]
     return Changes(found.now_ms, tuple(sorted(changes, key=lambda one: one.at_ms)), len(notes) - len(changes))
 
 
@@ -162,14 +163,14 @@ def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None,
 
     def decide(found: Found) -> tuple[Change | None, bool]:
         note = next(iter(found.notes[0]), None)
-        last = None if note is None else _changed(note)
+        last = None if note is None else _changed(note, found.now_ms)
         one = joined(last, found.now_ms)
         if one is None:
             return None, False
         writes: list[Put] = []
         is_new = not one.at_ms
         if is_new:
-            one = one._replace(at_ms=found.now_ms if note is None else max(found.now_ms, note.place + 1))
+            one = one._replace(at_ms=found.now_ms if last is None else max(found.now_ms, last.at_ms + 1))
             if note is not None:
                 writes.append(Put(CHANGE, f"{name}:{note.version}", note.data, note.line, note.place))
         writes.append(Put(CHANGE, name, _packed(one._replace(last_ms=found.now_ms)), line, one.at_ms))
@@ -198,8 +199,10 @@ def _packed(one: Changed) -> bytes:
                    one.last_ms], max_bytes=_DATA_MAX_BYTES, what="a change")
 
 
-def _changed(note: Note) -> Changed | None:
-    """None where it is none: who reads counts those."""
+def _changed(note: Note, now_ms: int) -> Changed | None:
+    """None where it is none, or of a time that is far ahead: who reads counts those."""
+    if note.place > now_ms + _AHEAD_MAX_MS:
+        return None
     with suppress(CodecError):
         match decode(note.data, max_bytes=_DATA_MAX_BYTES):
             case [str(what), str(about), str(by), dict() as fields, dict() | None as before, int(number),

@@ -20,6 +20,7 @@ from callboard.core.messages import (
     SetKeyLimit,
     SetLimits,
     SetPaused,
+    StopKey,
 )
 from callboard.core.notes import changes, versions
 from callboard.core.notes.changes import CHANGE, KEPT_MS, read_changes, record_leader
@@ -65,7 +66,8 @@ def test_an_order_is_kept_with_who_gave_it_and_what_was_before(rig: Rig):
 def test_what_changes_nothing_or_is_refused_is_not_kept(rig: Rig):
     orders = SetPaused("q", paused=True), SetHours("q", "9-17"), SetLimits("q", 5, 1.5), SetKeyLimit("k", 2)
     give(rig, *orders)
-    give(rig, *orders, PurgeQueue("q"), SetKeyLimit("other", per_s=5.0), by="a program, at each start")
+    give(rig, *orders, PurgeQueue("q"), SetKeyLimit("other", per_s=5.0), StopKey("k", stopped=False, by="it"),
+         by="a program, at each start")
     with pytest.raises(NotFound):
         give(rig, CancelJob("nobody"))
     assert [one.by for one in read_changes(rig.store).changes] == ["ada"] * 4
@@ -107,10 +109,11 @@ def test_what_a_newer_version_wrote_is_read_and_nonsense_is_counted(rig: Rig):
     ((note,),) = rig.store.notes([InLine(CHANGE, "orders")]).notes
     newer = encode(["Melt", "q", "bob", {"heat": [1], "queue": "q"}, *decode(note.data)[4:], "more"])
     rig.store.note([Change([Put(CHANGE, "new", newer, "orders", note.place),
+                            Put(CHANGE, "ahead", newer, "orders", 1 << 51),
                             Put(CHANGE, note.id, b"\xc1", "orders", note.place)])])
     give(rig, SetPaused("q", paused=False))
     assert [text for text, _ in told(rig)] == ["bob gave the order Melt for q", "ada resumed q"]
-    assert read_changes(rig.store).unreadable == 1
+    assert read_changes(rig.store).unreadable == 2
 
 
 def test_a_leader_names_the_one_before_only_if_none_was_between(rig: Rig):
