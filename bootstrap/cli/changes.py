@@ -21,13 +21,13 @@ from callboard.core.watching.changewords import was_of, words_of
 @store_options
 @json_option
 def changes(since: float, about: str | None, *, as_json: bool, **flags: Any) -> None:
-    """List what changed: deploys, orders with who gave them and what was before, and leaders. The newest last.
+    """List what changed: deploys, orders and who gave them, leaders.
 
     \b
       callboard changes --since 2h
       callboard changes --about exports     who paused it?
 
-    They are read from the store: no node has to run.
+    The newest comes last, and each says what was before. They are read from the store: no node has to run.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     found = read_changes(client_of(Config(flags)).store)
     since_ms = min(since * 1000, KEPT_MS)
