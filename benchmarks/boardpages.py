@@ -126,7 +126,7 @@ class Board:
             self.look("/failures")
 
     def _whole(self) -> bool:
-        return "so many were looked at so far" not in self._http.get("/failures").text
+        return "They are being counted" not in self._http.get("/failures").text
 
     def look(self, path: str) -> float:
         """Milliseconds of one page, all its reads included."""

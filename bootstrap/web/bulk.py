@@ -13,7 +13,7 @@ from callboard.core.errors import QueueError, Unavailable
 from callboard.core.messages import LONG_ORDERS, RetryJobs
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from callboard.core.messages import Done, Message
 
@@ -64,13 +64,16 @@ class Tasks:
 
     def start(self, title: str, by: str, orders: Sequence[tuple[Message, int]]) -> Task:
         """Begin, and wait a moment for the end; `orders`: each with the number of its jobs."""
-        task = Task(title, by, sum(jobs for _, jobs in orders))
+        return self.begin(Task(title, by, sum(jobs for _, jobs in orders)), orders)
+
+    def begin(self, task: Task, orders: Iterable[tuple[Message, int]]) -> Task:
+        """The same with orders that are made as it goes on, which may read the store."""
         self._tasks = [*self._tasks, task][-_KEPT_MAX:]
         threading.Thread(target=self._carry_out, args=(task, orders), name="callboard-orders", daemon=True).start()
         task.over.wait(SOON_S)
         return task
 
-    def _carry_out(self, task: Task, orders: Sequence[tuple[Message, int]]) -> None:
+    def _carry_out(self, task: Task, orders: Iterable[tuple[Message, int]]) -> None:
         try:
             with self._turn:
                 for message, jobs in orders:
@@ -85,6 +88,8 @@ class Tasks:
                         break
                     except QueueError as error:
                         task.refused[type(error).__name__] += jobs
+        except QueueError as error:  # the next order could not be made
+            task.refused[error.message] += task.total - task.given - task.refused.total()
         finally:
             task.told_s = time.monotonic() + NEWS_S
             task.over.set()

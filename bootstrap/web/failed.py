@@ -1,31 +1,35 @@
-"""The failed list by causes: read a slice at a time while somebody looks, and kept in this process."""
+"""The failed list by causes, for those who look: the leader's count, brought up to date in this process."""
 
 from __future__ import annotations
 
-import hashlib
-import math
+import logging
 import threading
+from heapq import nlargest
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.records import JobRecord, JobsInOrder, JobState
+from callboard.core.errors import CodecError, QueueError
+from callboard.core.notes.causes import count_on, failed_for, read_counted
+from callboard.core.records import JobState
+from callboard.core.watching import causes
 from callboard.core.watching.attention import DIED, burst
-from callboard.core.watching.causes import Cause, Causes
+from callboard.core.watching.causes import OTHERS, Cause, Count, Counted, Failure, added, group_of
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.ports import JobStore
-    from callboard.core.records import PageMark
-    from callboard.core.watching.causes import Failure
+    from callboard.core.records import JobRecord
     from callboard.core.watching.causes import Group as Known
 
-HEAD: Final = 50
-SLICE: Final = 300
-"""Jobs that are read at each look, and those beyond them while the list is not known."""
-AGAIN_MS: Final = 60_000
-"""The list is gone through again so often, where the store counts others than are known here."""
-LOOKED_AT_MAX: Final = 100_000
-PAST_MINUTES: Final = 60
+PAGES_MAX: Final = 6
+"""Pages of the list that a look waits for. Where the count is further behind, a thread goes on with it."""
+GROUPS_MAX: Final = 100
+"""Causes that are looked at: those with the most jobs, and as many of the newest."""
+PAST_MINUTES: Final = causes.PAST_MINUTES
+_OLD_MS: Final = 60_000
+"""When nobody has looked for so long, the leader's count is the newer one."""
+_log: Final = logging.getLogger("callboard.web")
 
 
 class Group(NamedTuple):
@@ -34,10 +38,12 @@ class Group(NamedTuple):
     Attributes:
         known: what the list says of them.
         tried: what became of the job that was retried first: "waits", "works" or "failed"; empty: none was.
+        doubt: how its number is told, with a place for it: while the list is being counted, that is not sure.
     """
 
     known: Known
     tried: str = ""
+    doubt: str = "{}"
 
     @property
     def cause(self) -> Cause:
@@ -47,7 +53,12 @@ class Group(NamedTuple):
     @property
     def key(self) -> str:
         """Names it in an order; says nothing of what its jobs said."""
-        return hashlib.sha256(repr(tuple(self.cause)).encode("utf-8", "surrogatepass")).hexdigest()[:32]
+        return self.cause.key
+
+    @property
+    def number(self) -> str:
+        """How many they are, for a person."""
+        return self.doubt.format(f"{self.known.jobs:,}")
 
     @property
     def urgent(self) -> bool:
@@ -61,14 +72,16 @@ class Failed(NamedTuple):
     Attributes:
         groups: those with the most jobs first.
         reasons: how many causes there are, also those that are not among the groups.
-        seen: jobs of it that were looked at.
-        whole: those are all.
+        seen: jobs of it that were counted.
+        whole: those are all; else it is being counted.
+        rare: jobs of causes that are too many and too rare to be told apart, or that can't be read.
     """
 
     groups: tuple[Group, ...]
     reasons: int
     seen: int
     whole: bool
+    rare: int = 0
 
     @property
     def urgent(self) -> list[Group]:
@@ -77,70 +90,102 @@ class Failed(NamedTuple):
 
 
 class Failures:
-    """An index of the failed list. Each look reads its head, and a slice further than the last one."""
+    """A look reads the list's head, which says that nothing is new; and more only of what came or went."""
 
     def __init__(self) -> None:
         """Nothing was read yet."""
         self._lock = threading.Lock()
-        self._causes = Causes()
-        self._mark: PageMark | None = None
-        self._before_ms = math.inf
-        self._looked_at = 0
-        self._passing = True
-        self._passed_ms = 0
-        self._whole = False
+        self._counted = Counted()
+        self._so_far: Counted | None = None  # while a thread counts
+        self._looked_ms: int | None = None
+        self._gone: set[str] = set()
+        self._sums: tuple[Counted | None, dict[str, Count]] = (None, {})
+        self._newest: dict[tuple[str, int], JobRecord] = {}
         self._tried: dict[Cause, tuple[str, int]] = {}
 
-    def read(self, store: JobStore, now_ms: int) -> Failed:
-        """Look at the list."""
+    def read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
+        """Look at the list, on which the store has just counted so many. Raises StoreUnavailable."""
+        self._store = store
         with self._lock:
-            head = store.in_order(JobState.FAILED, None, HEAD)
-            missed = bool(head.jobs) and not self._causes.knows(head.jobs[-1])
-            self._causes.see(head.jobs, math.inf, last=head.next is None)
-            failed = sum(queue.failed for queue in store.counts())
-            differs = len(self._causes) != failed and now_ms - self._passed_ms > AGAIN_MS
-            if not self._passing and (missed or len(self._causes) > failed or differs):
-                self._passing, self._mark, self._looked_at = True, None, 0
-            if self._passing:
-                self._go_on(head if self._mark is None else store.in_order(JobState.FAILED, None, SLICE, self._mark))
-                self._passed_ms = now_ms
+            if self._so_far is None:
+                self._count(store, failed, now_ms)
+            self._looked_ms = now_ms
+            counted, whole = self._so_far or self._counted, self._so_far is None
+            if self._sums[0] is not counted:
+                self._sums = counted, added(one.counts for one in counted.slices)
+            sums = {key: one for key, one in self._sums[1].items() if key != OTHERS}
+            rare = counted.jobs - sum(one.jobs for one in sums.values())
+            doubt = "about {}" if not whole and counted.jobs >= failed else "{} or more" if rare or not whole else "{}"
             jobs = [job_id for job_id, _ in self._tried.values()]
             records = {record.id: record for record in store.records(jobs)} if jobs else {}
-            groups = tuple(Group(known, self._outcome(known.cause, records))
-                           for known in self._causes.groups(now_ms, PAST_MINUTES))
-            return Failed(groups, self._causes.reasons, len(self._causes), self._whole)
+            groups = tuple(Group(known, self._outcome(known, records), doubt)
+                           for known in self._groups(store, sums, now_ms))
+            return Failed(groups, len(sums), counted.jobs, whole, rare + counted.unread)
 
-    def _go_on(self, part: JobsInOrder) -> None:
-        if self._mark is not None:
-            self._causes.see(part.jobs, self._before_ms, last=part.next is None)
-        if part.jobs:
-            self._before_ms = min(job.finished_ms or 0 for job in part.jobs)
-        self._looked_at += len(part.jobs)
-        self._mark = part.next
-        if part.next is None or self._looked_at >= LOOKED_AT_MAX:
-            self._passing, self._whole = False, part.next is None
+    def _count(self, store: JobStore, failed: int, now_ms: int) -> None:
+        if failed > 0 and (self._looked_ms is None or now_ms - self._looked_ms > _OLD_MS):
+            try:
+                leaders = read_counted(store)
+            except CodecError as error:
+                _log.info("the leader's count of failures can't be read, so they are counted here: %s", error.message)
+            else:
+                self._counted = leaders if leaders.slices else self._counted
+        gone, self._gone = self._gone, set()
+        counting = count_on(store, self._counted, failed, now_ms, gone)
+        steps = list(islice(counting, PAGES_MAX + 1))
+        if len(steps) <= PAGES_MAX:
+            self._counted = steps[-1]
+        else:
+            threading.Thread(target=self._go_on, args=(counting, steps[-1]), name="callboard-causes",
+                             daemon=True).start()
+            self._so_far = steps[-1]
 
-    def _outcome(self, cause: Cause, records: Mapping[str, JobRecord]) -> str:
-        job_id, at_ms = self._tried.get(cause, ("", 0))
+    def _go_on(self, counting: Iterator[Counted], last: Counted) -> None:
+        found = self._counted
+        try:
+            for last in counting:  # noqa: PLR1704 - there may be none
+                with self._lock:
+                    self._so_far = last
+            found = last
+        except QueueError as error:
+            _log.warning("failures were not counted to the end, and the next look begins again: %s", error.message)
+        finally:
+            with self._lock:
+                self._counted, self._so_far = found, None
+
+    def _groups(self, store: JobStore, sums: Mapping[str, Count], now_ms: int) -> list[Known]:
+        """Each with what its newest job said, which is read once."""
+        most = nlargest(GROUPS_MAX, sums, key=lambda key: sums[key].jobs)
+        last = nlargest(GROUPS_MAX, sums, key=lambda key: sums[key].newest_ms)
+        counts = {(sums[key].newest, sums[key].newest_ms): sums[key] for key in (*most, *last)}
+        lacking = [job_id for job_id, at_ms in counts if (job_id, at_ms) not in self._newest]
+        read = {(job.id, job.finished_ms or 0): job._replace(body=b"", history=())
+                for job in (store.records(lacking) if lacking else ()) if job.state is JobState.FAILED}
+        self._newest = {name: job for name, job in (self._newest | read).items() if name in counts}
+        self._gone |= {job_id for job_id, at_ms in counts if (job_id, at_ms) not in self._newest}
+        return [group_of(count, self._newest[name], now_ms) for name, count in counts.items() if name in self._newest]
+
+    def _outcome(self, known: Known, records: Mapping[str, JobRecord]) -> str:
+        job_id, at_ms = self._tried.get(known.cause, ("", 0))
         record = records.get(job_id)
         if record is None:
             return ""
-        if record.state is JobState.COMPLETED:
-            return "works"
+        if record.state is JobState.COMPLETED:  # which says nothing of those that failed after it
+            return "works" if known.newest.finished_ms <= (record.finished_ms or 0) else ""
         return "failed" if record.state is JobState.FAILED and (record.finished_ms or 0) >= at_ms else "waits"
 
     def of(self, cause: Cause, until_ms: int) -> list[Failure]:
-        """All that had failed for it by then, as far as the list was looked at; the newest first."""
-        with self._lock:
-            return self._causes.of(cause, until_ms)
+        """All that had failed for it by then; the newest first."""
+        return [Failure(job.id, job.token, job.finished_ms or 0)
+                for jobs in failed_for(self._store, cause.key, until_ms, self._counted.jobs) for job in jobs]
 
     def tries(self, cause: Cause, job_id: str, now_ms: int) -> None:
         """This job of the cause is retried before the others."""
         with self._lock:
-            self._tried = {**self._tried, cause: (job_id, now_ms)}
-            self._causes.forget([job_id])
+            self._tried = dict([*self._tried.items(), (cause, (job_id, now_ms))][-GROUPS_MAX:])
+            self._gone.add(job_id)
 
     def forget(self, job_ids: Sequence[str]) -> None:
         """These were retried or forgotten here."""
         with self._lock:
-            self._causes.forget(job_ids)
+            self._gone.update(job_ids)

@@ -37,21 +37,22 @@ class Row(NamedTuple):
 def page(look: Look) -> dict[str, Any]:
     """What the template shows."""
     snapshot = look.now
-    groups, number, seen, whole = snapshot.failed
-    failed = max(seen, sum(queue.failed for queue in snapshot.status.queues))
-    reasons = f"{number:,} reason{'s' * (number != 1)}"
-    sentence = f"{failed:,} job{'s' * (failed != 1)} failed for good, for {reasons}." if failed else (
+    groups, number, seen, whole, rare = snapshot.failed
+    failed = snapshot.status.jobs.failed_jobs
+    reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
+    sentence = f"{failed:,} job{'s' * (failed != 1)} failed for good, for {reasons}." if failed > 0 else (
         "No job is on the failed list.")
-    under = _most(look, groups) if whole else f"Of the newest {seen:,}: so many were looked at so far."
+    under = _most(look, groups) if whole else (
+        f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
     return {"sentence": sentence, "under": under, "rows": [_row(look, group) for group in groups[:ROWS_MAX]],
-            "more": number - ROWS_MAX}
+            "more": number - ROWS_MAX, "rare": rare}
 
 
 def _most(look: Look, groups: Sequence[Group]) -> str:
     if not groups:
         return "A job gets there when its attempts are used up."
     first = groups[0]
-    return f"{first.known.jobs:,} of them {_when(look, first)}, with {first.cause.kind}."
+    return f"{first.number} of them {_when(look, first)}, with {first.cause.kind}."
 
 
 def _when(look: Look, group: Group) -> str:
@@ -61,13 +62,12 @@ def _when(look: Look, group: Group) -> str:
 
 
 def _row(look: Look, group: Group) -> Row:
-    number = group.known.jobs
     said, tone = {"works": ("One was tried: it works.", "good"), "failed": ("One was tried: it failed again.", ""),
                   "waits": ("One is being tried.", "")}.get(group.tried, ("", ""))
     place = group.cause.place if group.cause.in_code else ""
     return Row(
-        group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), f"{number:,}",
-        strips.marks(group.known.minutes, f"{number:,} failed"), said, tone, tuple(_acts(look, group)),
+        group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), group.number,
+        strips.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(_acts(look, group)),
         look.to.job(group.known.newest.id))
 
 
@@ -77,5 +77,5 @@ def _acts(look: Look, group: Group) -> list[Ask]:
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"
     fields = {"cause": group.key, "jobs": str(group.known.jobs), "again": "yes" if group.tried else "",
-              "until": str(look.now.now_ms)}
+              "until": str(group.known.newest.finished_ms)}
     return [ORDERS[name].ask(fields)]

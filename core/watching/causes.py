@@ -1,11 +1,15 @@
-"""Why jobs failed, put together: those of one name, with one error, from one place of the app's code."""
+"""Why jobs failed, put together: those of one name, with one error, from one place of the app's code.
+
+The failed list is counted in slices. Jobs join it at its head alone, so what is new is counted once; where jobs have
+left it, their slices are counted again. `core/notes/causes.py` reads, and keeps the count.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import re
-from bisect import bisect_left, bisect_right, insort
+from collections import Counter
 from heapq import nlargest
-from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errorrecord import decode_error
@@ -13,19 +17,18 @@ from callboard.core.errors import CodecError
 from callboard.core.records import ErrorRecord
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.records import JobRecord, Token
 
-FAILURES_MAX: Final = 110_000
-"""Jobs that are kept; the oldest go."""
-GROUPS_MAX: Final = 200
-"""Causes that are looked at: those with the most jobs, and as many of the newest."""
+PAST_MINUTES: Final = 60
+"""Failures are kept by the minute for so long."""
+SLICES_MAX: Final = 48
+CAUSES_MAX: Final = 150
+"""Of one slice: those with the most jobs. The others are there as one."""
+OTHERS: Final = ""
+"""Their key."""
 _MINUTE_MS: Final = 60_000
-_LAST: Final = "\U0010ffff"
-"""Stands behind all ids."""
-_Place = tuple[float, str]
-"""When a job failed, negative, and its id: in this order the newest comes first."""
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<")
 _DIGITS: Final = re.compile(r"\d+")
@@ -45,21 +48,25 @@ class Cause(NamedTuple):
     place: str
     in_code: bool = False
 
+    @property
+    def key(self) -> str:
+        """Names it in a count and in an order; says nothing of what its jobs said."""
+        return hashlib.sha256(repr(tuple(self)).encode("utf-8", "surrogatepass")).hexdigest()[:32]
+
 
 class Failure(NamedTuple):
-    """What is kept of a failed job."""
+    """What an order needs of a failed job."""
 
     id: str
     token: Token | None
     finished_ms: int
-    cause: Cause
 
 
 class Group(NamedTuple):
     """Failed jobs of one cause.
 
     Attributes:
-        message: of one of the newest, in one line.
+        message: of the newest, in one line.
         jobs: how many.
         minutes: how many failed in each of the last minutes, the newest at the end.
     """
@@ -72,99 +79,121 @@ class Group(NamedTuple):
     minutes: tuple[int, ...]
 
 
-class Causes:
-    """An index of the failed list, made of slices of it: the newest end first.
+class Count(NamedTuple):
+    """Failed jobs of one cause, without a word that they said.
 
-    It has its own order by time, of all and of each cause: a look costs the same however many it knows.
+    Attributes:
+        newest: its id.
+        minutes: how many failed in each of the last ones, by minutes since 1970.
     """
 
-    def __init__(self) -> None:
-        """Nothing was looked at yet."""
-        self._failures: dict[str, Failure] = {}
-        self._order: list[_Place] = []
-        self._of: dict[Cause, list[_Place]] = {}
-        self._messages: dict[Cause, str] = {}
+    jobs: int
+    newest: str
+    newest_ms: int
+    oldest_ms: int
+    minutes: Mapping[int, int]
 
-    def __len__(self) -> int:
-        """Jobs that are in it."""
-        return len(self._failures)
+
+class Slice(NamedTuple):
+    """A part of the failed list, down to where the next one begins.
+
+    Attributes:
+        top: where it begins, as `place_in_list` says it.
+        counts: by the keys of causes.
+    """
+
+    top: tuple[int, int]
+    counts: Mapping[str, Count]
 
     @property
-    def reasons(self) -> int:
-        """How many causes they have."""
-        return len(self._of)
+    def jobs(self) -> int:
+        """Of all causes."""
+        return sum(one.jobs for one in self.counts.values())
 
-    def knows(self, job: JobRecord) -> bool:
-        """Whether this failure of the job is in it."""
-        known = self._failures.get(job.id)
-        return known is not None and known.token == job.token
 
-    def see(self, jobs: Sequence[JobRecord], before_ms: float, *, last: bool) -> None:
-        """Take in a slice of the list.
+class Counted(NamedTuple):
+    """The failed list by causes.
 
-        What was known to have failed within its time, and is not on it any more, goes.
+    Attributes:
+        slices: the newest first.
+        unread: jobs that the store counts, and does not give: their rows are damaged.
+    """
 
-        Args:
-            jobs: the slice.
-            before_ms: when the job failed that stands before it; infinite at the list's head.
-            last: the list ends with it.
-        """
-        after_ms = float("-inf") if last or not jobs else min(job.finished_ms or 0 for job in jobs)
-        on_it = {job.id for job in jobs}
-        first, end = bisect_right(self._order, (-before_ms, _LAST)), bisect_left(self._order, (-after_ms, ""))
-        changed = [job for job in jobs if not self.knows(job)]
-        self.forget([*(job_id for _, job_id in self._order[first:end] if job_id not in on_it),
-                     *(job.id for job in changed)])
-        for job in changed:
-            self._add(job)
-        if len(self._failures) > FAILURES_MAX:
-            self.forget([job_id for _, job_id in self._order[-len(self._order) // 10 :]])
+    slices: tuple[Slice, ...] = ()
+    unread: int = 0
 
-    def _add(self, job: JobRecord) -> None:
-        error = error_of(job)
-        cause = cause_of(job.name, error)
-        one = Failure(job.id, job.token, job.finished_ms or 0, cause)
-        place = (-one.finished_ms, one.id)
-        self._failures[job.id] = one
-        insort(self._order, place)
-        of = self._of.setdefault(cause, [])
-        insort(of, place)
-        if of[0][1] == job.id:
-            self._messages[cause] = " ".join(error.message.split())[:_TEXT_MAX]
+    @property
+    def jobs(self) -> int:
+        """That were counted."""
+        return sum(one.jobs for one in self.slices)
 
-    def forget(self, job_ids: Iterable[str]) -> None:
-        """These are not on the list any more."""
-        gone = {job_id: self._failures.pop(job_id) for job_id in job_ids if job_id in self._failures}
-        if not gone:
-            return
-        self._order = [place for place in self._order if place[1] not in gone]
-        for cause in {one.cause for one in gone.values()}:
-            left = [place for place in self._of[cause] if place[1] not in gone]
-            if left:
-                self._of[cause] = left
-            else:
-                del self._of[cause], self._messages[cause]
 
-    def groups(self, now_ms: int, minutes: int) -> list[Group]:
-        """Failed jobs by their cause, that with most of them first; GROUPS_MAX of these, and of those that failed last.
+def place_in_list(job: JobRecord) -> tuple[int, int]:
+    """The list has the highest first."""
+    return job.finished_ms or 0, job.ref
 
-        `minutes`: so many are looked back, this one included.
-        """
-        most = nlargest(GROUPS_MAX, self._of, key=lambda cause: len(self._of[cause]))
-        last = nlargest(GROUPS_MAX, self._of, key=lambda cause: -self._of[cause][0][0])
-        return [self._group(cause, now_ms, minutes) for cause in dict.fromkeys([*most, *last])]
 
-    def _group(self, cause: Cause, now_ms: int, minutes: int) -> Group:
-        places = self._of[cause]
-        begins = (now_ms // _MINUTE_MS - ago for ago in range(minutes))
-        since = [0, *(bisect_right(places, (-begin * _MINUTE_MS, _LAST)) for begin in begins)]
-        return Group(cause, self._messages[cause], len(places), self._failures[places[0][1]], int(-places[-1][0]),
-                     tuple(after - before for before, after in pairwise(since))[::-1])
+def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
+    """Of failed jobs, the newest first."""
+    keys: dict[tuple[str, bytes | None], str] = {}
+    alike: dict[str, list[JobRecord]] = {}
+    for job in jobs:
+        if (job.name, job.error) not in keys:
+            keys[job.name, job.error] = cause_of(job.name, error_of(job)).key
+        alike.setdefault(keys[job.name, job.error], []).append(job)
+    first = now_ms // _MINUTE_MS - PAST_MINUTES
+    return {key: Count(len(some), some[0].id, some[0].finished_ms or 0, some[-1].finished_ms or 0,
+                       Counter(minute for job in some if (minute := (job.finished_ms or 0) // _MINUTE_MS) > first))
+            for key, some in alike.items()}
 
-    def of(self, cause: Cause, until_ms: int) -> list[Failure]:
-        """All that failed for this cause until then, the newest first."""
-        places = self._of.get(cause, [])
-        return [self._failures[job_id] for _, job_id in places[bisect_left(places, (-until_ms, "")) :]]
+
+def added(parts: Iterable[Mapping[str, Count]]) -> dict[str, Count]:
+    """Several counts as one; the newest part first."""
+    alike: dict[str, list[Count]] = {}
+    for part in parts:
+        for key, one in part.items():
+            alike.setdefault(key, []).append(one)
+    return {key: _sum(some) for key, some in alike.items()}
+
+
+def _sum(some: Sequence[Count]) -> Count:
+    if len(some) == 1:
+        return some[0]
+    minutes: Counter[int] = Counter()
+    for one in some:
+        minutes.update(one.minutes)
+    newest = max(some, key=lambda one: one.newest_ms)
+    return Count(sum(one.jobs for one in some), newest.newest, newest.newest_ms, min(one.oldest_ms for one in some),
+                 {minute: minutes[minute] for minute in nlargest(PAST_MINUTES, minutes)})
+
+
+def slice_of(top: tuple[int, int], parts: Iterable[Mapping[str, Count]]) -> Slice:
+    """One of these parts, with CAUSES_MAX causes at most."""
+    counts = added(parts)
+    named = [key for key in counts if key != OTHERS]
+    if len(named) <= CAUSES_MAX:
+        return Slice(top, counts)
+    most = nlargest(CAUSES_MAX, named, key=lambda key: (counts[key].jobs, counts[key].newest_ms))
+    kept = {key: counts.pop(key) for key in most}
+    return Slice(top, {**kept, OTHERS: _sum([*counts.values()])})
+
+
+def fewer(slices: Iterable[Slice]) -> tuple[Slice, ...]:
+    """Without empty ones, and SLICES_MAX at most: the smallest neighbours become one."""
+    found = [one for one in slices if one.counts]
+    while len(found) > SLICES_MAX:
+        sizes = [one.jobs for one in found]
+        _, at = min((sizes[at] + sizes[at + 1], at) for at in range(len(found) - 1))
+        found[at : at + 2] = [slice_of(found[at].top, (found[at].counts, found[at + 1].counts))]
+    return tuple(found)
+
+
+def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
+    """A count, with what its newest job said."""
+    error, last = error_of(newest), now_ms // _MINUTE_MS
+    return Group(cause_of(newest.name, error), " ".join(error.message.split())[:_TEXT_MAX], count.jobs,
+                 Failure(newest.id, newest.token, count.newest_ms), count.oldest_ms,
+                 tuple(count.minutes.get(minute, 0) for minute in range(last - PAST_MINUTES + 1, last + 1)))
 
 
 def error_of(job: JobRecord) -> ErrorRecord:
