@@ -11,7 +11,7 @@ from callboard.core.leading.shelves import missing, serves, takes
 from callboard.core.notes.hours import Opening, excused_of
 from callboard.core.records import WaitingCount
 from callboard.core.watching.health import judge, stats_of, unserved
-from callboard.core.watching.waiting import Wait, Waits
+from callboard.core.watching.waiting import Stopped, Waits
 from callboard.reads.backlogs import Backlog, read_backlogs
 
 if TYPE_CHECKING:
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from callboard.core.messages import NodeStatus
     from callboard.core.ports import JobStore
     from callboard.core.records import (
-        Desired,
         FenceView,
         JobRecord,
         QueueCounts,
@@ -117,7 +116,7 @@ class QueueView:
         ordered: slots that operators ordered, by the node's name; "*" for all others. They hold until they are lifted.
         hours: its opening hours, and whether it is closed; None: it has none.
         waits: how many wait for a slot, for a limit and for other steps, and since when.
-        stopped: keys that its jobs wait for, and under which nothing begins until somebody says so.
+        stopped: keys that its jobs wait for, and under which nothing begins.
         grows: by so many jobs a minute its backlog grew of late; 0: it did not, or nobody can tell.
     """
 
@@ -138,7 +137,7 @@ class QueueView:
     in_line: int = 0
     hours: Opening | None = None
     waits: Waits = field(default_factory=Waits)
-    stopped: tuple[str, ...] = ()
+    stopped: tuple[Stopped, ...] = ()
     grows: int = 0
 
     @property
@@ -154,10 +153,15 @@ class QueueView:
     @property
     def apart(self) -> tuple[str, ...]:
         """What can't start yet and waits for something else than its time, in words."""
-        keys = self.waits.keys
-        limit = "a limit" if not keys else keys[0] if len(keys) == 1 else f"{keys[0]} and other keys"
+        kinds = (self.waits.step, "other steps"), (self.waits.limit, self.waits.limits)
         return tuple(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
-                     for wait, what in ((self.waits.step, "other steps"), (self.waits.limit, limit)) if wait.jobs)
+                     for wait, what in kinds if wait.jobs)
+
+    @property
+    def busy(self) -> str:
+        """Such as `3 of 4`. The slots of a pool that was made smaller are there until their jobs end."""
+        running = self.running if self.slots else 0
+        return f"{running:,} of {max(running, self.slots):,}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -303,14 +307,6 @@ def _node(view: SessionView, fence: FenceView, told: NodeStatus | None) -> NodeV
     )
 
 
-def with_more(status: Status, backlogs_s: Mapping[str, float], desired: Sequence[Desired]) -> Status:
-    """The same, with how long each queue's ready jobs last, and what was ordered for it."""
-    return replace(status, queues=tuple(
-        replace(queue, empty_in_s=None if queue.closed else backlogs_s.get(queue.queue),
-                ordered={order.node: order.slots for order in desired if order.queue == queue.queue})
-        for queue in status.queues))
-
-
 def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None) -> Status:
     """The same, with what waits in each queue and how that goes on, and what was ordered for it.
 
@@ -332,9 +328,7 @@ def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts]
 
 
 def _with_apart(queue: QueueView, apart: WaitingCount | None, hours: Opening | None) -> QueueView:
-    _, others, lines = apart or ("", 0, 0)
-    return replace(queue, waiting=others, in_line=lines, hours=hours,
-                   waits=Waits(Wait(queue.ready), Wait(lines), Wait(others)))
+    return replace(queue, waiting=apart.others if apart else 0, in_line=apart.lines if apart else 0, hours=hours)
 
 
 def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahead: Mapping[str, str],

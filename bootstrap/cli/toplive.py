@@ -144,12 +144,15 @@ class Top:
         self._order(order)
 
     def _retry(self, queue: QueueView) -> None:
+        """Those that the question speaks of, and not what fails meanwhile."""
         if not queue.failed:
             self._said = f"no job of {queue.queue} is on the failed list"
             return
 
+        asked = RetryAllFailed(queue.queue, None if self._snapshot is None else self._snapshot.now_ms)
+
         def order() -> str:
-            return f"{self._client.order(RetryAllFailed(queue.queue)).count:,} jobs of {queue.queue} run again"
+            return f"{self._client.order(asked).count:,} jobs of {queue.queue} run again"
 
         self._asked = order
         self._said = f"Retry {queue.failed:,} failed jobs of {queue.queue}? y/n"

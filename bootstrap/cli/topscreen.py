@@ -5,9 +5,10 @@ from __future__ import annotations
 from datetime import datetime
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.text.printable import printable, span
+from callboard.core.text.printable import printable
+from callboard.core.watching.attention import most_telling
 from callboard.core.watching.forecast import LOOK_BACK_MINUTES
-from callboard.web.coming import MINUTE_MS, empties, stuck_of
+from callboard.web.coming import MINUTE_MS, outlook, reasons_of, stuck_of, waiting_told
 from callboard.web.headline import sentence, under
 
 if TYPE_CHECKING:
@@ -23,7 +24,7 @@ KEYS: Final = "p pause or resume   + - slots   r retry failed ones   q quit"
 _BLOCKS: Final = " ▁▂▃▄▅▆▇█"
 _RATE_MINUTES: Final = 5
 _NAME: Final = 14
-_NUMBERS: Final = (7, 6, 9, 5)
+_NUMBERS: Final = (9, 7, 9, 5)
 _NEXT: Final = 16
 _LEAST: Final = 5
 """Minutes in the smallest chart; without room for them there is none."""
@@ -44,22 +45,31 @@ def names_of(snapshot: Snapshot) -> list[str]:
 
 def screen(snapshot: Snapshot, place: Place, said: str) -> Text:
     """The whole screen; `said` is what became of the last order, or a question."""
-    head: Text = [("class:head", f"{_cut(sentence(snapshot, lambda m: _at(snapshot, m)), place.columns)}\n"),
+    first = printable(sentence(snapshot, lambda minutes: _at(snapshot, minutes)))
+    head: Text = [("class:head", f"{_cut(first, place.columns)}\n"),
                   ("class:dim", f"{_cut(under(snapshot.status), place.columns)}\n")]
-    wants = stuck_of(snapshot)
-    urgent = [f"{group.known.jobs:,} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
-    notes = [*urgent, *(f"{one.what}: {one.text}" for one in wants)][:max(0, place.rows // 5)]
+    notes = _notes(snapshot, place.rows // 5)
     head += [("class:want", f"{_cut(printable(note), place.columns)}\n") for note in notes]
     room = max(1, place.rows - len(head) - 4)
-    held = {one.queue: one for one in reversed(wants)}
+    held = reasons_of(snapshot)
     lines = [_row(snapshot, queue, held.get(queue.queue), place) for queue in _window(snapshot, place.chosen, room)]
-    title = _line("QUEUE", "READY", "WAIT", "RUNNING", "A MIN", "MINUTES", "NEXT", place.columns)
+    title = _line("QUEUE", "WAITING", "LONGEST", "RUNNING", "A MIN", "MINUTES", "NEXT", place.columns)
     text: Text = [*head, ("", "\n"), ("class:dim", f"{title}\n")]
     for style, line in lines:
         text.append((style, f"{line}\n"))
     text += [("", "\n" * max(1, room - len(lines) + 1)), ("class:said" if said else "class:dim",
                                                           _cut(printable(said) or KEYS, place.columns))]
     return text
+
+
+def _notes(snapshot: Snapshot, room: int) -> list[str]:
+    """What needs a person; the last line says how much more does."""
+    wants = stuck_of(snapshot)
+    urgent = [f"{group.number} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
+    total = len(urgent) + len(wants)
+    most = max(0, room - (total > room))
+    notes = [*urgent, *(f"{one.what}: {one.text}" for one in most_telling(wants, max(0, most - len(urgent))))][:most]
+    return [*notes, f"{total - most:,} {'more ' * (most > 0)}wait for a person"] if total > most and room else notes
 
 
 def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
@@ -72,19 +82,14 @@ def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
 
 def _row(snapshot: Snapshot, queue: QueueView, held: Stuck | None, place: Place) -> tuple[str, str]:
     line = snapshot.history.queue(queue.queue)
-    first_ms = snapshot.first_ms.get(queue.queue)
     rate = round(sum(line.completed[-_RATE_MINUTES:]) / _RATE_MINUTES)
-    minutes = None if held else empties(snapshot, queue)
-    coming = held.kind if held else f"empty at {_at(snapshot, minutes)}" if minutes is not None and minutes >= 1 else (
-        f"{queue.timed:,} delayed" if queue.timed else "; ".join(queue.apart))
-    if queue.hours and queue.closed and not queue.paused:
-        coming = queue.hours.brief
+    coming = outlook(snapshot, queue, held, lambda minutes: _at(snapshot, minutes)) or "; ".join(queue.apart) or (
+        f"{queue.timed:,} delayed" if queue.timed else "")
     if queue.failed:
         coming = f"{coming}, {queue.failed:,} failed".removeprefix(", ")
-    text = _line(printable(queue.queue), f"{queue.ready:,}" if queue.ready else "",
-                 "" if first_ms is None else span(max(0, snapshot.now_ms - first_ms)),
-                 f"{queue.running:,} of {queue.slots:,}" if queue.slots or queue.running else "",
-                 f"{rate:,}" if rate else "", _chart(line.completed, place.columns), coming, place.columns)
+    text = _line(printable(queue.queue), waiting_told(queue), snapshot.age(queue.waits.since_ms),
+                 queue.busy if queue.slots else "", f"{rate:,}" if rate else "", _chart(line.completed, place.columns),
+                 printable(coming), place.columns)
     return ("class:chosen" if queue.queue == place.chosen else "class:want" if held else ""), text
 
 

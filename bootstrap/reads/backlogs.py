@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.gates import limit_of
+from callboard.core.limits.held import Why
 from callboard.core.notes.waits import read_waits
 from callboard.core.watching.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
 from callboard.core.watching.minutes import History
-from callboard.core.watching.waiting import Waits, within_hours
+from callboard.core.watching.waiting import Stopped, Waits, within_hours
+from callboard.reads.keywaits import read_keys
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -25,7 +26,7 @@ class Backlog(NamedTuple):
     """What waits in a queue, and how that goes on; the attributes are those of `callboard.status.QueueView`."""
 
     waits: Waits
-    stopped: tuple[str, ...] = ()
+    stopped: tuple[Stopped, ...] = ()
     grows: int = 0
     empty_in_s: float | None = None
 
@@ -44,11 +45,11 @@ def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Seque
     now_ms = store.store_now_ms()
     found = within_hours(read_waits(store, counts, now_ms, counted), hours)
     paces = _paces(store, [queue for queue, waits in found.items() if waits.due], now_ms, history)
-    stopped = stopped_of(store, {key for waits in found.values() for key in waits.keys})
+    stopped = _stopped(store, {key for waits in found.values() for key in waits.keys})
     backlogs: dict[str, Backlog] = {}
     for one in counts:
         if (waits := found.get(one.queue)) is not None:
-            keys, fast = tuple(key for key in waits.keys if key in stopped), paces.get(one.queue)
+            keys, fast = tuple(stopped[key] for key in waits.keys if key in stopped), paces.get(one.queue)
             closed = one.queue in hours and hours[one.queue].closed
             minutes = None if one.paused or closed or keys else minutes_left(waits.due, fast)
             backlogs[one.queue] = Backlog(waits, keys, growth(fast), None if minutes is None else minutes * 60)
@@ -57,8 +58,15 @@ def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Seque
 
 def stopped_of(store: JobStore, keys: Collection[str]) -> set[str]:
     """Those of these keys under which nothing begins until somebody says so. Raises StoreUnavailable."""
-    known = {row.key: row for row in store.key_limits() if row.limit is not None} if keys else {}
-    return {key for key in keys if 0 in limit_of(known, key)[:2]}
+    return {key for key, one in _stopped(store, keys).items() if one.until_ms is None}
+
+
+def _stopped(store: JobStore, keys: Collection[str]) -> dict[str, Stopped]:
+    if not keys:
+        return {}
+    known = read_keys(store, keys)
+    found = {key: Stopped(key, by_limit=True) for key in keys if known.why(key) is Why.SHUT}
+    return found | {key: Stopped(key, stop.until_ms) for key in keys if (stop := known.stops.last(key))}
 
 
 def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, history: History | None = None,

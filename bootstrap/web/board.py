@@ -6,9 +6,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from markupsafe import Markup
 
-from callboard.core.text.printable import span
+from callboard.core.watching.attention import most_telling
 from callboard.web import strips
-from callboard.web.coming import SOON_MINUTES, due_minutes, empties, empty_at, stuck_of, ticks
+from callboard.web.access import Role
+from callboard.web.coming import (
+    SOON_MINUTES,
+    due_minutes,
+    empties,
+    empty_at,
+    outlook,
+    reasons_of,
+    stuck_of,
+    ticks,
+    waiting_told,
+)
 from callboard.web.headline import sentence, under
 
 if TYPE_CHECKING:
@@ -30,7 +41,7 @@ class Row(NamedTuple):
     """One line of the board."""
 
     name: str
-    ready: str = ""
+    waiting: str = ""
     oldest: str = ""
     running: str = ""
     rate: str = ""
@@ -56,14 +67,11 @@ class Want(NamedTuple):
 def page(look: Look) -> dict[str, Any]:
     """What the template shows."""
     snapshot = look.now
-    waits = stuck_of(snapshot)
-    reasons = {one.queue: one for one in reversed(waits)}
+    reasons = reasons_of(snapshot)
     queues = _shown(snapshot.status.queues)
     rows = [_all(snapshot), _longest(snapshot), *(_row(look, queue, reasons.get(queue.queue)) for queue in queues)]
     return {"sentence": sentence(snapshot, lambda minutes: empty_at(look, minutes)), "under": under(snapshot.status),
-            "rows": rows,
-            "wants": [*_urgent(look)[:WANTS_MAX], *(_want(look, one) for one in waits[:WANTS_MAX])],
-            "more": len(snapshot.status.queues) - len(queues)}
+            "rows": rows, "wants": [*_urgent(look), *_wants(look)], "more": len(snapshot.status.queues) - len(queues)}
 
 
 def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
@@ -73,14 +81,29 @@ def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
 
 def _urgent(look: Look) -> list[Want]:
     """Causes of failures that can't wait."""
-    return [Want(f"{group.known.jobs:,} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
-                 "Retry the others" if group.tried == "works" else "Retry one first", look.to.page("failures"), "fail",
-                 strips.marks(group.known.minutes, "Failures by the minute"))
-            for group in look.now.failed.urgent]
+    groups, href = look.now.failed.urgent, look.to.page("failures")
+    acts = {"": "Retry one first", "failed": "Retry one again", "works": "Retry the others"}
+    found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
+                  acts.get(group.tried, "Look") if look.may(Role.OPERATE) else "Look", href, "fail",
+                  strips.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"))
+             for group in groups[:WANTS_MAX]]
+    more = len(groups) - len(found)
+    return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found
+
+
+def _wants(look: Look) -> list[Want]:
+    waits = stuck_of(look.now)
+    found = [_want(look, one) for one in most_telling(waits, WANTS_MAX)]
+    more = len(waits) - len(found)
+    rest = Want(f"{more:,} more", "of these", "See all", look.to.page("queue", q="", stuck="yes"))
+    return [*found, rest] if more else found
 
 
 def _want(look: Look, one: Stuck) -> Want:
-    return Want(one.what, one.text, "Resume" if one.kind == "paused" else "Look", look.to.queue(one.queue))
+    act = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "Look")
+    href = look.to.flow(one.about) if one.kind == "step" else (
+        look.to.page("work", key=one.about) if one.about else look.to.queue(one.queue))
+    return Want(one.what, one.text, act if look.may(Role.OPERATE) else "Look", href)
 
 
 def _rate(completed: Sequence[int]) -> str:
@@ -93,8 +116,8 @@ def _all(snapshot: Snapshot) -> Row:
     lines, status = list(snapshot.history.queues.values()), snapshot.status
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
-    running = sum(queue.running for queue in status.queues)
-    return Row("All queues", _number(sum(queue.ready for queue in status.queues)),
+    running = min(status.slots, sum(queue.running for queue in status.queues))
+    return Row("All queues", waiting_told(*status.queues),
                running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
                past=strips.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
 
@@ -105,39 +128,30 @@ def _longest(snapshot: Snapshot) -> Row:
     lines = list(snapshot.history.queues.values())
     columns = zip(*(line.wait_s for line in lines), strict=True)
     most = [max((one for one in column if one is not None), default=None) for column in columns]
-    return Row("Wait before start", oldest="" if first_ms is None else span(max(0, snapshot.now_ms - first_ms)),
+    return Row("Wait before start", oldest=snapshot.age(first_ms),
                past=strips.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
-
-
-def _number(value: int) -> str:
-    return f"{value:,}" if value else ""
 
 
 def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
     snapshot = look.now
     line = snapshot.history.queue(queue.queue)
-    first_ms = snapshot.first_ms.get(queue.queue)
     minutes = None if reason else empties(snapshot, queue)
     due, fires = due_minutes(snapshot, queue.queue), ticks(snapshot, queue.queue)
+    told = outlook(snapshot, queue, reason, lambda minutes: empty_at(look, minutes))
     return Row(
-        queue.queue, _number(queue.ready), "" if first_ms is None else span(max(0, snapshot.now_ms - first_ms)),
-        f"{queue.running:,} of {queue.slots:,}" if queue.slots or queue.running else "", _rate(line.completed),
+        queue.queue, waiting_told(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
+        _rate(line.completed),
         strips.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
-        _coming(look, queue, reason, minutes, due, fires),
+        told or _coming(look, queue, due, fires),
         strips.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
-        "held" if reason else "", look.to.queue(queue.queue), idle=not queue.running)
+        "held" if reason or queue.stopped else "grows" if queue.grows and not queue.closed else "",
+        look.to.queue(queue.queue), idle=not queue.running)
 
 
-def _coming(look: Look, queue: QueueView, reason: Stuck | None, minutes: float | None, due: Sequence[float],
-            fires: Sequence[tuple[float, str]]) -> str:
+def _coming(look: Look, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
     """In a few words what comes next in a queue."""
-    if queue.hours and queue.closed and not queue.paused:
-        return queue.hours.brief
-    if reason:
-        return "paused" if reason.kind == "paused" else f"no node knows {reason.name}" if reason.name else (
-            "no node serves it")
-    if minutes is not None and minutes >= 1:
-        return f"empty at {empty_at(look, minutes)}"
+    if queue.waits.keys:
+        return queue.apart[-1]
     if fires and (not due or fires[0][0] <= due[0]):
         return f"{fires[0][1]} at {empty_at(look, fires[0][0])}"
     if due:

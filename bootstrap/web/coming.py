@@ -7,10 +7,12 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.errors import InvalidSchedule
 from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.schedule import job_name
-from callboard.core.watching.attention import Stuck, stuck
+from callboard.core.watching.attention import Stuck, held_up, stuck
 from callboard.core.watching.forecast import Pace, minutes_left, pace
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from callboard.core.records import ScheduleRow
     from callboard.status import QueueView
     from callboard.web.look import Look
@@ -29,9 +31,9 @@ def pace_of(snapshot: Snapshot, queue: str) -> Pace | None:
 
 def empties(snapshot: Snapshot, queue: QueueView, factor: float = 1.0) -> float | None:
     """In how many minutes a queue is empty, with `factor` times as many slots; None where that can't be known."""
-    if queue.paused or queue.closed:
+    if queue.paused or queue.closed or queue.stopped:
         return None
-    return minutes_left(queue.ready, pace_of(snapshot, queue.queue), factor)
+    return minutes_left(queue.waits.due, pace_of(snapshot, queue.queue), factor)
 
 
 def empty_at(look: Look, minutes: float | None) -> str:
@@ -46,7 +48,40 @@ def stuck_of(snapshot: Snapshot) -> list[Stuck]:
     unknown = [Stuck(row.missing, row.queue, row.jobs, row.name) for row in status.unknown if row.missing]
     shut = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
             if one.hours and one.hours.unreadable]
-    return stuck(status.queues, status.unserved, [*unknown, *shut])
+    held = [found for one in status.queues for found in held_up(one.queue, one.waits, one.stopped)]
+    return stuck(status.queues, status.unserved, [*unknown, *shut, *held])
+
+
+def reasons_of(snapshot: Snapshot) -> dict[str, Stuck]:
+    """Why queues do not move until a person does something. One goes on though a step of a workflow has failed."""
+    return {one.queue: one for one in reversed(stuck_of(snapshot)) if one.kind != "step"}
+
+
+def stop_told(snapshot: Snapshot, queue: QueueView, at: Callable[[float], str]) -> str:
+    """Of a key that its jobs wait for, and that starts again by itself; `at`: when so many minutes from now are."""
+    ends = [(one.until_ms, one.key) for one in queue.stopped if one.until_ms is not None]
+    if not ends:
+        return ""
+    until_ms, key = max(ends)
+    return f"{key} is stopped until {at((until_ms - snapshot.now_ms) / MINUTE_MS)}"
+
+
+def waiting_told(*queues: QueueView) -> str:
+    """How many wait in these, for whatever but their time; empty: none."""
+    jobs = sum(one.waits.jobs for one in queues)
+    return f"{jobs:,}{'+' * any(one.waits.at_least for one in queues)}" if jobs else ""
+
+
+def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Callable[[float], str]) -> str:
+    """In a few words why a queue does not move, when it is empty, or how it grows; empty: none of these."""
+    if queue.hours and queue.closed and not queue.paused:
+        return queue.hours.brief
+    if reason:
+        return {"paused": "paused", "stopped": f"{reason.about} is stopped", "limit": f"{reason.about} lets none run",
+                }.get(reason.kind) or (f"no node knows {reason.name}" if reason.name else "no node serves it")
+    minutes = empties(snapshot, queue)
+    return stop_told(snapshot, queue, at) or (f"grows by {queue.grows:,} a minute" if queue.grows else (
+        f"empty at {at(minutes)}" if minutes is not None and minutes >= 1 else ""))
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:

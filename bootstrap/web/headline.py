@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.watching.forecast import Backlog, headline
-from callboard.web.coming import empties, pace_of, stuck_of
+from callboard.core.watching.waiting import Waits
+from callboard.web.coming import empties, reasons_of, stop_told
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -14,30 +15,44 @@ if TYPE_CHECKING:
     from callboard.web.snapshot import Snapshot
 
 BEHIND_MS: Final = 60_000
-"""A queue whose next job has waited longer is behind."""
+"""A queue in which a job has waited longer, for a slot or a limit, is behind."""
 
 
 def sentence(snapshot: Snapshot, empty_at: Callable[[float | None], str]) -> str:
     """How things are. `empty_at` says when so many minutes from now are, as a person reads it."""
     status = snapshot.status
-    waiting = sum(queue.ready for queue in status.queues)
+    waiting = sum(queue.waits.jobs for queue in status.queues)
     if not status.nodes:
         return f"No node runs, and {waiting:,} job{'s' * (waiting != 1)} wait{'s' * (waiting == 1)}." if waiting else (
             "No node runs.")
     if status.leader is None:
         return f"No node leads: {status.trouble}." if status.trouble else (
             "No node leads: nothing new starts until one does.")
-    held = {one.queue for one in stuck_of(snapshot)}
+    held = reasons_of(snapshot)
     behind: list[Backlog] = []
     for queue in status.queues:
         since_ms = snapshot.first_ms.get(queue.queue, snapshot.now_ms)
         excused = queue.queue in held or (queue.hours is not None and queue.hours.excused)
-        if not excused and queue.ready and snapshot.now_ms - since_ms > BEHIND_MS:
-            fast = pace_of(snapshot, queue.queue)
-            behind.append(Backlog(queue.queue, queue.ready, empty_at(empties(snapshot, queue)),
-                                  grows=fast is not None and fast.came > fast.ended))
-    closed = [queue for queue in status.queues if queue.closed and queue.ready and queue.queue not in held]
-    return headline(behind, len(status.queues), sorted(held)) + _closed(closed)
+        if not excused and queue.waits.due and (queue.stopped or snapshot.now_ms - since_ms > BEHIND_MS):
+            behind.append(Backlog(queue.queue, queue.waits.due, empty_at(empties(snapshot, queue)), queue.grows))
+    closed = [queue for queue in status.queues if queue.closed and queue.waits.due and queue.queue not in held]
+    return headline(behind, len(status.queues), sorted(held)) + _closed(closed) + _apart(snapshot, empty_at)
+
+
+def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
+    """Of what waits for keys, and for other steps."""
+    queues = snapshot.status.queues
+    keyed = sorted((one for one in queues if one.waits.keys), key=lambda one: -one.waits.limit.jobs)
+    keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
+    stop = next(filter(None, (stop_told(snapshot, one, at) for one in keyed)), "")
+    failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
+    said = ""
+    for waits, what in (([one.waits.limit for one in keyed], Waits(keys=keys).limits + f"; {stop}" * bool(stop)),
+                        ([one.waits.step for one in queues], f"other steps{failed}")):
+        if jobs := sum(one.jobs for one in waits):
+            more = " or more" * any(one.at_least for one in waits)
+            said += f" {jobs:,}{more} job{'s' * (jobs != 1)} wait{'s' * (jobs == 1)} for {what}."
+    return said
 
 
 def _closed(queues: Sequence[QueueView]) -> str:

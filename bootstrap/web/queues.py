@@ -12,8 +12,19 @@ from callboard.core.errors import NotFound, QueueError
 from callboard.core.records import JobState
 from callboard.core.text.printable import span
 from callboard.web import strips
-from callboard.web.coming import MINUTE_MS, SOON_MINUTES, empties, empty_at, pace_of, stuck_of
+from callboard.web.access import Role
+from callboard.web.coming import (
+    MINUTE_MS,
+    SOON_MINUTES,
+    empties,
+    empty_at,
+    pace_of,
+    reasons_of,
+    stop_told,
+    waiting_told,
+)
 from callboard.web.orders import ORDERS, Ask
+from callboard.web.queuelist import listed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -27,7 +38,7 @@ if TYPE_CHECKING:
 
 SHOWN: Final = 5
 """Jobs that run, and that are next."""
-NAMES_MAX: Final = 60
+NAMES_MAX: Final = 12
 EVENTS_MAX: Final = 200
 _NOTHING: Final = Markup()
 
@@ -42,6 +53,19 @@ class Row(NamedTuple):
     next: str = ""
     guess: Markup = _NOTHING
     faint: bool = False
+    worse: bool = False
+
+
+class Held(NamedTuple):
+    """Jobs that wait for one thing.
+
+    Attributes:
+        links: to that thing: a text and an address of each.
+    """
+
+    said: str
+    age: str
+    links: Sequence[tuple[str, str]] = ()
 
 
 class Choice(NamedTuple):
@@ -72,19 +96,22 @@ def page(look: Look) -> dict[str, Any]:
     if not queues:
         return {"queue": None, "sentence": "There are no queues yet.",
                 "under": "A queue is there as soon as a job is pushed to it, or a node serves it."}
-    name = look.query.get("name") or max(queues, key=lambda one: (one.ready, one.running)).queue
+    if "q" in look.query and not look.query.get("name"):
+        return listed(look)
+    name = look.query.get("name") or max(queues, key=lambda one: (one.waits.jobs, one.running)).queue
     queue = snapshot.queue(name)
     if queue is None:
         raise NotFound(f"there is no queue {name[:200]!r}")
     details: Details = look.reads.get(("queue", name), lambda: _read(look, name))
-    reason = next((one for one in stuck_of(snapshot) if one.queue == name), None)
+    reason = reasons_of(snapshot).get(name)
     pools = [(node.node, pool) for node in snapshot.status.nodes for pool in node.pools if name in pool.queues]
     line, fast = snapshot.history.queue(name), pace_of(snapshot, name)
     minutes = None if reason else empties(snapshot, queue)
     return {
-        "title": name, "queue": name, "names": _names(queues, name),
+        "title": name, "queue": name, "names": _names(queues, name), "held": _held(look, queue),
         "sentence": _sentence(look, queue, reason, minutes),
-        "under": _under(look, line, pools) + _hours(queue), "rows": _rows(look, queue, line, fast, minutes, pools),
+        "under": _under(look, line, pools) + _hours(queue) + _needs(look, queue),
+        "rows": _rows(look, queue, line, fast, minutes, pools),
         "choices": _choices(look, queue, fast, [pool.slots for _, pool in pools]), "depth": details.counts.max_depth,
         "aging": details.counts.aging_s, "acts": _acts(look, queue),
         "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
@@ -133,7 +160,7 @@ def _said(event: Mapping[str, Any]) -> str:
 
 
 def _names(queues: Sequence[QueueView], name: str) -> list[str]:
-    busiest = sorted(queues, key=lambda one: (one.queue != name, -(one.ready + one.running)))[:NAMES_MAX]
+    busiest = sorted(queues, key=lambda one: (one.queue != name, -(one.waits.jobs + one.running)))[:NAMES_MAX]
     return sorted(one.queue for one in busiest)
 
 
@@ -148,15 +175,38 @@ def _sentence(look: Look, queue: QueueView, reason: Stuck | None, minutes: float
         return f"{reason.what}; {reason.text}."
     if queue.paused:
         return f"{queue.queue} is paused, and nothing waits in it."
+    due = queue.waits.due
+    wait = f"{due:,}{' or more' * queue.waits.limit.at_least} job{'s' * (due != 1)} wait{'s' * (due == 1)}"
     if queue.hours and queue.closed:
-        wait = f"{queue.ready:,} job{'s' * (queue.ready != 1)} wait{'s' * (queue.ready == 1)}"
-        return f"{queue.queue} is {queue.hours.brief}{f'; {wait}' if queue.ready else ''}."
-    if not queue.ready:
+        return f"{queue.queue} is {queue.hours.brief}{f'; {wait}' if due else ''}."
+    if not due:
         runs = f"; {queue.running:,} job{'s' * (queue.running != 1)} run{'s' * (queue.running == 1)}"
         waits = f"In {queue.queue}, {' and '.join(queue.apart)}" if queue.apart else f"Nothing waits in {queue.queue}"
         return f"{waits}{runs if queue.running else ''}."
-    waits = f"{queue.ready:,} job{'s' * (queue.ready != 1)} wait{'s' * (queue.ready == 1)} in {queue.queue}"
-    return f"{waits}; at this pace it is empty at {empty_at(look, minutes)}." if minutes is not None else f"{waits}."
+    some = f", {queue.waits.limit.jobs:,} of them" if queue.ready else ""
+    why = f"{some} for {queue.waits.limits}" if queue.waits.keys else ""
+    goes = stop_told(look.now, queue, lambda minutes: empty_at(look, minutes)) or (
+        f"it grows by {queue.grows:,} a minute" if queue.grows else
+        f"at this pace it is empty at {empty_at(look, minutes)}" if minutes is not None else "")
+    return f"{wait} in {queue.queue}{why}{'; ' * bool(goes)}{goes}."
+
+
+def _needs(look: Look, queue: QueueView) -> str:
+    """For who misses a button."""
+    return " It takes the role operate to resume it." if queue.paused and not look.may(Role.OPERATE) else ""
+
+
+def _held(look: Look, queue: QueueView) -> list[Held]:
+    """What its jobs wait for; nothing where that is a slot alone."""
+    waits, to = queue.waits, look.to
+    stopped = {one.key for one in queue.stopped}
+    keys = [(key + " (stopped)" * (key in stopped), to.page("work", key=key)) for key in waits.keys[:SHOWN]]
+    flows = [("one that failed", to.flow(waits.failed_flow))] if waits.failed_flow else [
+        ("of workflows", to.page("workflows"))]
+    kinds = ((waits.slot, "a slot", []), (waits.limit, "room under" if keys else "their turn", keys),
+             (waits.step, "other steps" + ":" * bool(waits.failed_flow), flows))
+    return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
+                 look.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
 
 
 def _under(look: Look, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
@@ -192,23 +242,23 @@ def _rows(look: Look, queue: QueueView, line: QueueLine, fast: Pace | None, minu
           pools: Sequence[tuple[str, PoolStatus]]) -> list[Row]:
     snapshot = look.now
     waiting = [one or 0 for one in line.waiting]
-    top = max([*waiting, queue.ready, 1])
-    first_ms = snapshot.first_ms.get(queue.queue)
+    due = queue.waits.due
+    top = max([*waiting, due, 1])
     slots = sum(pool.slots for _, pool in pools)
     busy = _busy(look, pools) or [0.0] * len(waiting)
     rate = round(fast.ended) if fast else 0
     new = round(fast.came) if fast else 0
     return [
-        Row("Waiting", "; ".join(queue.apart), f"{queue.ready:,}",
+        Row("Waiting", "; ".join(queue.apart), waiting_told(queue) or "0",
             strips.area(waiting, top, "Jobs that waited, by the minute"),
+            f"grows by {queue.grows:,} a minute" if queue.grows else
             f"empty at {empty_at(look, minutes)}" if minutes is not None else "",
-            strips.ramp(queue.ready, top, SOON_MINUTES, minutes) if queue.ready else _NOTHING),
+            strips.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
         Row("Finished", "a minute", f"{rate:,}", strips.bars(line.completed, line.failed, "Finished by the minute"),
             f"{new:,} new one{'s' * (new != 1)} a minute" if new else ""),
-        Row("Wait before start", "longest of each minute",
-            span(max(0, snapshot.now_ms - first_ms)) if first_ms is not None else "",
+        Row("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
             strips.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
-        Row("Slots busy", "", f"{min(queue.running, slots) if slots else queue.running:,} of {slots:,}",
+        Row("Slots busy", "", queue.busy,
             strips.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
     ]
 
@@ -221,8 +271,12 @@ def _choices(look: Look, queue: QueueView, fast: Pace | None, slots: Sequence[in
     found: list[Choice] = []
     for number in sorted({now // 2, now, max(1, now * 2), max(2, now * 4)}):
         minutes = empties(look.now, queue, number / now) if now else None
-        text = "nothing starts" if not number else f"empty at {empty_at(look, minutes)}" if minutes is not None else (
-            "falls behind" if fast and queue.ready and fast.ended and not queue.closed else "")
+        text = f"empty at {empty_at(look, minutes)}" if minutes is not None else (
+            "falls behind" if fast and queue.waits.due and fast.ended and not queue.closed else "")
+        if not number:
+            text = "nothing starts"
+        elif queue.waits.keys and not queue.ready and number != now:  # slots are not what they lack
+            text = "no quicker" if number > now else ""
         found.append(Choice(number, text, number == now))
     return found
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import threading
-import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.notes.hours import waiting_since
+from callboard.core.text.printable import span
 from callboard.core.watching.minutes import History
 from callboard.web.failed import PAST_MINUTES, Failures
 
@@ -33,20 +32,23 @@ class Snapshot:
 
     Attributes:
         now_ms: the store's clock.
-        took_ms: what the reading took.
         history: the last hour's whole minutes.
-        first_ms: since when the job waits that is next in its queue, counted within its opening hours.
+        first_ms: since when the job waits for a slot or a limit that has done so longest in its queue, counted within
+            its opening hours.
         due: the next delayed jobs.
     """
 
     now_ms: int
-    took_ms: float
     status: Status
     history: History
     schedules: tuple[ScheduleRow, ...]
     first_ms: Mapping[str, int]
     due: tuple[DueTime, ...]
     failed: Failed
+
+    def age(self, since_ms: int | None) -> str:
+        """How long ago that was; empty where it is not known."""
+        return "" if since_ms is None else span(max(0, self.now_ms - since_ms))
 
     def queue(self, name: str) -> QueueView | None:
         """A queue that the store or a node knows."""
@@ -92,16 +94,13 @@ class Kept:
 
 def read_snapshot(client: Client, kept: Kept) -> Snapshot:
     """Read the store, and ask the nodes. Raises StoreUnavailable."""
-    began_s = time.perf_counter()
     store = client.store
     now_ms = store.store_now_ms()
     history = kept.past.read(store, now_ms)
     status = client.status(history)
-    waiting = [queue.queue for queue in status.queues if queue.ready]
-    hours = {queue.queue: queue.hours for queue in status.queues if queue.hours}
+    first_ms = {one.queue: at_ms for one in status.queues if (at_ms := one.waits.due_since_ms) is not None}
     return Snapshot(
         now_ms=now_ms, status=status, history=history, schedules=store.schedules(),
-        first_ms=waiting_since(store.first_in_line(waiting), hours), due=store.due_times(DUE_MAX),
-        failed=kept.failures.read(store, now_ms),
-        took_ms=(time.perf_counter() - began_s) * 1_000,
+        first_ms=first_ms, due=store.due_times(DUE_MAX),
+        failed=kept.failures.read(store, status.jobs.failed_jobs, now_ms),
     )

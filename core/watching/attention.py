@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from callboard.core.watching.waiting import Stopped, Waits
+
 BURST_JOBS: Final = 10
 BURST_MINUTES: Final = 5
 BURST_TIMES: Final = 4
@@ -19,6 +21,9 @@ REMEDIES: Final = {
     "no_key": "no node has the payload key that they are sealed with",
     "not_sealed": "all nodes take only sealed jobs, and these are not",
     "unserved": "no node serves this queue: start one that does",
+    "stopped": "it is stopped until somebody starts it",
+    "limit": "its limit is 0, so none of them starts",
+    "step": "one before them failed: retry it, or cancel the workflow",
     "hours": "it is closed, as its opening hours can't be read: set them anew with `callboard limit`",
 }
 
@@ -27,22 +32,31 @@ class Stuck(NamedTuple):
     """Jobs that wait until a person does something.
 
     Attributes:
-        kind: paused, unserved, hours (they can't be read), or what is missing on the nodes: unknown_job, no_key,
-            not_sealed, or in words the function that their arguments would fit.
+        kind: paused, unserved, hours (they can't be read); stopped or limit (of their key); step (one failed); or what
+            is missing on the nodes: unknown_job, no_key, not_sealed, or in words the function that their arguments
+            would fit.
+        jobs: 0: that is not known.
         name: of the jobs, where it is theirs alone; else empty.
+        about: the key, or the workflow whose step failed.
     """
 
     kind: str
     queue: str
     jobs: int
     name: str = ""
+    about: str = ""
 
     @property
     def what(self) -> str:
         """Who is meant, and what is wrong."""
         if self.kind == "paused":
             return f"{self.queue} is paused"
+        if self.kind == "step":
+            return f"steps wait in {self.queue}"
         wait = f"wait{'s' * (self.jobs == 1)}"
+        if self.about:
+            number = f"{self.jobs:,} " if self.jobs else ""
+            return f"{number}job{'s' * (self.jobs != 1)} in {self.queue} {wait} for {self.about}"
         return f"{self.jobs:,} {self.name} {wait}" if self.name else (
             f"{self.jobs:,} job{'s' * (self.jobs != 1)} {wait} in {self.queue}")
 
@@ -85,6 +99,20 @@ def stuck(counts: Iterable[Counted], unserved: Mapping[str, int], unknown: Itera
     names = {one.queue for one in paused}
     alone = [Stuck("unserved", queue, jobs) for queue, jobs in unserved.items() if queue not in names]
     return sorted([*paused, *alone, *unknown], key=lambda one: -one.jobs)
+
+
+def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]:
+    """What waits in a queue for a key that never lets it in, or for a step that failed."""
+    jobs = waits.limit.jobs if len(waits.keys) == 1 and not waits.limit.at_least else 0
+    found = [Stuck("limit" if one.by_limit else "stopped", queue, jobs, about=one.key)
+             for one in stopped if one.until_ms is None][:1]
+    return [*found, Stuck("step", queue, 0, about=waits.failed_flow)] if waits.failed_flow else found
+
+
+def most_telling(found: Sequence[Stuck], most: int) -> list[Stuck]:
+    """So many at most, in their order. What somebody has ordered is left out last: he may have forgotten it."""
+    kept = set(sorted(found, key=lambda one: one.kind not in {"paused", "stopped", "limit"})[:most])
+    return [one for one in found if one in kept]
 
 
 def burst(failures: Sequence[int]) -> bool:

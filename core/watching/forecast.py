@@ -10,6 +10,8 @@ if TYPE_CHECKING:
 
 LOOK_BACK_MINUTES: Final = 15
 """Medians of these: with means, one push of thousands of jobs would say for an hour that the queue falls back."""
+_TURN_MINUTES: Final = 3
+"""So many in a row that go against the medians are a turn."""
 _NAMES_MAX: Final = 3
 _FAR_MINUTES: Final = 14 * 1_440
 """What ends later than this is no forecast any more."""
@@ -37,6 +39,13 @@ def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
              if (before := waiting[at - 1]) is not None and (after := waiting[at]) is not None]
     if not known:
         return None
+    usual, late = _pace(known), known[-_TURN_MINUTES:]
+    rose, fell = all(after > before for _, before, after in late), all(after < before for _, before, after in late)
+    turned = (rose and usual.came <= usual.ended) or (fell and usual.came >= usual.ended)
+    return _pace(late) if turned else usual
+
+
+def _pace(known: Sequence[tuple[int, int, int]]) -> Pace:
     busy = [done for done, before, after in known if before and after] or [done for done, _, _ in known]
     return Pace(median(busy), max(0.0, median(done + after - before for done, before, after in known)))
 
@@ -67,13 +76,13 @@ class Backlog(NamedTuple):
 
     Attributes:
         ends: when it is empty, as a person reads it; empty where that can't be known.
-        grows: more comes than ends.
+        grows: by so many jobs a minute.
     """
 
     queue: str
     waiting: int
     ends: str = ""
-    grows: bool = False
+    grows: int = 0
 
 
 def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = ()) -> str:
@@ -88,7 +97,7 @@ def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = ()) -
         keeps = "All queues keep up." if queues else "There are no jobs yet."
         return f"{_for_a_person(held)}{'; all other queues keep up' * (queues > len(held))}." if held else keeps
     worst = max(behind, key=lambda one: one.waiting)
-    until = f" until {worst.ends}" if worst.ends else ", and more come than end" if worst.grows else ""
+    until = f" until {worst.ends}" if worst.ends else f", and {worst.grows:,} more each minute" if worst.grows else ""
     told = f"{worst.waiting:,} job{'s' * (worst.waiting != 1)} behind{until}"
     if len(behind) > 1:
         said = f"{len(behind)} queues are behind; {worst.queue} most, {told}."

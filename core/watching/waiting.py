@@ -10,8 +10,7 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.gatewords import About
-from callboard.core.limits.lines import key_of_line, place_of
+from callboard.core.limits.lines import asked_ms_of, key_of_line
 from callboard.core.notes.hours import Opening, waiting_since
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.storing.ids import flow_of
@@ -26,7 +25,6 @@ TIMED_MAX: Final = 1_000
 """So many of a line that waits for its time are read."""
 KEYS_MAX: Final = 20
 """Keys that are named of one queue."""
-_PRIORITY_MS: Final = place_of(About(""), 0) - place_of(About("", priority=1), 0)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +84,25 @@ class Waits:
         """There may be more than were counted."""
         return self.limit.at_least or self.step.at_least
 
+    @property
+    def limits(self) -> str:
+        """What follows "they wait for", of those in `limit`."""
+        return "a limit" if not self.keys else self.keys[0] + " and other keys" * (len(self.keys) > 1)
+
+
+@dataclass(frozen=True, slots=True)
+class Stopped:
+    """A key under which nothing begins.
+
+    Attributes:
+        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
+        by_limit: nobody stopped it, but its limit is 0.
+    """
+
+    key: str
+    until_ms: int | None = None
+    by_limit: bool = False
+
 
 class Seen(NamedTuple):
     """What was read of the lines.
@@ -144,7 +161,7 @@ def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> li
 
 def _asked_ms(one: Waiter) -> int | None:
     """When it asked to be let in. Of one that was put before all others, its place does not say that."""
-    return one.place % _PRIORITY_MS or one.due_ms or None
+    return asked_ms_of(one.place) or one.due_ms or None
 
 
 class _Lines:

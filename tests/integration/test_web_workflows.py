@@ -150,9 +150,9 @@ def test_waiting_jobs_are_apart_from_delayed_ones(board, jobs):
     assert "4 jobs match." in page
     assert [page.count(f"<td>{what}</td>") for what in ("its steps", "other steps", "room, or its turn")] == [1, 2, 1]
     assert "1 job matches." in board.page("jobs", q="state:delayed")
-    assert "<small>3 wait for other steps; 1 waits for a limit</small>" in board.page("queue", name="default")
+    assert "<small>3 wait for other steps; 1 waits for one</small>" in board.page("queue", name="default")
     (status,) = board.client.status().queues
-    assert status.apart == ("3 wait for other steps", "1 waits for a limit")
+    assert status.apart == ("3 wait for other steps", "1 waits for one")
     assert (status.delayed, status.waiting, status.in_line) == (5, 3, 1)
 
 

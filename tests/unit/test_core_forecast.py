@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from callboard.core.watching.forecast import Backlog, Pace, ends_ms, headline, minutes_left, pace
+from callboard.core.watching.forecast import Backlog, Pace, ends_ms, growth, headline, minutes_left, pace
 
 
 def test_a_steady_backlog_ends_when_it_says():
@@ -24,6 +24,13 @@ def test_an_idle_queue_s_minutes_say_nothing_of_how_fast_it_can_be():
     fast = pace([3] * 13 + [90, 90, 90], [0] * 13 + [900, 810, 720])
     assert fast is not None
     assert fast.ended == 90
+
+
+def test_three_minutes_in_a_row_are_a_turn():
+    rising = pace([80] * 16, [2_000 - 60 * minute for minute in range(13)] + [1_610, 1_940, 2_270])
+    assert (growth(rising), minutes_left(2_270, rising)) == (330, None)
+    falling = pace([80] * 16, [100 * minute for minute in range(13)] + [1_140, 1_080, 1_020])
+    assert (growth(falling), minutes_left(1_020, falling)) == (0, 17)
 
 
 def test_what_is_not_known_is_not_guessed():
@@ -55,8 +62,8 @@ def test_a_job_that_says_how_far_it_is_ends_then(fraction, ends):
     ([Backlog("pictures", 991, "01:25")], 9, [],
      "All queues keep up but pictures, which is 991 jobs behind until 01:25."),
     ([Backlog("pictures", 1)], 1, [], "pictures is 1 job behind."),
-    ([Backlog("a", 5, "01:25"), Backlog("b", 7_000, grows=True)], 9, [],
-     "2 queues are behind; b most, 7,000 jobs behind, and more come than end."),
+    ([Backlog("a", 5, "01:25"), Backlog("b", 7_000, grows=330)], 9, [],
+     "2 queues are behind; b most, 7,000 jobs behind, and 330 more each minute."),
 ])
 def test_the_first_sentence(behind, queues, held, said):
     assert headline(behind, queues, held) == said
