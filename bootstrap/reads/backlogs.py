@@ -56,11 +56,6 @@ def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Seque
     return backlogs
 
 
-def stopped_of(store: JobStore, keys: Collection[str]) -> set[str]:
-    """Those of these keys under which nothing begins until somebody says so. Raises StoreUnavailable."""
-    return {key for key, one in _stopped(store, keys).items() if one.until_ms is None}
-
-
 def _stopped(store: JobStore, keys: Collection[str]) -> dict[str, Stopped]:
     if not keys:
         return {}

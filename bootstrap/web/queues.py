@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
-from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from markupsafe import Markup
 
-from callboard.core.errors import NotFound, QueueError
+from callboard.core.errors import NotFound
 from callboard.core.records import JobState
 from callboard.core.text.printable import span
 from callboard.web import strips
 from callboard.web.access import Role
+from callboard.web.axis import orders_about
 from callboard.web.coming import (
     MINUTE_MS,
     SOON_MINUTES,
@@ -27,7 +26,7 @@ from callboard.web.orders import ORDERS, Ask
 from callboard.web.queuelist import listed
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Sequence
 
     from callboard.core.records import JobRecord, QueueCounts
     from callboard.core.watching.attention import Stuck
@@ -39,7 +38,6 @@ if TYPE_CHECKING:
 SHOWN: Final = 5
 """Jobs that run, and that are next."""
 NAMES_MAX: Final = 12
-EVENTS_MAX: Final = 200
 _NOTHING: Final = Markup()
 
 
@@ -77,16 +75,11 @@ class Choice(NamedTuple):
 
 
 class Details(NamedTuple):
-    """What is read for one queue alone.
-
-    Attributes:
-        orders: the last ones about it: when, who, what.
-    """
+    """What is read for one queue alone."""
 
     counts: QueueCounts
     running: Sequence[JobRecord]
     nexts: Sequence[JobRecord]
-    orders: Sequence[tuple[str, str, str]]
 
 
 def page(look: Look) -> dict[str, Any]:
@@ -117,7 +110,7 @@ def page(look: Look) -> dict[str, Any]:
         "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
                              sorted(queue.ordered.items())), "unscale": ORDERS["unscale"].ask({"queue": name}),
         "running": [look.line(one, _since(look, one)) for one in details.running],
-        "nexts": [look.line(one, _waits(look, one)) for one in details.nexts], "orders": details.orders,
+        "nexts": [look.line(one, _waits(look, one)) for one in details.nexts], "orders": orders_about(look, name),
     }
 
 
@@ -126,37 +119,7 @@ def _read(look: Look, name: str) -> Details:
     (counts,) = store.counts([name])
     begun = [job.id for job in look.now.status.running if job.queue == name][:SHOWN]
     running = store.records(begun) if begun else ()
-    return Details(counts, running, store.in_order(JobState.READY, name, SHOWN).jobs, _orders(look, name))
-
-
-def _orders(look: Look, name: str) -> list[tuple[str, str, str]]:
-    """As the nodes know them still, the newest first."""
-    found: list[tuple[str, str, str]] = []
-    with suppress(QueueError):  # no node is there to tell
-        for event in look.client.events(event="order.given", last=EVENTS_MAX):
-            if event.get("queue") == name:
-                at_ms = round(datetime.fromisoformat(str(event["time"])).timestamp() * 1_000)
-                found.append((look.times.day(at_ms, look.now.now_ms), str(event.get("by", "")), _said(event)))
-    return found[:-SHOWN - 1:-1]
-
-
-def _said(event: Mapping[str, Any]) -> str:
-    """What was ordered."""
-    match event:
-        case {"command": "SetPaused", "paused": paused}:
-            return "paused it" if paused else "resumed it"
-        case {"command": "Scale", "slots": slots}:
-            return "lifted the order to scale it" if slots is None else (
-                f"set it to {slots} slots on {event.get('of_node') or 'each node'}")
-        case {"command": "SetLimits"}:
-            most = event.get("max_depth")
-            return "lifted its limit" if most is None else f"let at most {most:,} jobs wait"
-        case {"command": "SetHours", "open": windows, "zone": zone}:
-            return "lifted its opening hours" if windows is None else f"set its opening hours to {windows} {zone}"
-        case {"command": "PurgeQueue"}:
-            return f"forgot the {event.get('count', 0):,} jobs that waited"
-        case _:
-            return str(event["command"])
+    return Details(counts, running, store.in_order(JobState.READY, name, SHOWN).jobs)
 
 
 def _names(queues: Sequence[QueueView], name: str) -> list[str]:
