@@ -15,12 +15,13 @@ from django.views.decorators.csrf import csrf_exempt
 
 import callboard
 from callboard.core.errors import QueueError
+from callboard.django import conf
 from callboard.django.adminpages import StoreAdmin, need
 from callboard.django.entryadmin import CronEntryAdmin
 from callboard.django.models import CronEntry, Job
 from callboard.jobviews import STATES, find, view_of
 from callboard.reads.results import unknown
-from callboard.web.veil import veiled
+from callboard.web.veil import MASKED, masked, veiled
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
@@ -98,4 +99,5 @@ class JobAdmin(StoreAdmin):
         return answer(request, reverse("admin:callboard_board", current_app=self.admin_site.name).rstrip("/"), role)
 
     def _view(self, record: JobRecord, user: Any) -> JobView:
-        return view_of(record if self.sees_arguments(user) else veiled(record))
+        masks = (*MASKED, *conf.given().get("web_masks", ()))
+        return view_of(masked(record, masks) if self.sees_arguments(user) else veiled(record))

@@ -75,6 +75,14 @@ class Admin(TestCase):
                 text = self.client.get(page).content.decode()
                 self.assertEqual(("a secret" in text, "Refused" in text), (sees, True), (permission, page))
 
+    @override_settings(CALLBOARD={"WEB_MASKS": ["keys"]})
+    def test_what_the_board_masks_is_masked_here(self):
+        self.sign_in("change_job")
+        job_id = ship.push(items=[{"password": "hunter2"}], keys="k-4711", values="v-4711", get="")
+        for page in ("", f"{job_id}/change/"):
+            text = self.client.get(f"/admin/callboard/job/{page}").content.decode()
+            self.assertEqual([word in text for word in ("hunter2", "k-4711", "v-4711")], [False, False, True], page)
+
     def test_an_order_on_the_board_behind_a_port(self):
         """The site's own settings say which hosts are its own."""
         self.sign_in("change_job")
