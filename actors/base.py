@@ -20,14 +20,14 @@ from callboard.core.errors import QueueError, in_words
 from callboard.core.messages import ActorFailed, Begin, Crash, Message
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping
+    from collections.abc import Callable, Mapping, Sequence
     from types import TracebackType
 
     from callboard.actors.directory import Directory
     from callboard.actors.ends import Left, PoolState
     from callboard.core.config import NodeConfig, PoolConfig
     from callboard.core.ports import Clock, ClusterBackend, ExecutorHost, JobStore
-    from callboard.core.records import NodeInfo
+    from callboard.core.records import NodeInfo, QueueCounts
     from callboard.core.running.meter import Meter
 
 A = TypeVar("A", bound="Actor")
@@ -58,7 +58,7 @@ def _no_proof(_boot_id: str) -> bool:
     return False
 
 
-def _untold(_epoch: int) -> None:
+def _untold(_what: object) -> None:
     pass
 
 
@@ -74,6 +74,7 @@ class Parts:
         replays: which broadcasts came: outlives the actor that hears them.
         answer: the answer to what the node knows without an actor (its jobs, its events); None to anything else.
         has_ended: whether the node of a boot id is proven to be dead (`callboard.core.cluster.lives`).
+        counted: hears the store's counts each minute while this node leads, and does not wait.
         leads: hears the epoch of each term that this node begins, and does not wait.
         draw: a random number in [0, 1), for jitter; a simulation has seeded ones.
         epoch: one cell: the epoch this node leads in, for events.
@@ -108,6 +109,7 @@ class Parts:
     answer: Callable[[Message], Message | None] = _no_answer
     has_ended: Callable[[str], bool] = _no_proof
     leads: Callable[[int], None] = _untold
+    counted: Callable[[Sequence[QueueCounts]], None] = _untold
     draw: Callable[[], float] = random.random
     epoch: list[int] = field(default_factory=lambda: [0])
     deposed: list[str] = field(default_factory=lambda: [""])

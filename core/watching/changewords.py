@@ -17,7 +17,8 @@ if TYPE_CHECKING:
 _OF_JOBS: Final = {
     "CancelJob": "cancelled {}", "RetryFailed": "retried {}", "RetryJobs": "retried {}", "RetryAllFailed": "retried {}",
     "ForgetFailed": "forgot {} that had failed", "PruneFinished": "removed {} that had ended",
-    "PurgeQueue": "forgot the {} that waited", "PurgeTenant": "forgot {} of a tenant"}
+    "PurgeQueue": "forgot the {} that waited", "PurgeTenant": "forgot {} of a tenant",
+    "RunEdited": "edited and pushed {}"}
 _SWITCHES: Final = {
     "SetPaused": ("paused", "paused {}", "resumed {}"),
     "PauseSchedule": ("paused", "paused the cron entry {}", "resumed the cron entry {}"),
