@@ -10,6 +10,7 @@ from callboard.core.notes.minutes import minute_change
 from callboard.core.notes.periods import fold, read_folded
 from callboard.core.notes.waits import read_waits
 from callboard.core.records import MinuteNote
+from callboard.core.storing.seals import sealing_of
 from callboard.core.watching.minutes import leaders_note, minute_of
 from callboard.core.watching.stopwatch import Stopwatch
 from callboard.core.watching.waiting import as_backlogs, within_hours
@@ -59,7 +60,7 @@ class PoolMinutes(WorkTally):
 
     def __init__(self, parts: Parts, actor: str, pool: str, held: Mapping[Token, TakenJob]) -> None:
         """A minute begins; `held`: the pool's jobs, at any time."""
-        super().__init__()
+        super().__init__(names_errors=sealing_of(parts.store) is None)  # a key hides errors, and no minute is sealed
         self.stopwatch = Stopwatch(self, held)
         self._parts = parts
         self._actor = actor

@@ -41,7 +41,7 @@ class Runs:
         retried: failed, and are tried again.
         took_s: for so long they held slots; a long run counts in each minute that it goes on in.
         buckets: runs by `bucket_of` their whole time. Nodes of an older version tell no times.
-        errors: runs that failed or are tried again, by the kind of their error.
+        errors: runs that failed or are tried again, by the kind of their error; with a payload key all are OTHERS.
         failures: those of them that failed for good.
     """
 

@@ -18,9 +18,10 @@ _KIND_MAX: Final = 100
 class WorkTally(Tally):
     """As its base, and by job type."""
 
-    def __init__(self) -> None:
-        """Nothing was done yet."""
+    def __init__(self, *, names_errors: bool = True) -> None:
+        """Nothing was done yet. Unless it `names_errors`, all their kinds count as OTHERS."""
         super().__init__()
+        self._names_errors = names_errors
         self._jobs: dict[JobKey, Runs] = {}
         self._unseen: dict[JobKey, int] = {}
 
@@ -32,7 +33,7 @@ class WorkTally(Tally):
     def count(self, queue: str, name: str, kind: OutcomeKind, jobs: int = 1, error: str = "") -> None:
         """So many runs ended so; `error`: the kind of what they raised."""
         self.add(queue, kind, jobs)
-        runs = self._jobs[self._key(queue, name)]
+        runs, error = self._jobs[self._key(queue, name)], error if self._names_errors else OTHERS
         if kind is OutcomeKind.COMPLETED:
             runs.completed += jobs
         elif kind is OutcomeKind.LOST:

@@ -11,12 +11,14 @@ from kit import eventually
 
 from callboard.actors.minutes import PoolMinutes, to_next_minute_s
 from callboard.backends.store.memory import MemoryStore
+from callboard.backends.store.sealed import sealed
 from callboard.core.errors import StoreUnavailable
 from callboard.core.messages import MinuteDue
 from callboard.core.notes.periods import read_folded
 from callboard.core.notes.values import Change, Sweep
 from callboard.core.records import ErrorRecord, OutcomeKind
 from callboard.core.running.runs import EndKind, RunEnd
+from callboard.core.storing.payloadkeys import PayloadKeys
 from callboard.core.watching.minutes import History
 from callboard.core.watching.periods import HOUR
 from callboard.core.watching.stretches import by_minute, joined
@@ -133,3 +135,16 @@ def test_the_leader_folds_the_minutes_that_are_over(bench):
     eventually(lambda: read_folded(bench.store).until > minute, 10.0, "the fold")
     bench.store.note([Change([Sweep("minute")])])
     assert read_period(bench.store, HOUR).total.runs(name="work").completed == 7
+
+
+def test_with_a_payload_key_a_minute_tells_no_kind_of_an_error():
+    clock = Clock(60.0 * MINUTE)
+    store = MemoryStore(clock=clock)
+    parts = SimpleNamespace(clock=clock, store=sealed(store, PayloadKeys(["k" * 32])),
+                            info=SimpleNamespace(boot_id="b", node="n1"))
+    pool = PoolMinutes(parts, "worker:p", "p", {})
+    pool.count("q", "charge", OutcomeKind.FAILED, 1, "CardStolen")
+    pool.end(1, None)
+    (note,) = store.minutes(MINUTE, MINUTE)
+    assert (b"CardStolen" in note.data, by_minute([note])[0][MINUTE].runs(name="charge").failed) == (False, 1)
+    store.close()
