@@ -77,10 +77,11 @@ def arguments_of(look: Look, job: JobRecord) -> list[Argument]:
     for name, value in _made_of(read_body(job.body)).items():
         seen = {name: value}
         text, kind = ("", "masked") if mask_in(seen, look.person.masks) else _typed(value)
-        if kind in {"text", "JSON"} and len(text.encode()) + len(name) > room_bytes:
+        size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # a browser ends lines with two
+        if kind in {"text", "JSON"} and size_bytes > room_bytes:
             kind = "too long"
         if kind in {"text", "JSON"} and name.isprintable():
-            room_bytes -= len(text.encode()) + len(name)
+            room_bytes -= size_bytes
             found.append(Argument(name, text, _FIELD + name, kind))
         else:
             found.append(Argument(name, value_text(seen[name], CALL_MAX), "", kind))

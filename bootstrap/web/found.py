@@ -124,7 +124,7 @@ class _Search:
     def _go(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
             most: int) -> None:
         """Look at so many; its mark is where to go on then, or gone."""
-        query, looked_at = self.query, 0
+        query, looked_at, marks[name] = self.query, 0, ""
         for jobs, goes_on in slices:
             looked_at += len(jobs)
             self._keep([job for job in jobs if (name != _INDEX or _is_where(job, query))

@@ -28,6 +28,7 @@ from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import sleeper_of
 from callboard.web import edited, strips, waits
 from callboard.web.access import Role
+from callboard.web.axis import marks
 from callboard.web.jobtexts import CALL_MAX, value_text
 from callboard.web.orders import ORDERS, Ask, Order, bring, field, gives, number_in
 from callboard.web.printedlines import said_of
@@ -124,6 +125,7 @@ def page(look: Look) -> dict[str, Any]:
         "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
         "sentence": _sentence(look, record), "acts": _acts(look, record), "over": over,
         "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(TICKS)],
+        "marks": marks(look, scale.start_ms, scale.end_ms),
         "pinned": look.times.at(scale.end_ms, form), "runs": _runs(look, record, scale), "error": error,
         "frames": own_lines(error.traceback), "facts": _facts(look, record),
         "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],

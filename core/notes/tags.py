@@ -79,8 +79,6 @@ def lines_of(store: JobStore, tag: str) -> list[str]:
     """Where its jobs may stand; new ones stand in the first. Capital letters make no difference."""
     said = tag.lower().encode("utf-8", "surrogatepass")
     sealing = sealing_of(store)
-    if sealing is not None and not hasattr(sealing, "digests"):
-        return [""]
     return [one.hex()[:_DIGITS] for one in ([sha256(said).digest()] if sealing is None else sealing.digests(said))]
 
 

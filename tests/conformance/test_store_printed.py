@@ -7,15 +7,23 @@ from typing import TYPE_CHECKING
 
 from kit import eventually
 
+import callboard
 from callboard.actors import printed
 from callboard.core.errors import StoreUnavailable
 from callboard.core.notes import output
 from callboard.core.notes.output import Line, Printed
 from callboard.core.notes.runs import DATA
 from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.records import Completed, JobState
+from callboard.queue import Queue
 
 if TYPE_CHECKING:
     from storekit import Rig
+
+
+@callboard.job(name="printed.speaks")
+def speaks(number: int) -> None:
+    del number
 
 
 def lines(*texts: str, at_ms: int = 1, attempt: int = 1) -> Printed:
@@ -40,6 +48,20 @@ def test_lines_of_all_runs_are_kept_by_time_once_and_go_with_the_job(rig: Rig):
     rig.clock.advance(1)
     rig.store.prune_finished()
     assert rig.store.notes([InLine(DATA, "a")]).notes == ((),)
+
+
+def test_jobs_of_a_pack_keep_their_own_lines_while_they_run_and_afterwards(rig: Rig):
+    ids = Queue(rig.store, "memory://printed", "q").push_many(map(speaks.bind, range(6)))
+    session = rig.node()
+    runs = rig.run(session, 6)
+    assert output.keep(rig.store, {ids[1]: lines("runs")}) == []
+    assert rig.store.finish(session, [Completed(runs[0].held, 6)]).applied == 6
+    assert output.keep(rig.store, {ids[1]: lines("late", at_ms=2), ids[3]: lines("3"), ids[4]: lines("4")}) == []
+    assert [texts(rig, one) for one in ids] == [[], ["runs", "late"], [], ["3"], ["4"], []]
+    assert [rig.state(one) for one in ids] == [JobState.COMPLETED] * 6
+    rig.clock.advance(1)
+    assert rig.store.prune_finished() == 6
+    assert rig.store.notes([], lengths_of=DATA).lengths == {}
 
 
 def test_the_newest_lines_are_kept_and_the_others_counted(rig: Rig):
