@@ -84,7 +84,8 @@ def arguments_of(look: Look, job: JobRecord) -> list[Argument]:
             room_bytes -= size_bytes
             found.append(Argument(name, text, _FIELD + name, kind))
         else:
-            found.append(Argument(name, value_text(seen[name], CALL_MAX), "", kind))
+            text = value_text(seen[name], CALL_MAX + 1)
+            found.append(Argument(name, text if len(text) <= CALL_MAX else f"{text[:CALL_MAX]}…", "", kind))
     return found
 
 

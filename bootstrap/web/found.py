@@ -110,16 +110,21 @@ class _Search:
             tag, mark = _in_index(marks[_INDEX], self.query)
             self._go(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
             self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
-        states = [name for name in marks if name != _INDEX]
-        for number, name in enumerate(states):
-            most = -(-self.left // (len(states) - number))  # what a state does not need is left to the others
-            if most <= 0 or (self.looked_at and time.monotonic() > self.until_s):
-                break
-            self._go(marks, name, _slices(self.look, STATES[name], self.query.queue, most, marks[name]), most)
+        for _ in range(2):  # what a state does not need is left to the others, also to those before it
+            self._share(marks)
         lone = marks.get(self.query.state) if len(marks) == 1 else None
         return Found(tuple(map(self.look.shown, self.shown)), tuple(self.targets.values()), self.looked_at,
                      lone or (_SEVERAL + urlencode(marks) if marks else ""), not marks, tag,
                      bool(tag) and _INDEX not in marks)
+
+    def _share(self, marks: dict[str, str]) -> None:
+        """Look at jobs of each state that has more."""
+        states = [name for name in marks if name != _INDEX]
+        for number, name in enumerate(states):
+            most = -(-self.left // (len(states) - number))
+            if most <= 0 or (self.looked_at and time.monotonic() > self.until_s):
+                return
+            self._go(marks, name, _slices(self.look, STATES[name], self.query.queue, most, marks[name]), most)
 
     def _go(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
             most: int) -> None:

@@ -76,7 +76,7 @@ def page(look: Look) -> dict[str, Any]:
     named = [] if after or skip else leads.named(look, query)
     return {
         "query": text, "state": query.state, "states": _states(look), "named": named,
-        "sentence": _sentence(found, number, later=bool(after) and query.searches),
+        "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
         "under": _under(found, query, number, skip), "acts": [] if after or skip else _acts(look, query, number, found),
         "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(look, job, query.state) for job in found.shown],
@@ -117,10 +117,11 @@ def _states(look: Look) -> list[State]:
             for name in _STATES]
 
 
-def _sentence(found: Found, number: int, *, later: bool) -> str:
+def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
     """`later`: other jobs were looked at on the pages before."""
     if number:
-        return f"{number:,} {'further ' * later}job{'s' * (number != 1)} match{'es' * (number == 1)}."
+        so_far = " so far" * (query.searches and not (found.whole or found.tag_whole))
+        return f"{number:,} {'further ' * later}job{'s' * (number != 1)} match{'es' * (number == 1)}{so_far}."
     if found.whole:
         return f"No {'further ' * later}job matches."
     return "No job in the index matches." if found.tag_whole else "No match so far."
@@ -136,8 +137,7 @@ def _under(found: Found, query: Query, number: int, skip: int) -> str:
     if found.tag and found.whole:
         return f"The tag {found.tag} was looked up, and all other jobs were looked at.{shown}"
     if found.tag_whole:
-        return (f"All jobs with the tag {found.tag} were looked up. Of those that are not in the index, some were "
-                f"looked at; there are more.{shown}")
+        return f"All jobs with the tag {found.tag} were looked up. Look further for jobs that are in no index.{shown}"
     if found.whole:
         return f"All {looked} looked at.{shown}"
     return f"{looked} looked at; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"

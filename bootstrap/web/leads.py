@@ -79,7 +79,8 @@ def narrower(look: Look, query: Query, jobs: Sequence[JobRecord]) -> list[Lead]:
     for job in jobs[:5]:
         view = view_of(job)
         more = {name: str(value) for name, value in view.arguments.items() if isinstance(value, (str, int))}
-        ours = {"queue": job.queue, "name": job.name, "error": view.error_kind, "tag": next(iter(view.tags), "")}
+        tag = next((one for one in view.tags if one.lower() not in query.tags), "")
+        ours = {"queue": job.queue, "name": job.name, "error": view.error_kind, "tag": tag}
         for key, value in (*ours.items(), *more.items()):
             if key not in used and key not in found and 0 < len(value) <= HINT_MAX and value != MASK:
                 hint = typed(key, value)

@@ -211,7 +211,8 @@ def _runs(look: Look, record: JobRecord, scale: Scale) -> list[Run]:
         found.append(_last(look, record, number + 1, before_ms, scale))
     elif record.finished_ms is None:
         found.append(_to_come(look, record, number + 1, before_ms, scale))
-    return found
+    return found or [Run("None", "it waited until its end", "", strips.lane([strips.Stretch(0, 100, "waits")]), "",
+                         strips.lane([]))]
 
 
 def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:

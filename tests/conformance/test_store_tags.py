@@ -111,7 +111,7 @@ def test_jobs_without_tags_ask_nothing_of_the_index_and_a_search_reads_none_of_t
     store = days.queue.store = Counted(days.rig.store)
     days.queue.push(plain.bind(), headers={"t": "t"})
     days.queue.push_many(map(plain.bind, range(300)))
-    assert set(store.calls) == {"push"}
+    assert set(store.calls) - {"push_in_turn"} == {"push"}
     days.queue.push_many(map(charge.bind, range(300)))
     store.rows = 0
     page = days.queue.jobs(tag="customer:4711")

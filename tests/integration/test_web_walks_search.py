@@ -88,7 +88,7 @@ def test_the_job_of_a_customer(place, walk):
     window.until(".facts", "customer:47112")
     window.one(".find input").type("bill\n")
     window.until(".named", "billing")
-    fits(window, "none")
+    fits(window, "queue")
     assert window.complaints() == []
 
 

@@ -161,3 +161,21 @@ def test_a_class_may_have_a_limit_and_a_tenant_of_its_own():
             """Nothing."""
 
     assert memory_queue().prepare(Page(), {}).gate is None
+
+
+@callboard.job(name="keys.tagged", tags=["customer:{customer}", "json {}", "zone:{zone}"])
+def tagged(customer, zone: Zone = Zone.EU) -> None:
+    """Nothing."""
+
+
+def test_tags_are_made_of_arguments_as_keys_are():
+    def tags(job) -> tuple:
+        return read_body(job.body).options["tags"]
+
+    queue = memory_queue()
+    by_name = job_of_spec(registry.spec("keys.tagged"), {"customer": 4711}, {})
+    assert tags(queue.prepare(tagged.bind(4711), {})) == tags(by_name) == ("customer:4711", "json {}", "zone:eu")
+    assert tags(queue.prepare(tagged.bind(1), {"tags": ["as {it} is"]})) == ("as {it} is",)
+    assert len(tags(queue.prepare(tagged.bind("x\n" * 200), {}))[0]) == 100
+    with pytest.raises(callboard.InvalidArgument, match="a tag is made of customer, which is sent as list"):
+        queue.push(tagged.bind([1]))
