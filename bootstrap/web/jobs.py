@@ -151,6 +151,8 @@ def _acts(look: Look, query: Query, number: int, found: Found) -> list[Ask]:
         fields["looked"] = str(found.looked_at)
     elif query.state != "failed":
         fields["jobs"] = str(min(number, LOOKED_AT_MAX))
+    elif found.shown:  # what fails while he reads the question is not meant
+        fields["until"] = str(found.shown[0].finished_ms or 0)
     return [ORDERS[name].ask(fields) for name in names] if number > 0 else []
 
 

@@ -23,12 +23,19 @@ TICKED_MAX: Final = 1_000
 
 
 def _targets(look: Look, fields: Mapping[str, str]) -> Sequence[Target]:
-    """Those that match now: what comes later is left alone."""
+    """Those that match now, and no more than the button said."""
     if ids := fields.get("id", "").split()[:TICKED_MAX]:
         tokens = {record.id: record.token for record in look.client.store.records(ids)}
         return [Target(job_id, tokens.get(job_id)) for job_id in ids]
     looked_at = int(fields["looked"]) if fields.get("looked", "").isdecimal() else LOOKED_AT_MAX
-    return find(look, fields.get("q", ""), min(looked_at, LOOKED_AT_MAX), looks_s=math.inf).targets
+    found = find(look, fields.get("q", ""), min(looked_at, LOOKED_AT_MAX), looks_s=math.inf).targets
+    return found[: _given(fields, "jobs", len(found))]
+
+
+def _given(fields: Mapping[str, str], name: str, most: int) -> int:
+    """A number of the button's; `most` where it has none, or a larger one."""
+    text = fields.get(name, "")
+    return min(int(text[:20]), most) if text.isascii() and text.isdecimal() else most
 
 
 def _whole_list(fields: Mapping[str, str]) -> Query | None:
@@ -44,7 +51,8 @@ def _number(look: Look, query: Query) -> int:
 def retry(look: Look, fields: Mapping[str, str]) -> None:
     """Make failed jobs ready again, if they have not run since."""
     if query := _whole_list(fields):
-        look.many("Retry", [(RetryAllFailed(query.queue, look.now.now_ms), _number(look, query))])
+        order = RetryAllFailed(query.queue, _given(fields, "until", look.now.now_ms))
+        look.many("Retry", [(order, _given(fields, "jobs", _number(look, query)))])
         return
     retry_these(look, _targets(look, fields))
 
@@ -82,7 +90,8 @@ def cancel(look: Look, fields: Mapping[str, str]) -> None:
 def forget(look: Look, fields: Mapping[str, str]) -> None:
     """Take failed jobs off the list."""
     if query := _whole_list(fields):
-        look.many("Forget", [(ForgetFailed(None, query.queue, look.now.now_ms), _number(look, query))])
+        order = ForgetFailed(None, query.queue, _given(fields, "until", look.now.now_ms))
+        look.many("Forget", [(order, _given(fields, "jobs", _number(look, query)))])
         return
     ids = [one.id for one in _targets(look, fields)]
     look.kept.failures.forget(ids)

@@ -28,7 +28,9 @@ OF_A_JOB: Final = (PROGRESS, STEP, EVENT, AWAITS, DATA)
 """Kinds whose line is a job's id: they go when it is pruned, purged or forgotten. Who puts one names that job."""
 WAKES: Final = "wakes"
 """See `core/notes/events.py`."""
-OF_USERS: Final = (EVENT, DATA)
+CAUSES: Final = "causes"
+"""See `core/notes/causes.py`."""
+OF_USERS: Final = (EVENT, DATA, CAUSES)
 """Kinds whose data are sealed where there is a payload key, by `JobStore.note` itself."""
 
 
