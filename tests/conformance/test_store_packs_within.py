@@ -15,7 +15,10 @@ from storekit import WAIT_S, Rig, ids
 from storeplaces import PLACES, rigs
 from test_store_concurrent import Act
 
+import callboard
+from callboard.core.notes import tags
 from callboard.core.records import NewJobs
+from callboard.queue import Queue
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -68,6 +71,24 @@ def test_what_is_rolled_back_never_was(rig: Rig, caller: Any, way: str):
     caller.rollback()
     assert states(rig, names(PACK)) == "-----"
     check_each_is_there_once(rig, push(rig, PACK).new)
+
+
+@callboard.job(name="within.charge", tags=["customer:{customer}"])
+def charge(customer: int) -> None:
+    del customer
+
+
+def test_the_index_of_tags_comes_and_goes_with_the_transaction(rig: Rig, caller: Any):
+    queue = Queue(rig.store, "memory://within", "q")
+    begin(rig, caller)
+    queue.push(charge.bind(1), connection=caller)
+    caller.rollback()
+    assert not tags.in_use(rig.store)
+    begin(rig, caller)
+    one = queue.push(charge.bind(1), connection=caller)
+    many = queue.push_many(map(charge.bind, (1, 2)), connection=caller)
+    caller.commit()
+    assert [tags.read(rig.store, f"customer:{n}", tags.Mark(), 9)[0] for n in (1, 2)] == [[many[0], one], many[1:]]
 
 
 @pytest.mark.parametrize(("first", "then"), PAIRS)

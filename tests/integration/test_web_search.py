@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import re
-import sqlite3
-from contextlib import closing
 from html import unescape
 from urllib.parse import unquote
 
@@ -15,7 +13,6 @@ from webkit import Board, without_nodes
 import callboard
 from callboard import Workflow, jobviews
 from callboard.core.body import encode_body
-from callboard.core.notes import tags
 from callboard.core.records import KeyLimit, NewJob, Outcome, OutcomeKind
 from callboard.web import found
 
@@ -199,24 +196,6 @@ def test_a_delayed_retry_is_retried_now_by_who_may(url, board):
     form = re.search(r'value="retry-now">(.*?)<button', board.page("job", id=job_id), re.DOTALL)[1]
     assert board.give("retry-now", **dict(re.findall(r'name="(\w+)" value="([^"]*)"', form))).status_code == 303
     assert (board.client.queue.job(job_id).state, store.job(job_id).attempts) == ("ready", 1)
-
-
-def test_the_index_comes_and_goes_with_the_caller_s_transaction(tmp_path, monkeypatch):
-    monkeypatch.setattr(jobviews, "LOOKED_AT_MAX", 1)
-    queue = callboard.connect(f"sqlite:///{tmp_path}/shop.db")
-    with closing(sqlite3.connect(tmp_path / "shop.db", isolation_level=None)) as db:
-        db.execute("BEGIN IMMEDIATE")
-        queue.push(charge.bind(1), connection=db)
-        db.execute("ROLLBACK")
-        assert not tags.in_use(queue.store)
-        db.execute("BEGIN IMMEDIATE")
-        wanted = queue.push(charge.bind(1), connection=db)
-        queue.push_many(map(charge.bind, range(2, 5)), connection=db)
-        db.execute("COMMIT")
-    page = queue.jobs(tag="customer:1")
-    assert ([job.id for job in page], page.next) == ([wanted], None)
-    assert tags.read(queue.store, "customer:4", tags.Mark(), 9)[0]
-    queue.close()
 
 
 def test_jobs_of_an_earlier_version_are_found_in_a_small_store_and_by_a_scan(board, monkeypatch):
