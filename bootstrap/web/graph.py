@@ -181,9 +181,8 @@ def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
         done += (f'<circle class="mark" cx="{number(x + BOX - 2)}" cy="{number(y + 2)}" r="8"/><text class="sign" '
                  f'x="{number(x + BOX - 2)}" y="{number(y + 6)}" text-anchor="middle">{_SIGNS[step.mark]}</text>')
     after = f"; after {', '.join(step.after)}" if step.after else ""  # what the edges show
-    return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}" '
-            f'aria-label="{escape(f"{name}: {step.text}{after}")}">'
-            f'<title>{escape(name)}: {escape(step.text)}</title>'
+    return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
+            f'<title>{escape(name)}: {escape(step.text + after)}</title>'
             f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
             f'<text class="name" x="{number(x + 10)}" y="{number(y + 18)}">{escape(_cut(name, _NAME))}</text>'
             f'<text x="{number(x + 10)}" y="{number(y + 34)}">{escape(_cut(step.text, _WORDS))}</text></a>')

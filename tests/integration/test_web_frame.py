@@ -15,6 +15,7 @@ from callboard.core.errors import UsageError
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.web.application import PAGES
+from callboard.web.graph import Step, graph
 from callboard.web.installation import COLOURS
 from callboard.web.standalone import site_of
 
@@ -97,6 +98,13 @@ def test_each_colour_has_a_style_and_an_icon(board):
 def test_a_wrong_name_or_colour_is_said_at_once(url, how, says):
     with pytest.raises(UsageError, match=says):
         callboard.web.app(url, login=lambda _: None, **how)
+
+
+def test_a_workflow_s_drawing_is_open_to_screen_readers():
+    """An image would hide its links from them."""
+    drawn = graph({"fetch": Step((), "running", "runs", "/a"), "store": Step(("fetch",), "waits", "waits", "/b")}, "")
+    assert 'role="group"' in drawn
+    assert re.findall("<title>(.*?)</title>", drawn) == ["fetch: runs", "store: waits; after fetch"]
 
 
 def test_buttons_tell_what_they_are_about_and_a_reader_why_he_has_none(board, url):

@@ -219,7 +219,7 @@ document.addEventListener("click", (event) => {
   location.assign(`${to}?at=${then.toISOString().slice(0, 16)}Z`);
 });
 
-// The ruler: at a minute of the past, the numbers of that minute.
+// The ruler: at a minute of the past, the numbers of that minute. A cell whose head names something else has a `data-unit`.
 
 const kept = new Map();
 
@@ -244,7 +244,7 @@ function measure() {
   ruler.style.left = `${box.left - sheet.getBoundingClientRect().left + ((place(minutes) + 0.5) / minutes) * box.width}px`;
   for (const line of all("svg[data-v]", sheet)) {
     const number = all(".n", line.closest("tr")).pop(), values = line.dataset.v.split(" ");
-    if (number && !kept.has(number)) kept.set(number, [...number.childNodes]), number.replaceChildren(values[place(values.length)]);
+    if (number && !kept.has(number)) kept.set(number, [...number.childNodes]), number.replaceChildren(values[place(values.length)], number.dataset.unit ?? "");
   }
 }
 
