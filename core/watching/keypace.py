@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
 def key_pace(name: str, minutes: Sequence[Stretch]) -> Pace | None:
     """Of a key or a family; None where that is not known. Once it goes on after a standstill, only that counts."""
+    if not any(name in one.keys for one in minutes):
+        return None
     uses = [one.keys.get(name, KeyUse()) if one.keys else None for one in minutes]
     still = [use is not None and use.waiting > 0 and not use.began for use in uses]
     ended = [at for at in range(1, len(uses) - 1) if still[at - 1] and still[at] and not any(still[at + 1 :])]
