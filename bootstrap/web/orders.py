@@ -26,7 +26,8 @@ from callboard.core.messages import (
 )
 from callboard.reads.sleepers import sleeper_of
 from callboard.web.access import Role
-from callboard.web.many import cancel, forget, retry, retry_steps, retry_these
+from callboard.web.many import cancel, forget, retry, retry_steps
+from callboard.web.therest import retry_the_rest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -194,8 +195,7 @@ def _retry_cause(fields: Fields) -> Ask:
 
 def _retry_others(look: Look, fields: Fields) -> None:
     """Those that had failed when the button was drawn."""
-    until_ms = number_in(fields, "until")
-    retry_these(look, look.kept.failures.of(_group(look, fields).cause, until_ms))
+    retry_the_rest(look, _group(look, fields).key, number_in(fields, "until"), number_in(fields, "jobs"))
 
 
 def to_page(page: str) -> Callable[[Links, Fields], str]:
@@ -264,7 +264,7 @@ def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = 
         number = len(ids) if ids else number_in(fields, "jobs")
         one = "job" in fields
         what = "this job" if one else f"{number:,} job{'s' * (number != 1)}"
-        sent = {name: fields[name] for name in ("id", "q", "job", "looked") if fields.get(name)}
+        sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until") if fields.get(name)}
         told = label if one else f"{label} {'' if ids else 'all '}{number:,}{'…' if typed else ''}"
         return Ask(order, told, question.format(what), {**sent, **({} if ids else {"jobs": str(number)})},
                    str(number) if typed and not one else "", tone)
