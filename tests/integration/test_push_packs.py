@@ -72,6 +72,9 @@ class Store:
     def __init__(self):
         self.pushes, self.rung, self.now_ms = [], [], 0
 
+    def note(self, changes):
+        """The index of tags, which is not looked at here."""
+
     def push(self, jobs):
         self.pushes.append(jobs)
         return PushReceipt(tuple(ids_in(jobs)), len(jobs), rang=False)
