@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
 
 KEYED: Final = 200
+WAITING_LEAST: Final = 100_000
 BESIDE_THE_RAIL: Final = ("/queue?q=", "/queue?name=charges", "/jobs?q=state:failed")
 SLACK_ROWS: Final = 20
 """So many more are no growth: a minute may have ended between two looks."""
@@ -208,6 +209,8 @@ def main() -> None:
     parser.add_argument("--waiting", type=int, default=1_000_000)
     parser.add_argument("--keyed", type=float, default=0.0, help="such as 1: as many wait for a key as are ready")
     options = parser.parse_args()
+    if options.waiting < WAITING_LEAST:
+        parser.error(f"--waiting must be {WAITING_LEAST:,} at least, or the small place does not fill a page of jobs")
     wrong: list[str] = []
     for kind in options.stores.split(","):
         with ExitStack() as cleanup:

@@ -9,11 +9,11 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import CodecError, QueueError
-from callboard.core.notes.causes import count_on, failed_for, read_counted
+from callboard.core.notes.causes import count_on, read_counted
 from callboard.core.records import JobState
 from callboard.core.watching import causes
 from callboard.core.watching.attention import DIED, burst
-from callboard.core.watching.causes import OTHERS, Cause, Count, Counted, Failure, added, group_of
+from callboard.core.watching.causes import OTHERS, Cause, Count, Counted, added, group_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -98,6 +98,7 @@ class Failures:
         self._counted = Counted()
         self._so_far: Counted | None = None  # while a thread counts
         self._looked_ms: int | None = None
+        self._believes = True  # the leader
         self._gone: set[str] = set()
         self._sums: tuple[Counted | None, dict[str, Count]] = (None, {})
         self._newest: dict[tuple[str, int], JobRecord] = {}
@@ -105,25 +106,33 @@ class Failures:
 
     def read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
         """Look at the list, on which the store has just counted so many. Raises StoreUnavailable."""
-        self._store = store
         with self._lock:
-            if self._so_far is None:
-                self._count(store, failed, now_ms)
-            self._looked_ms = now_ms
-            counted, whole = self._so_far or self._counted, self._so_far is None
-            if self._sums[0] is not counted:
-                self._sums = counted, added(one.counts for one in counted.slices)
-            sums = {key: one for key, one in self._sums[1].items() if key != OTHERS}
-            rare = counted.jobs - sum(one.jobs for one in sums.values())
-            doubt = "about {}" if not whole and counted.jobs >= failed else "{} or more" if rare or not whole else "{}"
-            jobs = [job_id for job_id, _ in self._tried.values()]
-            records = {record.id: record for record in store.records(jobs)} if jobs else {}
-            groups = tuple(Group(known, self._outcome(known, records), doubt)
-                           for known in self._groups(store, sums, now_ms))
-            return Failed(groups, len(sums), counted.jobs, whole, rare + counted.unread)
+            found = self._read(store, failed, now_ms)
+            if self._believes and self._so_far is None and any(one.key not in self._sums[1] for one in found.groups):
+                _log.info("the leader tells causes of failures apart in another way, as it lacks a payload key or is "
+                          "of another version: they are counted here")
+                self._believes, self._counted = False, Counted()
+                return self._read(store, failed, now_ms)
+            return found
+
+    def _read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
+        if self._so_far is None:
+            self._count(store, failed, now_ms)
+        self._looked_ms = now_ms
+        counted, whole = self._so_far or self._counted, self._so_far is None
+        if self._sums[0] is not counted:
+            self._sums = counted, added(one.counts for one in counted.slices)
+        sums = {key: one for key, one in self._sums[1].items() if key != OTHERS}
+        rare = counted.jobs - sum(one.jobs for one in sums.values())
+        doubt = "about {}" if not whole and counted.jobs >= failed else "{} or more" if rare or not whole else "{}"
+        jobs = [job_id for job_id, _ in self._tried.values()]
+        records = {record.id: record for record in store.records(jobs)} if jobs else {}
+        groups = tuple(Group(known, self._outcome(known, records), doubt)
+                       for known in self._groups(store, sums, now_ms))
+        return Failed(groups, len(sums), counted.jobs, whole, rare + counted.unread)
 
     def _count(self, store: JobStore, failed: int, now_ms: int) -> None:
-        if failed > 0 and (self._looked_ms is None or now_ms - self._looked_ms > _OLD_MS):
+        if failed > 0 and self._believes and (self._looked_ms is None or now_ms - self._looked_ms > _OLD_MS):
             try:
                 leaders = read_counted(store)
             except CodecError as error:
@@ -173,11 +182,6 @@ class Failures:
         if record.state is JobState.COMPLETED:  # which says nothing of those that failed after it
             return "works" if known.newest.finished_ms <= (record.finished_ms or 0) else ""
         return "failed" if record.state is JobState.FAILED and (record.finished_ms or 0) >= at_ms else "waits"
-
-    def of(self, cause: Cause, until_ms: int) -> list[Failure]:
-        """All that had failed for it by then; the newest first."""
-        return [Failure(job.id, job.token, job.finished_ms or 0)
-                for jobs in failed_for(self._store, cause.key, until_ms, self._counted.jobs) for job in jobs]
 
     def tries(self, cause: Cause, job_id: str, now_ms: int) -> None:
         """This job of the cause is retried before the others."""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
+from callboard.core.notes.runs import CAUSES
 from callboard.core.notes.values import NUMBER_MAX, Change, Drop, Put, These
 from callboard.core.records import JobState, PageMark
 from callboard.core.watching.causes import (
@@ -33,7 +34,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 
-CAUSES: Final = "causes"
 _ID: Final = "failed"
 _MAX_BYTES: Final = 8 << 20
 _HEAD: Final = 20

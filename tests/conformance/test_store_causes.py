@@ -10,7 +10,8 @@ from storekit import Rig, held
 from callboard.core.errorrecord import encode_error
 from callboard.core.errors import CodecError
 from callboard.core.notes import causes
-from callboard.core.notes.causes import CAUSES, count_on, failed_for, read_counted
+from callboard.core.notes.causes import count_on, failed_for, read_counted
+from callboard.core.notes.runs import CAUSES
 from callboard.core.notes.values import Change, Put
 from callboard.core.records import ErrorRecord, Outcome, OutcomeKind
 from callboard.core.watching.causes import Cause, added
