@@ -68,10 +68,12 @@ class Focus:
                    if one is None or queue in one.queues) if step.led else None
 
     def growth(self, first: int, last: int) -> float:
-        """How many more waited with each minute, between two steps."""
+        """How many more waited with each minute, between two steps; 0 for long steps, which have only their most."""
+        if self._period.scale.step_minutes > 1:
+            return 0.0
         known = [(at, jobs) for at in range(max(0, first), last + 1)
                  if (jobs := self.waiting(self._period.steps[at])) is not None]
-        minutes = (known[-1][0] - known[0][0]) * self._period.scale.step_minutes if known else 0
+        minutes = known[-1][0] - known[0][0] if known else 0
         return (known[-1][1] - known[0][1]) / minutes if minutes else 0.0
 
     def rows(self) -> list[Row]:
@@ -128,7 +130,7 @@ class Focus:
         row = Row("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
                   _area(now, before, "Jobs that waited", _count))
         growth = round(self.growth(len(now) - self._last, len(now) - 1))
-        if growth and abs(growth) * self._last * self._period.scale.step_minutes > SAME_SHARE / 2 * (last or 0):
+        if growth and abs(growth) * self._last > SAME_SHARE / 2 * (last or 0):
             return row._replace(said=f"{'grows' if growth > 0 else 'shrinks'} by {abs(growth):,} a minute",
                                 tone="worse" if growth > 0 else "same")
         return row if before[-1] is None else row._replace(said=f"{_count(before[-1])} {self._period.scale.before}")

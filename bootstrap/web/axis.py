@@ -26,7 +26,7 @@ ORDERS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORM: Final = "%Y-%m-%dT%H:%MZ"
 _MS: Final = re.compile(r"[0-9]{1,15}")
-_MARK: Final = Markup('<a href="{}" class="mark {}" aria-label="{}"><title>{}</title><circle cx="{}%" cy="50%" r="9"/>'
+_MARK: Final = Markup('<a href="{}" class="mark {}"><title>{}</title><circle cx="{}%" cy="50%" r="9"/>'
                       '<text x="{}%" y="50%" dy="4">{}</text></a>')
 _MARKS: Final = Markup('<svg class="marks" data-first="{}" data-last="{}" data-to="{}"{}>{}</svg>')
 
@@ -82,7 +82,7 @@ def marks(look: Look, first_ms: int, last_ms: int, cause: Changed | None = None)
         more = f", and {len(some) - 1:,} more" if len(some) > 1 else ""
         said = f"{look.times.day(one.at_ms, look.now.now_ms)}: {words_of(one).text}{more}"
         x = number(min(100.0, (one.at_ms - first_ms) / width_ms * 100))
-        drawn.append(_MARK.format(link_to(look, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, said, said,
+        drawn.append(_MARK.format(link_to(look, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, said,
                                   x, x, letter))
     hidden = Markup() if drawn else Markup(' aria-hidden="true"')
     return _MARKS.format(first_ms, last_ms, look.to.page("changes"), hidden, Markup().join(drawn))

@@ -11,7 +11,7 @@ from callboard.core.watching.changewords import was_of, words_of
 from callboard.core.watching.periods import HOUR, SCALES, finest_at
 from callboard.core.watching.stretches import joined
 from callboard.core.watching.suspects import BACK_MS, LIKELY, Suspect, suspects
-from callboard.core.watching.troubles import Sort, same_in, trouble_at
+from callboard.core.watching.troubles import Sort, gravity, same_in, trouble_at
 from callboard.web.against import SLOWER, Focus, last_steps
 from callboard.web.axis import MINUTE_MS, changes_since, link_to, marks, minute_in, sign_of
 from callboard.web.periods import period_of, scale_of
@@ -140,11 +140,13 @@ def _around(look: Look, scale: Scale, minute: int | None) -> Period:
 def _then(look: Look, shown: Period, asked: int | None) -> Then:
     """A minute is looked at most closely. Where that shows nothing, what is shown may have an older trouble."""
     if asked is None:
-        finer = [one for one in SCALES.values() if one.step_minutes < shown.scale.step_minutes]
-        for scale in (shown.scale, *finer):  # a short trouble is lost in long steps
-            if (trouble := trouble_at(period := period_of(look, scale), None)) is not None:
-                return _closely(look, Then(trouble.first, trouble, period))
-        return Then(None, None, shown)
+        # A short trouble is lost in long steps.
+        periods = [period_of(look, one) for one in SCALES.values() if one.step_minutes <= shown.scale.step_minutes]
+        found = [(trouble, period) for period in periods if (trouble := trouble_at(period, None)) is not None]
+        if not found:
+            return Then(None, None, shown)
+        gravest, its_period = max(found, key=lambda one: gravity(*one))
+        return _closely(look, Then(gravest.first, gravest, its_period))
     period = _around(look, _kept(look.now.now_ms // MINUTE_MS, asked)[0], asked)
     if (trouble := trouble_at(period, min(asked, period.last))) is not None:
         return Then(trouble.first, trouble, period)
@@ -173,7 +175,7 @@ def _before(then: Then, changes: Sequence[Changed]) -> list[Suspect]:
 
 
 def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, changes: int, now_minute: int) -> str:
-    known, one = then.during()[0].minutes, then.trouble
+    known, one, at = then.during()[0].minutes, then.trouble, "On" if "," in when else "At"
     if then.minute is None:
         changed = f"{changes:,} change{'s' * (changes != 1)}" if changes else "No change is known"
         calm = "nothing began to go wrong" if scale is HOUR else (
@@ -182,9 +184,9 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
     if one is None:
         if then.minute >= now_minute:
             return f"{when} is not over yet."
-        return f"At {when}, nothing began to go wrong." if known else f"No node has noted how it was at {when}."
+        return f"{at} {when}, nothing began to go wrong." if known else f"No node has noted how it was at {when}."
     step = then.period.scale.step_minutes
-    began = f"{'At' if step == 1 else f'Within {step} minutes from'} {when}, "
+    began = f"{at if step == 1 else f'Within {step} minutes from'} {when}, "
     began += _BEGAN[one.sort].format(one.name or one.queues[0])
     if cause is None:
         return f"{began}."

@@ -64,11 +64,20 @@ def trouble_at(period: Period, minute: int | None) -> Trouble | None:
 
     Without a minute: the gravest that still goes on at the period's end, else the gravest of all.
     """
-    found, near = troubles_in(period), (SURE_STEPS + 1) * period.scale.step_minutes - 1
+    found, near = troubles_in(period), _near_minutes(period)
     if minute is None:
-        return max(found, key=lambda one: (one.last + near > period.last, one.sort, one.size), default=None)
+        return max(found, key=lambda one: gravity(one, period), default=None)
     return max((one for one in found if one.first - near <= minute <= one.last),
                key=lambda one: (one.sort, one.size), default=None)
+
+
+def gravity(one: Trouble, period: Period) -> tuple[bool, Sort, int]:
+    """What troubles are ordered by: whether one goes on at its period's end, its sort, its size."""
+    return one.last + _near_minutes(period) > period.last, one.sort, one.size
+
+
+def _near_minutes(period: Period) -> int:
+    return (SURE_STEPS + 1) * period.scale.step_minutes - 1
 
 
 def same_in(period: Period, coarse: Trouble, step_minutes: int) -> Trouble | None:

@@ -48,7 +48,7 @@ def read(page, tag="main"):
 
 
 def headline(board, **query):
-    return re.sub(r"\w{3} \d+ \w{3}, ", "", read(board.page("changes", **query), "h1"))  # around midnight
+    return re.sub(r"^On \w{3} \d+ \w{3},", "At", read(board.page("changes", **query), "h1"))  # around midnight
 
 
 def button(page, label):
