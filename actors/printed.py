@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError, Unavailable, in_words
 from callboard.core.notes import output
+from callboard.core.notes.values import LINE_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from callboard.core.notes.store import NoteStore
     from callboard.core.ports import Clock
-    from callboard.core.records import TakenJob
 
 PAUSE_S: Final = 0.5
 """Least seconds between two writes; the first one goes at once."""
@@ -63,19 +63,19 @@ class PrintedLines:
         self._written_ms = 0
         self._lost, self._why, self._told_s = 0, "", -_TELL_S
 
-    def add(self, job: TakenJob, event: str, fields: Mapping[str, object]) -> None:
+    def add(self, job_id: str, attempt: int, event: str, fields: Mapping[str, object]) -> None:
         """A child said this of a job; from the executor's thread."""
         with self._lock:
             # Later than all that a write has taken, so that an equal line is not taken for one that is kept already.
             self._last_ms = max(round(self._clock.wall_s() * 1000), self._last_ms, self._written_ms + 1)
-            line = output.line_of(self._last_ms, job.attempt, event, fields)
-            if line is None:
+            line = output.line_of(self._last_ms, attempt, event, fields)
+            if line is None or len(job_id) > LINE_MAX or not job_id.isprintable():  # a child may say anything
                 return
             if self._size_bytes >= WAITING_MAX_BYTES or (
-                    job.id not in self._waiting and len(self._waiting) >= WAITING_MAX):
+                    job_id not in self._waiting and len(self._waiting) >= WAITING_MAX):
                 self._lost, self._why = self._lost + 1, "jobs print faster than their lines are written"
             else:
-                self._hold(job.id, _Waiting([line], size_bytes=line.size_bytes))
+                self._hold(job_id, _Waiting([line], size_bytes=line.size_bytes))
             self._start()
 
     def close(self) -> None:

@@ -145,9 +145,10 @@ class Running(Actor):
         job = None if token is None else self._begun.get(token) or self._held.get(token)
         about = {} if job is None else {
             "name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
+        job_id, attempt = fields.pop("of_job", None), fields.pop("of_attempt", None)
         self.emit(event, pid=pid, **about, **fields)
-        if job is not None and event.startswith("job.output") and self.parts.config.keeps_output:
-            self._printed.add(job, event, fields)
+        if isinstance(job_id, str) and isinstance(attempt, int) and self.parts.config.keeps_output:
+            self._printed.add(job_id, attempt, event, fields)
 
     # Output
 
