@@ -97,7 +97,7 @@ class _Comparison:
         longer = Verdict(f"{_times(times)} as long as {self._word}", times >= _WORSE)
         if longer.worse:
             return longer
-        if before.ended and _is_failing(now) and now.failed_share >= _WORSE * before.failed_share:
+        if _fails_more(now, before):
             then = f"only {percent(before.failed_share)}" if before.raised else "none"
             return Verdict(f"{then} failed {self._word}", worse=True)
         if times >= DIFFERS:
@@ -125,6 +125,12 @@ class _Comparison:
 
 def _is_failing(runs: Runs) -> bool:
     return runs.raised >= _FEW_RUNS and runs.failed_share >= FAILING_SHARE
+
+
+def _fails_more(now: Runs, before: Runs) -> bool:
+    """Also a small share, where chance does not explain it: all runs of two minutes are a thirtieth of an hour's."""
+    return (before.ended > 0 and now.failed_share >= _WORSE * before.failed_share
+            and (_is_failing(now) or _is_more(now.raised, before.failed_share * now.ended)))
 
 
 def _is_more(runs: float, than: float) -> bool:

@@ -171,6 +171,8 @@ def hour(today, yesterday) -> Period:
     ((100, 0.04), (100, 0.01), "as yesterday", False),
     ((70, 0.4, 30, "E"), (100, 0.4), "none failed yesterday", True),
     ((70, 0.4, 30, "E"), (98, 0.4, 2, "E"), "only 2 % failed yesterday", True),
+    ((970, 0.4, 30, "E"), (1_000, 0.4), "none failed yesterday", True),
+    ((970, 0.4, 30, "E"), (980, 0.4, 20, "E"), "as yesterday", False),
     ((70, 0.4, 30, "E"), (70, 0.4, 30, "E"), "as yesterday", False),
     ((200, 0.4), (100, 0.4), "twice as many as yesterday", False),
     ((28, 0.4), (100, 0.4), "72 % fewer than yesterday", False),
