@@ -7,6 +7,8 @@ does it. Then each page of the rail is opened by a board that has just started, 
 Of each page it prints the rows that the store gave it; what the server says that it did for them (PostgreSQL: entries
 of tables and indexes that it read; Redis: commands, also those within scripts); and whether the page has the numbers
 that the store has. Exit code 1: a page of the full place was given more rows, or has a wrong number.
+
+`--pictures docs/pictures` takes the manual's pictures of the last full place: see `boardpictures.py`.
 """
 
 from __future__ import annotations
@@ -208,13 +210,20 @@ def main() -> None:
     parser.add_argument("--stores", default="postgresql,redis")
     parser.add_argument("--waiting", type=int, default=1_000_000)
     parser.add_argument("--keyed", type=float, default=0.0, help="such as 1: as many wait for a key as are ready")
+    parser.add_argument("--pictures", type=Path, metavar="FOLDER", help="take the manual's pictures")
     options = parser.parse_args()
     if options.waiting < WAITING_LEAST:
         parser.error(f"--waiting must be {WAITING_LEAST:,} at least, or the small place does not fill a page of jobs")
     wrong: list[str] = []
-    for kind in options.stores.split(","):
+    kinds = options.stores.split(",")
+    for kind in kinds:
         with ExitStack() as cleanup:
-            rows, faults = compare(growth.addresses(kind, cleanup), options.waiting, options.keyed)
+            urls = growth.addresses(kind, cleanup)
+            rows, faults = compare(urls, options.waiting, options.keyed)
+            if options.pictures and kind == kinds[-1]:
+                import boardpictures  # noqa: PLC0415 - it needs tests/ on the path
+
+                boardpictures.take(urls[1], options.waiting // 10, options.pictures)
         print(f"\n{kind}, with {options.waiting // 100:,} / {options.waiting:,} ready jobs and a tenth failed\n")
         print(table(["page", "rows", "the server's work", "ms", "numbers agree"], rows), flush=True)
         wrong += [f"{kind}: {fault}" for fault in faults]

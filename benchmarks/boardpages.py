@@ -14,6 +14,7 @@ import statistics
 import sys
 import time
 from contextlib import ExitStack
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -33,13 +34,16 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import JobStore
 
-QUEUES: Final = ("q", "emails", "exports")
-CAUSES: Final = (("ConnectionRefusedError", "mail.py", "send"), ("ValueError", "orders.py", "charge"),
-                 ("TimeoutError", "partners.py", "notify"))
+JOBS: Final = {"imports": "import_row", "emails": "mail_receipt", "exports": "export_order"}
+"""By their queues."""
+CAUSES: Final = (*[("ConnectionRefusedError", "[Errno 111] Connection refused", "mail.py", "send")] * 7,
+                 *[("TimeoutError", "the mail server did not answer", "mail.py", "send")] * 2,
+                 ("KeyError", "'first_name'", "receipts.py", "render"))
+"""Of ten failures."""
 PAGES: Final = {
     "Board": "/", "Queues": "/queue?name=emails", "Jobs, failed": "/jobs?q=state:failed",
     "Jobs, ready": "/jobs?q=state:ready", "Jobs, by an argument": "/jobs?q=state:ready to:user5*",
-    "Failures": "/failures",
+    "Work": "/work", "Failures": "/failures", "Changes": "/changes",
     "Nodes": "/nodes", "Schedule": "/schedule", "Workflows": "/workflows", "Workflow": "/workflow?id={flow}",
     "Job": "/job?id={job}",
 }
@@ -55,36 +59,39 @@ def workflow(name: str) -> list[NewJob]:
             *(NewJob(step.job_id(name, 0), "work", "emails", body, waits=True) for step in steps)]
 
 
+@dataclass
 class Place(growth.Place):
     """A store that is filled as a cluster would fill it."""
+
+    queue: str = "emails"
 
     def fill(self, waiting: int, failed: int) -> None:
         """Have so many failed, for three reasons, then push those that wait, into three queues."""
         self.store.push(workflow("flow"))
         for start in range(0, failed, growth.CHUNK):
-            self.add("q", min(growth.CHUNK, failed - start))
+            self.add(self.queue, min(growth.CHUNK, failed - start))
             self.assign(min(growth.CHUNK, failed - start))
             self.fail()
-        for number, queue in enumerate(QUEUES):
-            self.add(queue, (waiting + number) // len(QUEUES))
+        for number, queue in enumerate(JOBS):
+            self.add(queue, (waiting + number) // len(JOBS))
 
     def add(self, queue: str, count: int) -> None:
         """Push so many."""
         end = self.pushed + count
         while self.pushed < end:
             step = range(self.pushed, min(end, self.pushed + growth.PUSH))
-            bodies = [encode_body("work", {"to": f"user{n}@example.org"}, {}) for n in step]
-            self.store.push([NewJob(f"j{n:08}", "work", queue, body, max_attempts=1)
+            bodies = [encode_body(JOBS[queue], {"to": f"user{n}@example.org"}, {}) for n in step]
+            self.store.push([NewJob(f"j{n:08}", JOBS[queue], queue, body, max_attempts=1)
                              for n, body in zip(step, bodies, strict=True)])
             self.pushed += len(step)
 
     def fail(self) -> None:
         """What is assigned fails for good."""
         outcomes = []
-        for number, job in enumerate(self.store.take(self.session, ["q"])):
-            kind, file, function = CAUSES[number % len(CAUSES)]
+        for number, job in enumerate(self.store.take(self.session, [self.queue])):
+            kind, message, file, function = CAUSES[number % len(CAUSES)]
             traceback = f'  File "/srv/{file}", line 7, in {function}\n    call()'
-            error = ErrorRecord(kind, f"{job.id}: no answer", traceback)
+            error = ErrorRecord(kind, message, traceback)
             outcomes.append(Outcome(Held(job.ref, job.id, job.token), OutcomeKind.FAILED, error=encode_error(error)))
         self.store.finish(self.session, outcomes)
 

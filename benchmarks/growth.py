@@ -55,6 +55,7 @@ CHUNK = 2_000
 PUSH = 1_000
 ASSIGN_BATCH_MAX = 2_000
 """As a node's (`NodeConfig.assign_batch_max`)."""
+_BODY = b"\x81\xa4text\xbfthe arguments of a job, 40 bytes"
 SMALL = 1_000
 BOUND = 1.2
 """Times the small place: more would be a slowdown."""
@@ -67,11 +68,12 @@ class Place:
     store: JobStore
     pushed: int = 0
     times_s: list[float] = field(default_factory=list)
+    queue: str = "q"
 
     def open(self) -> None:
         """Begin a term and a session."""
         self.epoch = self.store.begin_term(TermClaim("growth", "bench", 1, "boot-leader"))
-        pool = PoolReport("q", (QueueShare("q"),), CHUNK, CHUNK)
+        pool = PoolReport(self.queue, (QueueShare(self.queue),), CHUNK, CHUNK)
         self.session = self.store.open_session(NodeInfo("n1", "boot-n1"), 3_600.0, [pool])
 
     def push(self, count: int) -> None:
@@ -79,15 +81,14 @@ class Place:
         end = self.pushed + count
         while self.pushed < end:
             step = range(self.pushed, min(end, self.pushed + PUSH))
-            self.store.push([NewJob(f"j{n:08}", "work", "q", b"\x81\xa4text\xbfthe arguments of a job, 40 bytes")
-                             for n in step])
+            self.store.push([NewJob(f"j{n:08}", "work", self.queue, _BODY) for n in step])
             self.pushed += len(step)
 
     def assign(self, count: int) -> float:
         """Look, and assign so many; seconds."""
         started_s = time.perf_counter()
         self.store.survey(self.epoch, ASSIGN_BATCH_MAX)
-        receipt = self.store.assign(self.epoch, Plan((Assignment(self.session, "q", "q", count),)))
+        receipt = self.store.assign(self.epoch, Plan((Assignment(self.session, self.queue, self.queue, count),)))
         took_s = time.perf_counter() - started_s
         if receipt.assigned != {self.session: count}:
             sys.exit(f"{count} jobs were to be assigned: {receipt}")
@@ -95,7 +96,7 @@ class Place:
 
     def finish(self) -> None:
         """Take and finish what is assigned."""
-        taken = self.store.take(self.session, ["q"])
+        taken = self.store.take(self.session, [self.queue])
         receipt = self.store.finish(
             self.session, [Outcome(Held(job.ref, job.id, job.token), OutcomeKind.COMPLETED) for job in taken])
         if receipt.applied != len(taken):

@@ -96,7 +96,6 @@ def keep(window, name, height):
 def resumes_and_pauses(window, url):
     """From the board alone one finds out why `exports` does not move, and mends it."""
     window.open(url)
-    keep(window, "first", 690)
     window.one("h1", "exports and search wait for a person; all other queues keep up.")
     assert "exports is paused" in window.text
     assert "2 reindex@2 wait" in window.text
@@ -119,7 +118,6 @@ def retries_one_and_then_the_rest(window, place):
     (place.folder / "mail-server").touch()
     window.click("tr:first-child button", "Retry one again")
     window.until("tr:first-child .next", "One was tried: it works.")
-    keep(window, "failures", 290)
     window.click("tr:first-child button", "Retry the other 11")
     window.click("dialog button", "Retry the other 11")
     window.until("h1", "3 jobs failed for good, for 1 reason.")

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from contextlib import closing
 
 import pytest
 from browser import ELEMENT, PHONE, WIDE, board, browsers
 from changekit import a_bad_night
 from clikit import Place
-from kit import ROOT, eventually
+from kit import eventually
 
 from callboard.backends.clock import SystemClock
 from callboard.core.records import KeyLimit
@@ -68,8 +67,6 @@ def test_what_changed_at_a_minute_and_the_way_back(window, place):
     window.until("h1", "charge began to fail: 3 minutes after version 2.14.0 came.")
     assert "changes?at=" in window.url
     assert "Only jobs that ran there fail." in window.one("#before li").text
-    if folder := os.environ.get("CALLBOARD_PICTURES"):
-        window.picture(ROOT / folder / "board-changes.png")
     window.click("button", "Set it back to 30")
     window.click("dialog button", "Set it back to 30")
     window.until("#rest", "was 60 in 10 s")
