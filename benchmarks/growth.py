@@ -25,7 +25,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import measure
-import tenfold
 from report import TENFOLD_HEAD
 
 from callboard.backends.clock import SystemClock
@@ -134,6 +133,8 @@ def main() -> None:
             for place in (small, big):
                 place.open()
             rows += one(kind, small, big, options)
+    import tenfold  # noqa: PLC0415 - it defines jobs, which who only fills a place does not want
+
     report(rows, tenfold.rows(options.stores.split(",")), options)
 
 
