@@ -84,6 +84,9 @@ def parts_of(job_ids: Iterable[str]) -> list[list[str]]:
 
 def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
     """These jobs, if all have ended; else the id of the last that has not: by its end most others have ended, too."""
+    # The last one by itself: whoever waits is woken as jobs end, and a hundred records would hold up the next ones.
+    if len(job_ids) > 1 and any(record.state in LIVE for record in store.records(job_ids[-1:])):
+        return job_ids[-1]
     known = {record.id: record for record in store.records(job_ids)}
     if missing := [job_id for job_id in job_ids if job_id not in known]:
         from callboard.core.notes.debounce import record_of  # noqa: PLC0415 - as in look

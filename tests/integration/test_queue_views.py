@@ -99,6 +99,15 @@ def test_results_of_many_come_in_order(queue):
         queue.results([ids[0], queue.push(add_up.bind(1))], timeout=0.05, return_exceptions=True)
 
 
+def test_who_waits_for_many_reads_only_the_last_while_that_has_not_ended(queue, monkeypatch):
+    ids = queue.push_many(add_up.bind(n) for n in range(50))
+    read, records = [], queue.store.records
+    monkeypatch.setattr(queue.store, "records", lambda some: read.extend(some) or records(some))
+    with pytest.raises(callboard.ResultTimeout, match=ids[-1]):
+        queue.results(ids, timeout=0)
+    assert read == ids[-1:]
+
+
 def test_the_command_lists_jobs_and_says_how_to_go_on(tmp_path):
     place = Place(tmp_path)
     first, second = place.push("send_email", "--arg", "to=x"), place.push("boom")
