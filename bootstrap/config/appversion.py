@@ -35,7 +35,7 @@ def _folder_of(name: str) -> Path:
     if name.endswith(".py"):
         return Path(name).parent
     spec = PathFinder.find_spec(name.partition(".")[0], ["", *sys.path])
-    places = [] if spec is None else spec.submodule_search_locations or [Path(spec.origin or ".").parent]
+    places = [] if spec is None else spec.submodule_search_locations or [str(Path(spec.origin or ".").parent)]
     return Path(next(iter(places), "."))
 
 

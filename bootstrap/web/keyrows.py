@@ -54,6 +54,7 @@ def line_of(look: Look, view: KeyView, keys: Keys) -> KeyLine:
     began = [step.keys.get(view.name, KeyUse()).began for step in period.steps]
     before = [step.keys.get(view.name, KeyUse()).began if step.keys else None for step in period.before]
     most = None if view.family else view.limit.running if view.limit else 1
+    forms: tuple[tuple[str, str], ...]
     if own is None:
         forms = (("stop", "Stop…"), ("numbers", "Allow more…"))
     else:

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from callboard.core.watching.attention import Stuck
     from callboard.core.watching.forecast import Pace
     from callboard.core.watching.minutes import QueueLine
+    from callboard.core.watching.waiting import Wait
     from callboard.status import PoolStatus, QueueView
     from callboard.web.look import Look
 
@@ -166,8 +167,9 @@ def _held(look: Look, queue: QueueView) -> list[Held]:
     keys = [(key + " (stopped)" * (key in stopped), to.page("work", key=key)) for key in waits.keys[:SHOWN]]
     flows = [("one that failed", to.flow(waits.failed_flow))] if waits.failed_flow else [
         ("of workflows", to.page("workflows"))]
-    kinds = ((waits.slot, "a slot", []), (waits.limit, "room under" if keys else "their turn", keys),
-             (waits.step, "other steps" + ":" * bool(waits.failed_flow), flows))
+    kinds: tuple[tuple[Wait, str, list[tuple[str, str]]], ...] = (
+        (waits.slot, "a slot", []), (waits.limit, "room under" if keys else "their turn", keys),
+        (waits.step, "other steps" + ":" * bool(waits.failed_flow), flows))
     return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
                  look.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
 

@@ -96,7 +96,8 @@ def joined(stretches: Iterable[Stretch]) -> Stretch:
     for one in many:
         for queue, seen in one.waiting.items():
             most = whole.waiting.get(queue, seen)
-            whole.waiting[queue] = most._make(map(max, most, seen))
+            whole.waiting[queue] = Waiting(max(most.ready, seen.ready), max(most.delayed, seen.delayed),
+                                           max(most.running, seen.running), max(most.wait_s, seen.wait_s))
         for key, use in one.keys.items():
             before = whole.keys.get(key, KeyUse())
             whole.keys[key] = KeyUse(before.began + use.began, max(before.waiting, use.waiting))
@@ -186,9 +187,11 @@ def unpack(data: bytes) -> Stretch:
 def _fitting(value: Callable[[int], object]) -> bytes:
     """With as many names as there is room for."""
     most = NAMES_MAX
-    while most and len(data := encode(value(most), max_bytes=_LOOSE_BYTES, flat=True)) > NOTE_MAX_BYTES:
+    while most:
+        if len(data := encode(value(most), max_bytes=_LOOSE_BYTES, flat=True)) <= NOTE_MAX_BYTES:
+            return data
         most //= 2
-    return data if most else encode(value(0), max_bytes=NOTE_MAX_BYTES, what="a note of the history")
+    return encode(value(0), max_bytes=NOTE_MAX_BYTES, what="a note of the history")
 
 
 def _greatest(rows: Mapping[str, Sequence[float]], most: int) -> dict[str, list[int]]:
@@ -224,7 +227,7 @@ def _job_rows(jobs: Mapping[JobKey, Runs], most: int) -> list[list[object]]:
 def _jobs_in(rows: Any) -> dict[JobKey, Runs]:
     if not isinstance(rows, list):
         raise CodecError("not the job types of a note")
-    return dict(map(_job_in, cast("list[Any]", rows)))
+    return dict(map(_job_in, cast("list[object]", rows)))
 
 
 def _job_in(row: Any) -> tuple[JobKey, Runs]:
@@ -251,7 +254,7 @@ def _are_counts(numbers: Iterable[object]) -> bool:
     return all(type(one) is int and one >= 0 for one in numbers)
 
 
-def _named(found: Any, make: Callable[[list[int]], Row], columns: int) -> dict[str, Row]:
+def _named(found: Any, make: Callable[[Sequence[int]], Row], columns: int) -> dict[str, Row]:
     if not isinstance(found, dict):
         raise CodecError("not numbers by name")
-    return {name: make(row) for name, row in rows_in(cast("dict[Any, Any]", found), columns)}
+    return {name: make(row) for name, row in rows_in(cast("dict[object, object]", found), columns)}

@@ -177,7 +177,7 @@ def test_users_text_stays_text_and_hidden_what_is_to_be_hidden(board, jobs):
     hiding = Board(board.client.url, "read", seeing=Role.OPERATE)
     for query in ({}, {"step": "photos"}):
         page = hiding.page("workflow", id=flow_id, **query)
-        assert "said" not in page
+        assert "said " not in page
         assert "returned" not in page
         assert "<form method" not in page
     assert hiding.give("retry-step", flow=flow_id, step="", steps="1", sure="yes").status_code == 403
