@@ -1,6 +1,6 @@
 """The manual's pictures of the store that `board.py` has filled, with a node at work on it.
 
-Jobs, failures and the last minute are real. The hour before and yesterday are made up: written as nodes and people
+Jobs, failures and the last five minutes are real. The hour before and yesterday are made up: written as nodes and people
 would have written them.
 """
 
@@ -18,7 +18,6 @@ import pasts
 from browser import WIDE, board, browsers
 from changekit import DAY, Earlier
 from clikit import Place
-from kit import eventually
 
 from callboard.backends.clock import SystemClock
 from callboard.client import Client
@@ -35,11 +34,13 @@ NODE: Final = "shop-1"
 USER: Final = "oncall"
 SLOTS: Final = {"emails": 24, "imports": 8, "exports": 4, "charges": 4}
 _USUAL: Final = {"emails": ("mail_receipt", 5_200), "imports": ("import_row", 2_400), "exports": ("export_order", 500),
-                 "charges": ("charge", 90)}
+                 "charges": ("charge", 11)}
 """Runs of a minute."""
-_BAD_MINUTES: Final = 9
-_DEPLOYED_MINUTES_AGO: Final = 11
-_PICTURES: Final = {"first": ("", 640), "failures": ("failures", 380), "work": ("work", 575),
+_REAL_MINUTES: Final = 5
+"""After so many, the board knows that the queues become shorter."""
+_BAD_MINUTES: Final = 10
+_DEPLOYED_MINUTES_AGO: Final = 12
+_PICTURES: Final = {"first": ("", 675), "failures": ("failures", 380), "work": ("work", 575),
                     "changes": ("changes", 850)}
 
 
@@ -57,13 +58,13 @@ def _past(store: JobStore, failed: int) -> None:
     pasts.write(store, notes)
     for version, ago in (("2.13.2", 3 * DAY), ("2.14.0", _DEPLOYED_MINUTES_AGO)):
         note_start(Earlier(store, now, ago), Started(f"boot-{version}", NODE, "app:boardjobs", version), [])
-    for running, ago in ((4, 2 * DAY), (1, 34)):
-        carry_out(Earlier(store, now, ago), SetKeyLimit("stripe", running, None, 1.0), by=USER)
+    for rate, ago in ((2, 2 * DAY), (3, 34)):
+        carry_out(Earlier(store, now, ago), SetKeyLimit("stripe", None, rate, 10.0), by=USER)
     carry_out(store, SetPaused("exports", paused=True), by=USER)
 
 
 def take(url: str, failed: int, folder: Path) -> None:
-    """Takes two minutes at most: the node's first whole minute is waited for."""
+    """Takes six minutes: the node works for five."""
     with tempfile.TemporaryDirectory(prefix="callboard-pictures-") as made, closing(Client(url)) as client:
         place = Place(Path(made))
         place.env |= {"CALLBOARD_STORE": url, "CALLBOARD_APP_VERSION": "2.14.0"}
@@ -74,12 +75,11 @@ def take(url: str, failed: int, folder: Path) -> None:
         time.sleep(-time.time() % 60)  # so that the node's minute follows the last one that is made up
         _past(client.store, failed)
         queues = [word for queue, slots in SLOTS.items() for word in ("--queue", f"{queue}:{slots}")]
-        minute = client.store.store_now_ms() // 60_000
         with (place.node("--node-id", NODE, "--executor", "thread", "--lease-ttl", "15", "--session-ttl", "15", *queues,
                          app="boardjobs", program=("-m", "callboard")),
               board(place, "--role", "operate", "--name", "shop", "--user-header", "X-User") as address,
               browsers(Path(made)) as browser):
-            eventually(lambda: client.store.store_now_ms() > (minute + 1) * 60_000 + 5_000, 90, "a minute is over")
+            time.sleep(_REAL_MINUTES * 60 + 10 - time.time() % 60)
             window = browser()
             window.devtools("Network.enable")
             window.devtools("Network.setExtraHTTPHeaders", headers={"X-User": USER})
