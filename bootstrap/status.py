@@ -340,12 +340,19 @@ def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahe
     slots = sum(pool.slots for node in nodes for pool in node.pools if name in pool.queues)
     if counts is None:
         return QueueView(name, 0, 0, 0, 0, 0, 0, 0, paused=False, slots=slots)
-    running = max(0, counts.running - sum(queue == name for queue in ahead.values()))
+    running = max(counts.running - sum(queue == name for queue in ahead.values()),
+                  min(counts.running, _in_own_pools(name, told)))
     if running > slots > 0:
         running = min(running, max(slots, sum(job[2] == name for status in told.values() for job in status.running)))
     return QueueView(
         counts.queue, counts.delayed, counts.ready, counts.assigned + counts.running - running, running, counts.failed,
         counts.completed, counts.cancelled, counts.paused, slots, counts.max_depth)
+
+
+def _in_own_pools(queue: str, told: Mapping[str, NodeStatus]) -> int:
+    """Jobs in pools that serve this queue alone. Short ones are others by now than those that the store has named."""
+    return sum(job[2] == pool.name for status in told.values() for pool in status.pools
+               if [share.queue for share in pool.queues] == [queue] for job in status.running)
 
 
 def _running(rows: Sequence[JobRecord], told: Mapping[str, NodeStatus]) -> tuple[RunningView, ...]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import structs
+
 from callboard.core.messages import NodeStatus
 from callboard.core.records import (
     FenceView,
@@ -58,6 +60,14 @@ def test_of_a_node_that_does_not_answer_all_may_run():
     status = seen(ROWS, told("n1", "a"), running=(2, 2))
     assert numbers(status) == [(2, 1), (2, 1)]
     assert [(job.id, job.seconds) for job in status.running] == [("a", 1.0), ("d", None)]
+
+
+def test_short_jobs_that_followed_those_which_the_store_named_keep_their_slots_busy():
+    rows = [row("a", "emails", "n1"), row("b", "emails", "n1")]
+    shared = told("n1", "x", "y")
+    own = structs.replace(shared, pools=(PoolReport("emails", (QueueShare("emails"),), 2, 9),))
+    assert numbers(seen(rows, own, running=(2, 0)))[0] == (1, 2)
+    assert numbers(seen(rows, shared, running=(2, 0)))[0] == (3, 0), "they may be of the pool's other queue"
 
 
 def test_where_not_all_are_seen_no_more_run_than_there_are_slots():
