@@ -20,6 +20,7 @@ from callboard.web.coming import (
     ticks,
     waiting_told,
 )
+from callboard.web.failures import acts_of
 from callboard.web.headline import sentence, under
 
 if TYPE_CHECKING:
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from callboard.core.watching.attention import Stuck
     from callboard.status import QueueView
     from callboard.web.look import Look
+    from callboard.web.orders import Ask
     from callboard.web.snapshot import Snapshot
 
 ROWS_MAX: Final = 200
@@ -54,7 +56,7 @@ class Row(NamedTuple):
 
 
 class Want(NamedTuple):
-    """One line of what needs a person."""
+    """One line of what needs a person; `orders` stand in the place of the link `act`."""
 
     what: str
     text: str
@@ -62,6 +64,7 @@ class Want(NamedTuple):
     href: str
     tone: str = ""
     past: Markup = _NOTHING
+    orders: tuple[Ask, ...] = ()
 
 
 def page(look: Look) -> dict[str, Any]:
@@ -82,10 +85,10 @@ def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
 def _urgent(look: Look) -> list[Want]:
     """Causes of failures that can't wait."""
     groups, href = look.now.failed.urgent, look.to.page("failures")
-    acts = {"": "Retry one first", "failed": "Retry one again", "works": "Retry the others"}
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
-                  acts.get(group.tried, "Look") if look.may(Role.OPERATE) else "Look", href, "fail",
-                  strips.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"))
+                  "Look", href, "fail",
+                  strips.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
+                  tuple(acts_of(look, group)))
              for group in groups[:WANTS_MAX]]
     more = len(groups) - len(found)
     return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found

@@ -67,11 +67,11 @@ def _row(look: Look, group: Group) -> Row:
     place = group.cause.place if group.cause.in_code else ""
     return Row(
         group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), group.number,
-        strips.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(_acts(look, group)),
+        strips.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(acts_of(look, group)),
         look.to.job(group.known.newest.id))
 
 
-def _acts(look: Look, group: Group) -> list[Ask]:
+def acts_of(look: Look, group: Group) -> list[Ask]:
     """Retry one; when that went well, the others."""
     if group.tried == "waits" or not look.may(ORDERS["retry-one"].role):
         return []

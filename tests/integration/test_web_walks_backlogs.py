@@ -52,7 +52,7 @@ def test_is_it_growing_and_when_is_it_empty(walk):
 def test_one_retry_and_then_the_rest(walk):
     window, url, node = walk
     window.open(url)
-    window.click("a", "120 charge failed")
+    window.one("a", "120 charge failed")
     window.click("button", "Retry one first")
     window.until(".next", "One is being tried.")
     node.end("refunds", 1)
