@@ -1,7 +1,7 @@
 """The manual's pictures of the store that `board.py` has filled, with a node at work on it.
 
-Jobs, failures and the last five minutes are real. The hour before and yesterday are made up: written as nodes and people
-would have written them.
+Jobs, failures and the last five minutes are real. The hour before and yesterday are made up: written as nodes and
+people would have written them.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _REAL_MINUTES: Final = 5
 _BAD_MINUTES: Final = 10
 _DEPLOYED_MINUTES_AGO: Final = 12
 _PICTURES: Final = {"first": ("", 675), "failures": ("failures", 380), "work": ("work", 575),
-                    "changes": ("changes", 850)}
+                    "changes": ("changes?at={bad_ms}", 850)}
 
 
 def _past(store: JobStore, failed: int) -> None:
@@ -74,6 +74,7 @@ def take(url: str, failed: int, folder: Path) -> None:
                       AdoptCluster(cluster.cluster_id, cluster.characteristics.name), by=USER)
         time.sleep(-time.time() % 60)  # so that the node's minute follows the last one that is made up
         _past(client.store, failed)
+        bad_ms = client.store.store_now_ms() - _BAD_MINUTES * 60_000
         queues = [word for queue, slots in SLOTS.items() for word in ("--queue", f"{queue}:{slots}")]
         with (place.node("--node-id", NODE, "--executor", "thread", "--lease-ttl", "15", "--session-ttl", "15", *queues,
                          app="boardjobs", program=("-m", "callboard")),
@@ -85,5 +86,5 @@ def take(url: str, failed: int, folder: Path) -> None:
             window.devtools("Network.setExtraHTTPHeaders", headers={"X-User": USER})
             for name, (page, height) in _PICTURES.items():
                 window.size(WIDE[0], height)
-                window.open(address + page)
+                window.open(address + page.format(bad_ms=bad_ms))
                 window.picture(folder / f"board-{name}.png")
