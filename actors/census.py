@@ -14,6 +14,7 @@ from callboard.core.notes.values import Change
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import LET_IN
 from callboard.core.storing.lines import FOR_GATE
+from callboard.core.watching.minutes import MINUTE_MS
 from callboard.core.watching.stretches import KeyUse
 
 if TYPE_CHECKING:
@@ -23,7 +24,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, GateStep
 
-_MINUTE_MS: Final = 60_000
 _LOOK_MS: Final = 5_000
 _LINE_MS: Final = 0.1
 """Added to that for each line: with a million keys, too, putting them together takes a fiftieth of its time."""
@@ -58,11 +58,11 @@ class Census:
 
     def is_due(self, now_ms: int) -> bool:
         """Whether jobs were let in within a minute that is over, and not noted yet."""
-        return bool(self._began) and now_ms // _MINUTE_MS != self._minute
+        return bool(self._began) and now_ms // MINUTE_MS != self._minute
 
     def turn(self, gates: Gates, epoch: Epoch, now_ms: int) -> None:
         """Once a minute is over, note for the history how many were let in and how many wait. Raises as its acts."""
-        minute, self._minute = self._minute, now_ms // _MINUTE_MS
+        minute, self._minute = self._minute, now_ms // MINUTE_MS
         if minute is None or minute == self._minute:
             return
         began, self._began = self._began, Counter()

@@ -20,7 +20,7 @@ from callboard.core.watching.jobtypes import (
     percent,
     quicker_than,
 )
-from callboard.core.watching.minutes import OTHERS
+from callboard.core.watching.minutes import MINUTE_MS, OTHERS
 from callboard.core.watching.periods import HOUR, SCALES, Period
 from callboard.reads.periods import read_period
 
@@ -28,7 +28,6 @@ if TYPE_CHECKING:
     from callboard.core.watching.runs import Runs
 
 _OTHERS: Final = "(others)"
-_MINUTE_MS: Final = 60_000
 
 
 @click.command("history", epilog=EXIT_CODES)
@@ -85,8 +84,8 @@ def _say_keys(period: Period) -> None:
 def _plain(period: Period, types: list[JobType]) -> dict[str, Any]:
     """Where a name is null, it stands for all that are not told apart."""
     return {
-        "span": period.scale.name, "since": instant(period.first * _MINUTE_MS),
-        "until": instant((period.last + 1) * _MINUTE_MS), "minutes": period.total.minutes,
+        "span": period.scale.name, "since": instant(period.first * MINUTE_MS),
+        "until": instant((period.last + 1) * MINUTE_MS), "minutes": period.total.minutes,
         "compared_with": period.scale.before, "minutes_before": period.total_before.minutes,
         "jobs": [{"name": one.name or None, "queues": list(one.queues), "share": round(one.share, 4),
                   "a_minute": round(one.a_minute, 3), **_plain_runs(one.runs), "before": _plain_runs(one.before),

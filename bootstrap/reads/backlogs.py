@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.limits.held import Why
 from callboard.core.notes.waits import read_waits
 from callboard.core.watching.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
-from callboard.core.watching.minutes import History
+from callboard.core.watching.minutes import MINUTE_MS, History
 from callboard.core.watching.waiting import Stopped, Waits, within_hours
 from callboard.reads.keywaits import read_keys
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from callboard.core.records import QueueCounts, WaitingCount
     from callboard.core.watching.forecast import Pace
 
-_MINUTE_MS = 60_000
 
 
 class Backlog(NamedTuple):
@@ -83,7 +82,7 @@ def _paces(store: JobStore, queues: Collection[str], now_ms: int, history: Histo
     if not queues:
         return {}
     if history is None:
-        last = now_ms // _MINUTE_MS - 1
+        last = now_ms // MINUTE_MS - 1
         first = last - LOOK_BACK_MINUTES
         history = History(store.minutes(first, last), first, last)
     lines = {queue: history.queue(queue) for queue in queues}

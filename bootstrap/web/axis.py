@@ -13,13 +13,13 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.notes.changes import DEPLOY, LEADER, read_changes
 from callboard.core.text.printable import quoted
 from callboard.core.watching.changewords import words_of
+from callboard.core.watching.minutes import MINUTE_MS
 from callboard.web.strips import number
 
 if TYPE_CHECKING:
     from callboard.core.notes.changes import Changed, Changes
     from callboard.web.look import Look
 
-MINUTE_MS: Final = 60_000
 PLACES: Final = 30
 """Marks on one axis; changes that share a place share a mark."""
 ORDERS_SHOWN: Final = 5

@@ -8,12 +8,13 @@ from callboard.core.errors import NotFound
 from callboard.core.notes.changes import DEPLOY, KEPT_MS, LEADER
 from callboard.core.text.printable import span
 from callboard.core.watching.changewords import was_of, words_of
+from callboard.core.watching.minutes import MINUTE_MS
 from callboard.core.watching.periods import HOUR, SCALES, finest_at
 from callboard.core.watching.stretches import joined
 from callboard.core.watching.suspects import BACK_MS, LIKELY, Suspect, suspects
 from callboard.core.watching.troubles import Sort, gravity, same_in, trouble_at
 from callboard.web.against import SLOWER, Focus, last_steps
-from callboard.web.axis import MINUTE_MS, changes_since, link_to, marks, minute_in, sign_of
+from callboard.web.axis import changes_since, link_to, marks, minute_in, sign_of
 from callboard.web.periods import period_of, scale_of
 from callboard.web.strips import number
 from callboard.web.wayback import way_back

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.text.printable import span
-from callboard.core.watching.minutes import History
+from callboard.core.watching.minutes import MINUTE_MS, History
 from callboard.web.failed import PAST_MINUTES, Failures
 
 if TYPE_CHECKING:
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
 DUE_MAX: Final = 500
 """Delayed jobs whose instants are shown."""
-_MINUTE_MS: Final = 60_000
 _LATE_MINUTES: Final = 3
 """A minute's notes come when it is over; so old ones may still change."""
 
@@ -66,7 +65,7 @@ class Past:
 
     def read(self, store: JobStore, now_ms: int) -> History:
         """The minutes before this one."""
-        last = now_ms // _MINUTE_MS - 1
+        last = now_ms // MINUTE_MS - 1
         first = last - PAST_MINUTES + 1
         with self._lock:
             known = self._until if first <= self._until <= last else first

@@ -13,6 +13,7 @@ from callboard.core.errors import CodecError
 from callboard.core.notes.minutes import MINUTE, minute_note, minute_put
 from callboard.core.notes.values import ABSENT, Change, Expect, InLine, Put, Sweep, These
 from callboard.core.records import MinuteNote
+from callboard.core.watching.minutes import MINUTE_MS
 from callboard.core.watching.periods import HOUR, SCALES
 from callboard.core.watching.stretches import KEYS_PART, by_minute, joined, keys_note, pack, unpack
 
@@ -32,7 +33,6 @@ FOLD_NOTES_MAX: Final = 1_000
 FOLD_MINUTES_MAX: Final = 120
 """Of one fold, which holds up the leader: what is left over comes a minute later."""
 _FOLDED: Final = "folded"
-_MINUTE_MS: Final = 60_000
 
 
 class Folded(NamedTuple):
@@ -51,7 +51,7 @@ class Folded(NamedTuple):
     @property
     def now_minute(self) -> int:
         """The minute that goes on."""
-        return self.now_ms // _MINUTE_MS
+        return self.now_ms // MINUTE_MS
 
 
 def put_keys(minute: int, keys: Mapping[str, KeyUse]) -> Put:
@@ -65,7 +65,7 @@ def read_folded(store: NoteStore) -> Folded:
     (notes,) = found.notes
     if not notes:
         return Folded(-1, ABSENT, found.now_ms)
-    return Folded(max(-1, min(notes[0].place, found.now_ms // _MINUTE_MS - LATE_MINUTES)), notes[0].version,
+    return Folded(max(-1, min(notes[0].place, found.now_ms // MINUTE_MS - LATE_MINUTES)), notes[0].version,
                   found.now_ms)
 
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError
 from callboard.core.records import ErrorRecord
+from callboard.core.watching.minutes import MINUTE_MS
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -28,7 +29,6 @@ CAUSES_MAX: Final = 150
 """Of one slice: those with the most jobs. The others are there as one."""
 OTHERS: Final = ""
 """Their key."""
-_MINUTE_MS: Final = 60_000
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<")
 _DIGITS: Final = re.compile(r"\d+")
@@ -141,9 +141,9 @@ def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
         if (job.name, job.error) not in keys:
             keys[job.name, job.error] = cause_of(job.name, error_of(job)).key
         alike.setdefault(keys[job.name, job.error], []).append(job)
-    first = now_ms // _MINUTE_MS - PAST_MINUTES
+    first = now_ms // MINUTE_MS - PAST_MINUTES
     return {key: Count(len(some), some[0].id, some[0].finished_ms or 0, some[-1].finished_ms or 0,
-                       Counter(minute for job in some if (minute := (job.finished_ms or 0) // _MINUTE_MS) > first))
+                       Counter(minute for job in some if (minute := (job.finished_ms or 0) // MINUTE_MS) > first))
             for key, some in alike.items()}
 
 
@@ -190,7 +190,7 @@ def fewer(slices: Iterable[Slice]) -> tuple[Slice, ...]:
 
 def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
     """A count, with what its newest job said."""
-    error, last = error_of(newest), now_ms // _MINUTE_MS
+    error, last = error_of(newest), now_ms // MINUTE_MS
     return Group(cause_of(newest.name, error), " ".join(error.message.split())[:_TEXT_MAX], count.jobs,
                  Failure(newest.id, newest.token, count.newest_ms), count.oldest_ms,
                  tuple(count.minutes.get(minute, 0) for minute in range(last - PAST_MINUTES + 1, last + 1)))

@@ -24,13 +24,13 @@ QUEUES_MAX: Final = 100
 OTHERS: Final = ""
 """Stands for them: no queue has an empty name."""
 NOTE_MAX_BYTES: Final = 64 << 10
-_MINUTE_MS: Final = 60_000
+MINUTE_MS: Final = 60_000
 _COUNTED: Final = (OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.RETRY, OutcomeKind.LOST)
 
 
 def minute_of(now_ms: int, ago_ms: int) -> int:
     """The minute that began so long ago, by a clock whose seconds need not agree with the teller's."""
-    return (now_ms - ago_ms + _MINUTE_MS // 2) // _MINUTE_MS
+    return (now_ms - ago_ms + MINUTE_MS // 2) // MINUTE_MS
 
 
 class Ended(NamedTuple):
