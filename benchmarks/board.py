@@ -146,7 +146,7 @@ def _work(url: str) -> int | None:
         while db.execute(_OTHERS).fetchall()[0][0]:
             if time.monotonic() > until_s:
                 sys.exit("others are connected to this database: what it read can't be told apart")
-            time.sleep(0.02)
+            time.sleep(0.02)  # the server tells nobody when a connection has ended
         return int(db.execute(_READ).fetchall()[0][0])
 
 

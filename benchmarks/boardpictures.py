@@ -80,7 +80,7 @@ def take(url: str, failed: int, folder: Path) -> None:
                          app="boardjobs", program=("-m", "callboard")),
               board(place, "--role", "operate", "--name", "shop", "--user-header", "X-User") as address,
               browsers(Path(made)) as browser):
-            time.sleep(_REAL_MINUTES * 60 + 10 - time.time() % 60)
+            time.sleep(_REAL_MINUTES * 60 + 10 - time.time() % 60)  # the node's minutes are those of the clock
             window = browser()
             window.devtools("Network.enable")
             window.devtools("Network.setExtraHTTPHeaders", headers={"X-User": USER})

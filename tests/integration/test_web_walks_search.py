@@ -61,7 +61,7 @@ def fits(window, name):
         window.size(width, height)
         assert window.run("return document.documentElement.scrollWidth <= innerWidth"), (name, width)
         assert window.run("return document.querySelector('h1').getBoundingClientRect().bottom + scrollY") < height
-        if folder := os.environ.get("WALK_PICTURES"):
+        if folder := os.environ.get("CALLBOARD_PICTURES"):
             window.picture(Path(folder) / f"{name}-{width}.png")
 
 
