@@ -15,11 +15,11 @@ from callboard.core.storing.news import GATE
 from callboard.core.workflows.flows import AGAIN_S, all_to_look_at, moves_of
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
 
     from callboard.actors.base import Parts
     from callboard.core.ports import FlowStore, JobStore
-    from callboard.core.records import Epoch, FlowNews
+    from callboard.core.records import Epoch, FlowNews, Plan, Survey
 
 FLOWS_TOPIC: Final = "flows"
 """Rung by stores when there are news."""
@@ -110,6 +110,10 @@ class Flows:
     def has_let_in(self) -> bool:
         """See `Gating.has_let_in`."""
         return self._gating.has_let_in()
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `Gating.plan`."""
+        return self._gating.plan(survey, decide)
 
     def advance(self, epoch: Epoch, limit: int) -> float:
         """One round; in how many seconds the next one is due. Raises as the leader's acts."""

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.ports import JobStore
-    from callboard.core.records import Epoch, GateReceipt, News
+    from callboard.core.records import Epoch, GateReceipt, News, Plan, Survey
 
 LOOK_S: Final = 60.0
 """Between two looks for jobs that hold keys and are over or gone: pruning is no news, and a migrated store may hold
@@ -34,9 +34,10 @@ SLOTS_S: Final = 5.0
 class Gating:
     """Of one leader, by its own thread only."""
 
-    def __init__(self, store: JobStore) -> None:
-        """Nothing is known yet."""
+    def __init__(self, store: JobStore, *, successors: bool = True) -> None:
+        """Nothing is known yet. `successors`: as for `Gates`."""
         self._store = store
+        self._successors = successors
         self._gates: Gates | None = None
         self._unanswered: Callable[[], GateReceipt] | None = None
         self._doubtful: set[str] = set()
@@ -68,6 +69,10 @@ class Gating:
         let_in, self._let_in = self._let_in, False
         return let_in
 
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `Gates.plan`."""
+        return decide(survey) if self._gates is None else self._gates.plan(survey, decide)
+
     def advance(self, epoch: Epoch, news: Sequence[News], *, more: bool = False) -> tuple[int, bool]:
         """Deal with the news, and let in whom there is room for; more: there are others. Raises as the leader's acts.
 
@@ -78,9 +83,14 @@ class Gating:
             self._answered(self._unanswered)
             return 0, True
         store = self._store
-        rows, now_ms = self._rows(one.job_id for one in news)
+        # After the news: a node tells who has taken a key over before it tells of the end that freed it.
+        successors = () if self._gates is None else self._gates.successors
+        rows, now_ms = self._rows((*(one.job_id for one in news), *successors))
         ordered = [one for one in news if one.job_id == GATE and one.state is JobState.RUNNING]
         gates = self._known(epoch, now_ms, anew=bool(ordered))
+        if unread := [job_id for job_id in gates.successors if job_id not in rows]:
+            rows |= self._rows(unread)[0]
+        gates.taken_over(rows.values())
         # With what they were told of their keys: that is heard only of those who hold them.
         waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
         steps = _heard(gates, rows, waiting, now_ms)
@@ -90,6 +100,7 @@ class Gating:
             return self._carry_out(gates, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
         steps = _heard(gates, rows, news, now_ms)
         steps += [] if more else self._look(gates, steps, now_ms)
+        steps += gates.promote(rows, now_ms)
         lines = gates.lines
         for line, jobs in gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting)):
             steps += self._admit(gates, line, jobs, steps, now_ms)
@@ -111,7 +122,7 @@ class Gating:
         gates, self._gates = self._gates, None  # should the round fail, nobody knows what was done
         read = gates is None or anew
         if gates is None or anew:
-            gates = Gates(self._store.gates(epoch))
+            gates = Gates(self._store.gates(epoch), successors=self._successors)
             self._census.goes_by(gates)
         if gates.stops.all and (read or gates.stops.any_over(now_ms)):
             tidy_stops(self._store)  # what that changes is news

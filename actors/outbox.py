@@ -32,8 +32,12 @@ class Outbox:
     """A Worker's outcomes. A batch stays here until the store has answered: what is sent twice counts once there."""
 
     def __init__(self, store: JobStore, answer: Callable[[Finished], None],
-                 draw: Callable[[], float] = random.random) -> None:
-        """`answer` tells the Worker, from the I/O thread; `draw` is for jitter."""
+                 draw: Callable[[], float] = random.random, first: Callable[[], None] | None = None) -> None:
+        """`answer` tells the Worker, from the I/O thread; `draw` is for jitter.
+
+        `first` is called there before each batch, which is not sent if that raises as the store does.
+        """
+        self._first = first
         self._draw = draw
         self._store = store
         self._answer = answer
@@ -79,6 +83,8 @@ class Outbox:
 
         def call() -> None:
             try:
+                if self._first is not None:
+                    self._first()
                 answer = Finished(self._store.finish(session, batch))
                 if due_soon(outcome.delay_s for outcome in batch if not isinstance(outcome, Completed)):
                     self._store.ring(DUE_TOPIC)

@@ -170,4 +170,7 @@ class Running(Actor):
         for cancel in message.cancels:
             if cancel.token in self._held:
                 self.emit("worker.cancelling", job=cancel.id)
-                self._executor.cancel(cancel.token)
+                self._cancel(cancel.token)
+
+    def _cancel(self, token: Token) -> None:
+        self._executor.cancel(token)

@@ -1,38 +1,46 @@
-"""Jobs with keys on a node: each starts only with the store's leave, and under a rate the leader hears when it has."""
+"""Jobs with keys on a node: each starts only with the store's leave, or with the key of one that has completed here.
+
+Under a rate the leader hears when it has.
+"""
 
 from __future__ import annotations
 
 import math
+from collections import deque
 from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.marks import AGE_S, LOOK_S
 from callboard.core.errors import QueueError
+from callboard.core.limits.handover import Handover, PoolKeys
 from callboard.core.messages import StartsAnswered
-from callboard.core.notes.starts import give_leave_back, take_leave, tell_started
+from callboard.core.notes.gates import SUCCESSORS_TOPIC
+from callboard.core.notes.starts import give_leave_back, hand_over, take_leave, tell_started
 from callboard.core.notes.values import ABSENT
 from callboard.core.records import Step
 from callboard.core.running.runs import EndKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
     from callboard.actors.io_thread import IoThread
-    from callboard.core.ports import Executor, JobStore
+    from callboard.core.ports import Bell, Executor, JobStore
     from callboard.core.records import Hand, Held, TakenJob, Token
     from callboard.core.running.runs import RunEnd
 
 PAUSE_MAX_S: Final = 0.25
-"""Between two looks while jobs wait for a slot, and between two tries while the store is away."""
+"""Between two looks while jobs wait for a slot or a key, and between two tries while the store is away."""
 _PART: Final = 1_000
 
 
 class Starts:
     """Of one Worker. One call of the store at a time, on the thread of its outcomes."""
 
-    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None]) -> None:
-        """`answer` tells the Worker, from the I/O thread."""
+    def __init__(self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None],
+                 wake: Callable[[], None]) -> None:
+        """`answer` tells the Worker, from the I/O thread; `wake` has it look, from the bells' thread."""
+        self._wake = wake
         self._store = store
         self._executor = executor
         self._answer = answer
@@ -42,6 +50,15 @@ class Starts:
         self._busy = False
         self._pause_s = LOOK_S
         self._again_s = -math.inf
+        self._keys = PoolKeys()
+        self._handovers: deque[Handover] = deque()  # that the store has to hear of; the I/O thread takes them
+        self._bell: Bell | None = None
+        self._reread_s = -math.inf  # when the successors' notes are due to be read again
+
+    @property
+    def successors(self) -> int:
+        """How many jobs wait here for their keys."""
+        return len(self._keys)
 
     def without_gated(self, hands: Sequence[Hand]) -> list[Hand]:
         """Keep those that need leave; returns the others. A failed() is no start."""
@@ -64,25 +81,44 @@ class Starts:
         self._begun_s = {token: self._begun_s.get(token, now_s) for token in begun if token in self._untold}
         # Not at once: a child may be put aside between its word and the job's first line.
         started = [held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S][:_PART]
-        asked = [hand.job for hand in islice(self._waiting.values(), _PART)]
+        self._keys.keep(held)
+        overdue = set(self._keys.overdue(now_s))
+        asked = self._to_ask(now_s)
         if asked or started:
             self._busy = True
-            io.run(lambda: self._call(asked, started))
+            io.run(lambda: self._call(asked, started, overdue))
             return None
         pause_s = LOOK_S if self._begun_s else self._pause_s
         self._pause_s = min(2 * pause_s, PAUSE_MAX_S)
-        return pause_s if self._untold else None
+        pauses_s = [pause_s] * bool(self._untold) + [max(0.0, self._reread_s - now_s)] * bool(self._keys)
+        return min(pauses_s, default=None)
 
-    def _call(self, asked: Sequence[TakenJob], started: Sequence[Held]) -> None:
+    def _to_ask(self, now_s: float) -> list[TakenJob]:
+        """Those that have come; and successors after a ring, or now and then, for that may be lost."""
+        asked = [token for token in self._waiting if token not in self._keys]
+        if now_s >= self._reread_s:
+            self._reread_s = now_s + PAUSE_MAX_S
+            asked += self._keys.successors
+        return [self._waiting[token].job for token in islice(asked, _PART)]
+
+    def _rung(self) -> None:
+        """From the bells' thread. A pool without successors asks nothing for it."""
+        self._reread_s = -math.inf
+        if self._keys or self._busy:
+            self._wake()
+
+    def _call(self, asked: Sequence[TakenJob], started: Sequence[Held], overdue: Container[Token]) -> None:
         """On the I/O thread. A leave that was taken by a call without an answer is lost: its job is let in anew."""
         try:
             if started:
                 tell_started(self._store, started)
-            free, counted, refused = take_leave(self._store, asked) if asked else ([], [], [])
+            leave = take_leave(self._store, asked, overdue)
         except QueueError as error:
             self._answer(StartsAnswered(error=str(error)))
             return
-        self._answer(StartsAnswered(tuple(free), tuple(counted), tuple(refused), tuple(run.token for run in started)))
+        self._answer(StartsAnswered(
+            tuple(leave.free), tuple(leave.counted), tuple(leave.refused), tuple(run.token for run in started),
+            holders=tuple(leave.holders), successors=tuple(leave.successors)))
 
     def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[Hand], list[TakenJob]]:
         """Those that may start, in the order in which they came, and those that may not."""
@@ -92,9 +128,36 @@ class Starts:
             self._untold.pop(token, None)
         counted = {token: version for token, version in message.counted if token in self._waiting}
         self._untold |= counted
+        self._note_keys(message, now_s)
         may = {*message.free, *counted}
-        hands = [self._waiting.pop(token) for token in list(self._waiting) if token in may]
-        return hands, [self._waiting.pop(token).job for token in message.refused if token in self._waiting]
+        return (self.withdraw([token for token in self._waiting if token in may]),
+                [hand.job for hand in self.withdraw(message.refused)])
+
+    def _note_keys(self, message: StartsAnswered, now_s: float) -> None:
+        """Who waits no more has taken a key over meanwhile, or has gone back."""
+        for token, key in message.holders:
+            if token in self._waiting:
+                self._keys.holds(token, key)
+        for token, key in message.successors:
+            if token in self._waiting:
+                self._keys.follows(token, key, now_s)
+        if self._keys and self._bell is None:  # most pools never have one
+            self._bell = self._store.listen(SUCCESSORS_TOPIC, self._rung)
+            self._reread_s = -math.inf
+
+    def completed(self, runs: Iterable[Held]) -> list[Hand]:
+        """The successors that take the keys of these over, and start. Before their outcomes go to the outbox."""
+        handovers = [Handover(run, self._waiting[taker].job.held) for run in runs
+                     if (taker := self._keys.completed(run.token)) is not None]
+        self._handovers += handovers
+        return self.withdraw([one.taker.token for one in handovers])
+
+    def tell_handovers(self) -> None:
+        """On the I/O thread, before any outcome is sent. Raises as the store; then they are told the next time."""
+        told = [self._handovers[at] for at in range(len(self._handovers))]
+        hand_over(self._store, told)
+        for _ in told:
+            self._handovers.popleft()
 
     def ended(self, end: RunEnd, job: TakenJob, io: IoThread) -> None:
         """If the run never started, its leave goes back: before its outcome, which the same thread sends."""
@@ -106,12 +169,21 @@ class Starts:
         with suppress(QueueError):  # the job is let in anew then, and its outcome tells that the store is away
             give_leave_back(self._store, job_id, version)
 
-    def withdraw(self) -> list[Hand]:
-        """Those that still wait for their leave: they will not start here."""
-        waiting, self._waiting = self._waiting, {}
-        return list(waiting.values())
+    def withdraw(self, tokens: Iterable[Token] | None = None) -> list[Hand]:
+        """Those of these, or of all, that still wait for their leave: they do so no more."""
+        found = [token for token in (self._waiting if tokens is None else tokens) if token in self._waiting]
+        for token in found:
+            self._keys.waits_no_more(token)
+        return [self._waiting.pop(token) for token in found]
 
     def drop(self) -> None:
         """The session is over. A call on its way is answered all the same."""
         self._waiting.clear()
         self._untold.clear()
+        self._keys = PoolKeys()
+
+    def close(self) -> None:
+        """The Worker ends: nothing starts any more."""
+        self.drop()
+        if self._bell is not None:
+            self._bell.close()

@@ -137,7 +137,8 @@ class JobTemplate:
             options.expires_s,
             RESULT_TTL_S if options.result_ttl_s is None else options.result_ttl_s,
             None if options.limit is None and options.tenant is None else pack_about(
-                About(self._queue, options.limit or (), options.tenant, options.priority or 0)),
+                About(self._queue, options.limit or (), options.tenant, options.priority or 0,
+                      may_wait=bool(options.limit) and not options.at_most_once)),
         )
 
     @property

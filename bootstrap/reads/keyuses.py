@@ -11,6 +11,7 @@ from callboard.core.limits.census import Names
 from callboard.core.limits.gates import limit_of
 from callboard.core.limits.gatewhy import told_limit
 from callboard.core.limits.lines import about_of, key_of_line
+from callboard.core.limits.permits import uses_key
 from callboard.core.notes.gates import HOLDS
 from callboard.core.notes.values import InLine
 from callboard.core.records import JobState, KeyStop
@@ -114,7 +115,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
     (notes,) = store.notes([InLine(HOLDS, limit=PAGE_MAX)]).notes
     held: dict[str, list[str]] = {}
     for note in notes:
-        for key in about_of(note.data).keys:
+        for key in about_of(note.data).keys if uses_key(note.place) else ():
             held.setdefault(key, []).append(note.id)
     states = store.job_states([note.id for note in notes]) if held else {}
     names = Names(waits.keys.rows.values(), waits.own)

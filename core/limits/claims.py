@@ -30,6 +30,10 @@ class Claims:
         """Whether a key is kept for this job."""
         return job_id in self._keys
 
+    def any_of(self, key: str) -> bool:
+        """Whether a key is kept for anybody."""
+        return key in self._by_key
+
     def kept(self, key: str, place: int) -> int:
         """How much of a key's room is not for a job that has this place in its line."""
         claim = self._by_key.get(key)

@@ -5,6 +5,8 @@ until it has ended or waits for another attempt: so never more than a key's numb
 room holds up only those that need it. What is kept in memory here can be read from the store again at any time; a
 leader does so at the beginning of its term, and whenever a step was not carried out.
 
+Under a key whose jobs are brief, some more are let in as successors. They don't hold it yet: see `successors.py`.
+
 Who would only hold its keys, since its queue is paused or no node serves it, waits in a line of that queue.
 
 A tenant's jobs wait in a line of its own. Each queue has a few jobs ready beyond its slots, and the next one is always
@@ -15,22 +17,26 @@ key, and the key's room is shared in the same way.
 from __future__ import annotations
 
 from collections import Counter
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.claims import Claims
 from callboard.core.limits.lines import KEY, RESTS, TENANT, about_of, key_of_line, line_of, place_of, queue_of_line
-from callboard.core.limits.permits import ASKS, FREE, PENDING, UNTOUCHED, USED
+from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
 from callboard.core.limits.shares import Shares
 from callboard.core.limits.spent import Spent
 from callboard.core.limits.stops import Stops
+from callboard.core.limits.successors import Successors, key_to_hand_over
+from callboard.core.limits.whereabouts import LetIn, Whereabouts
 from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
 from callboard.core.storing.lines import GATE_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
     from callboard.core.limits.gatewords import About
     from callboard.core.limits.lines import Joined
+    from callboard.core.records import Plan, Survey
 
 BATCH: Final = 200
 """Jobs of one line that are looked at together."""
@@ -59,8 +65,8 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
 class Gates:
     """What one leader knows in its term. Not safe between threads."""
 
-    def __init__(self, view: GateView) -> None:
-        """As the store has it."""
+    def __init__(self, view: GateView, *, successors: bool = True) -> None:
+        """As the store has it; `successors`: there are nodes that they can wait on."""
         self.version = view.version
         self._keys = {row.key: row for row in view.keys}
         self._spent = {row.key: Spent.unpack(row.spent) for row in view.keys if row.spent}
@@ -75,6 +81,10 @@ class Gates:
         self._queue_shares: dict[str, Shares] = {}
         self._key_shares: dict[str, Shares] = {}
         self._claims = Claims()
+        self._successors = Successors()
+        self._has_nodes = successors
+        self._whereabouts = Whereabouts()
+        self._unplanned: list[LetIn] = []
         self._slots: Mapping[str, int] = {}
         self._later_ms: int | None = None
         self.overcounts = True
@@ -88,7 +98,7 @@ class Gates:
 
     def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
         """Lines to look into, and how many of their first jobs; slots: by queue, of all nodes, 0 of a paused one."""
-        self._slots = slots
+        self._slots, self._unplanned = slots, []
         served = [(line, BATCH) for line in self._lines if line.startswith(RESTS) and self._serves(line[len(RESTS):])]
         wanted = dict(self._key_turns(now_ms))
         for line in self._claims.lines.values():  # out of turn: those whose turn it is may be waiting for this one
@@ -153,6 +163,7 @@ class Gates:
         if state is JobState.DELAYED and self._keeps(row, due_ms - now_ms):
             return None
         self._count(row, now_ms)
+        self._time(row, state, now_ms)
         self._leave(row)
         if state is not JobState.DELAYED:
             return GateStep(row, GONE)
@@ -160,7 +171,7 @@ class Gates:
 
     def _keeps(self, row: GatedRow, pause_ms: int) -> bool:
         """Whether a job keeps its keys during a pause. One that is over may have been followed by another by now."""
-        wanted = any(key in self._of_key for key in about_of(row.about).keys)
+        wanted = any(key in self._of_key or self._successors.of(key) for key in about_of(row.about).keys)
         return pause_ms <= 0 or (pause_ms < _KEEPS_MS and row.place == FREE and not wanted)
 
     def started(self, row: GatedRow, now_ms: int) -> GateStep | None:
@@ -169,6 +180,28 @@ class Gates:
             return None
         self._count(row, now_ms)
         return GateStep(row, LET_IN, row.place & ~PENDING | USED)
+
+    def taken_over(self, rows: Iterable[GatedRow]) -> None:
+        """The store has these so: successors that are none any more hold their keys."""
+        for row in rows:
+            if row.place != SUCCESSOR and (key := self._successors.remove(row.id)) is not None:
+                self._held.setdefault(key, set()).add(row.id)
+
+    def promote(self, rows: Mapping[str, GatedRow], now_ms: int) -> list[GateStep]:
+        """The oldest successors get the room that their keys have: no node has handed it over."""
+        steps = [GateStep(rows[job_id], LET_IN, FREE) for key in self._successors.keys if not self._has_rate(key)
+                 for job_id in islice(self._successors.of(key), max(0, self._room(key, now_ms))) if job_id in rows]
+        self.taken_over(step.row._replace(place=step.place) for step in steps)
+        return steps
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """What `decide` makes of a survey; but the successors that were let in last go to the holders of their keys."""
+        let_in, self._unplanned = self._unplanned, []
+        if not let_in or not self._successors.keys:
+            return decide(survey)
+        lacking = {key: self._whereabouts.lacking(sorted(self._held.get(key, ())), self._successors.of(key))
+                   for key in {one.follows for one in let_in} if key is not None}
+        return self._whereabouts.plan(survey, let_in, lacking, decide)
 
     def ended_in_line(self, job_id: str) -> None:
         """A job that held no keys is over."""
@@ -213,8 +246,13 @@ class Gates:
 
     @property
     def inside(self) -> tuple[str, ...]:
-        """The jobs that hold their keys."""
+        """The jobs that were let in."""
         return tuple(self._inside)
+
+    @property
+    def successors(self) -> tuple[str, ...]:
+        """Those of them that are not known to hold their keys."""
+        return tuple(self._successors.ids)
 
     def stand_back(self, row: GatedRow, now_ms: int) -> GateStep:
         """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
@@ -222,23 +260,25 @@ class Gates:
         return self._line_up(row, RESTS + about_of(row.about).queue, 0)
 
     def throttled(self, row: GatedRow, until_ms: int) -> list[str]:
-        """A job was told to come later: nobody needs to try before. Returns who holds its keys, for `stop`."""
+        """A job was told to come later: nobody needs to try before. Returns who was let in for its keys."""
         keys = about_of(row.about).keys
         for key in keys:
             spent = self._spent.setdefault(key, Spent())
             spent.until_ms = max(spent.until_ms, until_ms)
             self._changed.add(key)
-        return [job_id for key in keys for job_id in self._held.get(key, ())]
+        return [job_id for key in keys for job_id in (*self._held.get(key, ()), *self._successors.of(key))]
 
     def stopped(self, now_ms: int) -> set[str]:
-        """Who holds a key that an operator has stopped, for `stop`."""
+        """For `stop`: who holds a key that an operator has stopped, and successors that his numbers allow no more."""
         keys = [key for key in self._held if self.stops.of(key, now_ms)] if self.stops.all else []
-        return {job_id for key in keys for job_id in self._held[key]}
+        unfit = [key for key in self._successors.keys if not self._successors_max(key, now_ms)]
+        return {*(job_id for key in keys for job_id in self._held[key]),
+                *(job_id for key in unfit for job_id in self._successors.of(key))}
 
     def stop(self, row: GatedRow, now_ms: int, *, ready: bool) -> GateStep:
         """A job whose key has to wait goes back into its line; if a node has it, it has no leave to start any more."""
         if not ready:
-            return GateStep(row, LET_IN, row.place | USED)
+            return GateStep(row, LET_IN, without_leave(row.place))
         self._take_back(row, now_ms)
         return self._to_front(row, now_ms)
 
@@ -274,12 +314,18 @@ class Gates:
             return GateStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
         lacks = [key for key in about.keys if self._room(key, now_ms) <= self._claims.kept(key, place)]
         if key_of_line(row.line) in lacks:
-            return GateStep(row, row.line, row.place)
+            follows = key_to_hand_over(row.about) is not None and self._room_to_follow(lacks[0], now_ms) > 0
+            return self._let_in(row, about, SUCCESSOR, now_ms) if follows else GateStep(row, row.line, row.place)
         if lacks:
             line = line_of(about, lacks[0])
             self._claim(row, about, line, [key for key in lacks if self._rate_room(key, now_ms) <= 0])
             return self._line_up(row, line, place)
-        flags = PENDING if any(limit_of(self._keys, key).rate is not None for key in about.keys) else FREE
+        return self._let_in(row, about, PENDING if any(map(self._has_rate, about.keys)) else FREE, now_ms)
+
+    def _let_in(self, row: GatedRow, about: About, flags: int, now_ms: int) -> GateStep:
+        if key_to_hand_over(row.about) is not None:
+            self._successors.let_in(row.id, now_ms)
+        self._unplanned.append(LetIn(row.id, about.queue, row.place, about.keys[0] if flags == SUCCESSOR else None))
         self._claims.drop(row.id)
         self._out_of(row, let_in=True)
         self._enter(row.id, about, flags, ahead=row.line.startswith(TENANT))
@@ -306,6 +352,32 @@ class Gates:
         limit, room = limit_of(self._keys, key), self._rate_room(key, now_ms)
         return room if limit.running is None else min(room, limit.running - len(self._held.get(key, ())))
 
+    def _has_rate(self, key: str) -> bool:
+        return limit_of(self._keys, key).rate is not None
+
+    def _successors_max(self, key: str, now_ms: int) -> int:
+        """None under a rate, nor where one job runs, for these keep their order; none while too many run."""
+        running = limit_of(self._keys, key).running or 0
+        fits = running > 1 and not self._has_rate(key) and self._rate_room(key, now_ms) > 0
+        return running if self._has_nodes and fits and self._room(key, now_ms) >= 0 else 0
+
+    def _room_to_follow(self, key: str, now_ms: int) -> int:
+        """How many more successors a key may get. None while it is kept for somebody: it would never be free."""
+        if not self._successors.wanted(key) or self._claims.any_of(key) or self._rate_room(key, now_ms) <= 0:
+            return 0
+        return max(0, self._successors.room(key))
+
+    def _time(self, row: GatedRow, state: JobState, now_ms: int) -> None:
+        """A job gives its key back: how many successors that should have."""
+        key = key_to_hand_over(row.about)
+        if key is None or key not in self._of_key:
+            return
+        if row.place & ASKS:  # it has waited in vain
+            self._successors.want(key, 0)
+            return
+        most = limit_of(self._keys, key).running if self._successors.wanted(key) else self._successors_max(key, now_ms)
+        self._successors.ended(row.id, key, most or 0 if state is JobState.COMPLETED else 0, now_ms)
+
     def _rate_room(self, key: str, now_ms: int) -> int:
         """The same by its rate, by what it was told, and by a stop."""
         if self.stops.all and self.stops.of(key, now_ms):
@@ -318,7 +390,7 @@ class Gates:
         """Whose jobs come next under each key that has room. Those without a tenant are as one tenant."""
         resting = self.resting
         for key, lines in self._of_key.items():
-            room = self._room(key, now_ms)
+            room = max(0, self._room(key, now_ms)) + self._room_to_follow(key, now_ms)
             if room > 0 and len(lines) > 1:
                 yield from self._key_shares[key].turns({line: self._lines[line] for line in lines}, room).items()
             elif room > 0:  # the first of a line may be of a queue that rests, and there may be many
@@ -371,6 +443,7 @@ class Gates:
             self._of_key[key].remove(line)
             if not self._of_key[key]:
                 del self._of_key[key], self._key_shares[key]
+                self._successors.want(key, 0)
 
     def _out_of(self, row: GatedRow, *, let_in: bool = False) -> None:
         """The job leaves its line. That is a turn of its tenant in its queue; under a key, if it gets the key."""
@@ -389,6 +462,9 @@ class Gates:
         self._inside[job_id] = about
         if ahead and about.tenant is not None:
             self._ahead.setdefault(about.queue, set()).add(job_id)
+        if flags == SUCCESSOR and len(about.keys) == 1:
+            self._successors.add(job_id, about.keys[0])
+            return
         for key in about.keys:
             self._held.setdefault(key, set()).add(job_id)
             if flags & PENDING:
@@ -413,6 +489,8 @@ class Gates:
         about = self._inside.pop(row.id, None)
         if about is None:
             return
+        self._successors.left(row.id)
+        self._whereabouts.left(row.id)
         _discard(self._ahead, about.queue, row.id)
         for key in about.keys:
             _discard(self._held, key, row.id)

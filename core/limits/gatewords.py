@@ -52,12 +52,14 @@ class About(NamedTuple):
         keys: it needs room under all of them.
         tenant: whose it is; None: nobody's.
         priority: higher first, within its line.
+        may_wait: on a node, for its key, and be put off there: it is not at_most_once. Older programs don't say so.
     """
 
     queue: str
     keys: tuple[str, ...] = ()
     tenant: Tenant | None = None
     priority: int = 0
+    may_wait: bool = False
 
 
 def keys_of(value: object) -> tuple[str, ...] | None:
@@ -81,7 +83,9 @@ def tenant_of(value: object) -> Tenant:
 def pack_about(about: About) -> bytes:
     """As bytes."""
     tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
-    return encode([about.queue, list(about.keys), tenant, about.priority], max_bytes=_ABOUT_MAX_BYTES, what="limits")
+    more = [True] if about.may_wait else []
+    return encode([about.queue, list(about.keys), tenant, about.priority, *more], max_bytes=_ABOUT_MAX_BYTES,
+                  what="limits")
 
 
 def unpack_about(data: bytes) -> About:
@@ -89,8 +93,9 @@ def unpack_about(data: bytes) -> About:
     found: Any = decode(data, max_bytes=_ABOUT_MAX_BYTES)
     try:
         match found:
-            case [str(queue), list(keys), tenant, int(priority), *_]:
-                return About(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority)
+            case [str(queue), list(keys), tenant, int(priority), *more]:
+                return About(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
+                             bool(more) and more[0] is True)
             case _:
                 pass
     except (InvalidArgument, TypeError) as error:

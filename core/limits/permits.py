@@ -19,8 +19,15 @@ ASKS: Final = 4
 """It came to a node again, and did not start: it is to be let in anew, before others."""
 UNTOUCHED: Final = 8
 """With USED: a stop took the leave, and no node had. While the job is ready, it has cost its rates nothing."""
+_FOLLOWS: Final = 16
+SUCCESSOR: Final = USED | _FOLLOWS
+"""All flags of a job that does not hold its key yet (`successors.py`); with any others it does.
+
+To a version that knows no successors it holds its key and has no leave: that one lets fewer in, and puts it off."""
+GAVE: Final = 32
+"""With USED: it has completed, and its successor has its key."""
 AGAIN_S: Final = 1.0
-"""For so long such a job is put off. The leader takes it back into its line meanwhile, or it is put off again."""
+"""For so long a job that ASKS is put off. The leader takes it back into its line meanwhile, or it is so again."""
 PAUSE_MIN_S: Final = 0.05
 """Of a job that asks to run again: the leader needs the time to give its keys to others."""
 
@@ -31,10 +38,23 @@ class Start(Enum):
     NOW = "it starts"
     TAKE = "it starts if the node can take its leave"
     ASK = "it has to be let in anew"
+    FOLLOW = "it waits on the node for its key"
 
 
 def start_of(flags: int, *, once: bool) -> Start:
     """By the flags of its note. What is at_most_once and comes again has never started: its leave is as good as new."""
+    if flags == SUCCESSOR:
+        return Start.FOLLOW
     if flags & USED:
         return Start.NOW if once else Start.ASK
     return Start.TAKE if flags & PENDING and not once else Start.NOW
+
+
+def without_leave(flags: int) -> int:
+    """The flags of a job that may not start any more, nor wait on its node."""
+    return flags & ~_FOLLOWS | USED
+
+
+def uses_key(flags: int) -> bool:
+    """Whether a job that was let in is among those that its key lets run."""
+    return flags != SUCCESSOR and not flags & GAVE

@@ -155,6 +155,8 @@ class StartsAnswered(Message, frozen=True):
         refused: these have to be let in anew.
         told: the leader hears that these have started.
         error: why the store could not say; it is asked again.
+        holders: those of `free` that may hand their key over, with it.
+        successors: these wait for this key.
     """
 
     free: tuple[Token, ...] = ()
@@ -162,11 +164,13 @@ class StartsAnswered(Message, frozen=True):
     refused: tuple[Token, ...] = ()
     told: tuple[Token, ...] = ()
     error: str = ""
+    holders: tuple[tuple[Token, str], ...] = ()
+    successors: tuple[tuple[Token, str], ...] = ()
 
 
 @message(108)
 class StartsDue(Message, frozen=True):
-    """Timer to Worker: see which jobs under a rate have started."""
+    """Timer or bell to Worker: see which jobs under a rate have started, and what has become of successors."""
 
     coalesced: ClassVar[bool] = True
 

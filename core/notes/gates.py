@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
-from callboard.core.limits.permits import FREE
+from callboard.core.limits.permits import FREE, SUCCESSOR
 from callboard.core.notes.guarded import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.notes.lines import LineStore
 from callboard.core.notes.store import NoteStore
@@ -41,6 +41,8 @@ if TYPE_CHECKING:
 
 HOLDS: Final = "holds"
 """A job that was let in, and has its keys; its data are `GatedRow.about`, its place the flags of `permits.py`."""
+SUCCESSORS_TOPIC: Final = "successors"
+"""Rung when the leader or an operator has changed the flags of a successor."""
 STARTED: Final = JobState.ASSIGNED
 """In news for those who let in: a job under a rate has started. RUNNING says that one was told to come later."""
 LIMIT: Final = "limit"
@@ -133,6 +135,11 @@ def put_flags(job_id: str, flags: int) -> Put:
     return Put(HOLDS, job_id, None, place=flags)
 
 
+def rings_for(flags: int) -> tuple[str, ...]:
+    """What is to be rung when a job that has these flags gets others."""
+    return (SUCCESSORS_TOPIC,) if flags == SUCCESSOR else ()
+
+
 def put_limit(key: str, limit: KeyLimit) -> Put:
     """The note of a key's numbers."""
     return Put(LIMIT, key, encode(list(limit), what="a key's numbers"))
@@ -156,11 +163,11 @@ def put_spent(key: str, spent: bytes) -> Put:
 
 
 def _change(step: GateStep, guard: Sequence[Expect]) -> Change:
-    job_id, was, _, about = step.row
+    job_id, was, flags, about = step.row
     if step.line == GONE:
         return Change([Drop(HOLDS, job_id)], guard)
     if step.line == LET_IN == was:
-        return Change([put_flags(job_id, step.place)], guard)
+        return Change([put_flags(job_id, step.place)], guard, rings=rings_for(flags))
     if step.line == LET_IN:
         let_in = Move(job_id, Event.LET_IN, needed=True, leaves=was)
         return Change([put_holds(job_id, about, step.place)], guard, moves=[let_in])

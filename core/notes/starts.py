@@ -4,15 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.permits import ASKS, PENDING, USED, Start, start_of
+from callboard.core.limits.handover import chains_of
+from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, SUCCESSOR, USED, Start, start_of, without_leave
+from callboard.core.limits.successors import key_to_hand_over
 from callboard.core.notes.gates import HOLDS, STARTED, put_flags
+from callboard.core.notes.jobstates import in_parts
 from callboard.core.notes.values import ABSENT, Change, Expect, These
 from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Container, Iterable, Mapping, Sequence
 
+    from callboard.core.limits.handover import Handover
     from callboard.core.notes.store import NoteStore
+    from callboard.core.notes.values import Note
     from callboard.core.records import Held, TakenJob, Token
 
 
@@ -22,17 +27,25 @@ class Leave(NamedTuple):
     free: list[Token]
     counted: list[tuple[Token, int]]
     refused: list[Token]
+    holders: list[tuple[Token, str]]
+    successors: list[tuple[Token, str]]
 
 
-def take_leave(store: NoteStore, jobs: Sequence[TakenJob]) -> Leave:
-    """For 1,000 jobs at most. One read; and one write if any has a rate. Of two runs only one gets a job's leave."""
-    notes = {note.id: note for note in store.notes([These(HOLDS, [job.id for job in jobs])]).notes[0]}
-    leave = Leave([], [], [])
+def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> Leave:
+    """For 1,000 jobs at most. One read; and one write if any has a rate. Of two runs only one gets a job's leave.
+
+    Those that are `overdue` are refused if they are successors still.
+    """
+    notes = _holds(store, [job.id for job in jobs])
+    leave = Leave([], [], [], [], [])
     asked: list[tuple[Token, Start, Change]] = []
     for job in jobs:
         note = notes.get(job.id)
         start = Start.NOW if note is None else start_of(note.place, once=job.at_most_once)
-        if note is not None and start is not Start.NOW:
+        key = None if note is None else key_to_hand_over(note.data)
+        if start is Start.FOLLOW and key is not None and job.token not in overdue:
+            leave.successors.append((job.token, key))
+        elif note is not None and start is not Start.NOW:
             flags = put_flags(job.id, note.place | (USED if start is Start.TAKE else ASKS))
             change = Change([flags], [Expect(HOLDS, job.id, note.version)], run=(job.id, job.token))
             asked.append((job.token, start, change))
@@ -40,6 +53,7 @@ def take_leave(store: NoteStore, jobs: Sequence[TakenJob]) -> Leave:
             leave.counted.append((job.token, ABSENT))
         else:
             leave.free.append(job.token)
+            leave.holders.extend([] if key is None else [(job.token, key)])
     if asked:
         noted = store.note([change for _, _, change in asked])
         for (token, start, _), done in zip(asked, noted.done, strict=True):
@@ -48,6 +62,34 @@ def take_leave(store: NoteStore, jobs: Sequence[TakenJob]) -> Leave:
             else:
                 leave.refused.append(token)
     return leave
+
+
+def hand_over(store: NoteStore, handovers: Iterable[Handover]) -> None:
+    """Note that successors hold their keys, and that those from whom they have them may not start again.
+
+    Where others write these notes meanwhile, it is tried again. Nothing is noted once the givers' session is over.
+    """
+    left = chains_of(handovers)
+    refused: list[Change] = []
+    while left:
+        notes = _holds(store, [run.id for chain in left for run in chain])
+        tries = [(chain, change) for chain in left if (change := _handing_over(chain, notes)) not in refused]
+        done = store.note([change for _, change in tries]).done if tries else ()
+        failed = [tried for tried, fine in zip(tries, done, strict=True) if not fine]
+        left, refused = [chain for chain, _ in failed], [change for _, change in failed]
+
+
+def _handing_over(chain: Sequence[Held], notes: Mapping[str, Note]) -> Change:
+    """A taker whose key was stopped meanwhile runs all the same, and has no leave for another start."""
+    flags = {run.id: without_leave(notes[run.id].place) | GAVE for run in chain[:-1] if run.id in notes}
+    if (taker := notes.get(chain[-1].id)) is not None:
+        flags[taker.id] = FREE if taker.place == SUCCESSOR else taker.place & ~ASKS
+    return Change([put_flags(*one) for one in flags.items()],
+                  [Expect(HOLDS, job_id, notes[job_id].version) for job_id in flags], run=(chain[0].id, chain[0].token))
+
+
+def _holds(store: NoteStore, job_ids: Sequence[str]) -> dict[str, Note]:
+    return {note.id: note for part in in_parts(job_ids) for note in store.notes([These(HOLDS, part)]).notes[0]}
 
 
 def give_leave_back(store: NoteStore, job_id: str, version: int) -> None:

@@ -13,7 +13,7 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import encode
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.lines import about_of
-from callboard.core.limits.permits import UNTOUCHED, USED
+from callboard.core.limits.permits import UNTOUCHED, USED, without_leave
 from callboard.core.messages import Done, StopKey
 from callboard.core.notes.gates import (
     ANEW,
@@ -25,6 +25,7 @@ from callboard.core.notes.gates import (
     is_shut,
     limit_in,
     put_flags,
+    rings_for,
     stop_in,
     write_limit,
 )
@@ -132,7 +133,8 @@ def _take_leaves(store: NoteStore, stop: KeyStop) -> None:
     """
     (notes,) = store.notes([InLine(HOLDS)]).notes
     covered = {about for about in {note.data for note in notes} if any(map(stop.covers, about_of(about).keys))}
-    changes = [Change([put_flags(note.id, note.place | USED | UNTOUCHED * (not note.place & USED))],
-                      [Expect(HOLDS, note.id, note.version)]) for note in notes if note.data in covered]
+    changes = [Change([put_flags(note.id, without_leave(note.place) | UNTOUCHED * (not note.place & USED))],
+                      [Expect(HOLDS, note.id, note.version)], rings=rings_for(note.place))
+               for note in notes if note.data in covered]
     for first in range(0, len(changes), IDS_MAX):
         store.note(changes[first : first + IDS_MAX], durable=True)

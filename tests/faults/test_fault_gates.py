@@ -5,15 +5,20 @@ Nor a key's rate, by what starts.
 
 import bisect
 import itertools
+import time
 
 import faultjobs
 import pytest
 from faulthistory import COMPLETED, LOSSES_MAX, bit, hold, read_evidence
-from faultkit import FULL, boot_s, tell
+from faultkit import FULL, boot_s, tell, within
 from faultstores import KINDS
 from kit import eventually
 
 import callboard
+from callboard.core.limits.lines import KEY
+from callboard.core.limits.permits import SUCCESSOR
+from callboard.core.notes.gates import HOLDS
+from callboard.core.notes.values import InLine
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
 
@@ -82,6 +87,50 @@ def test_a_limit_holds_and_leaks_nothing_whoever_dies(fleet, kind):
     cut_off = sum(run.end_s is None for run in history.runs)
     tell(f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed, {leaders} of them leaders, with "
          f"{cut_off} jobs under way: never more than {most} at once, and {after} at the end")
+    bit(cut_off, "no killed node ran a job")
+
+
+@pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
+def test_a_limit_holds_while_keys_are_handed_over_whoever_dies(fleet, kind):
+    """Nodes are killed and stopped only while successors wait, and a job of the key runs on them."""
+    nodes = fleet(kind=kind, slots=4)
+    with callboard.Client(nodes.url) as client:
+        client.limit_key("three", running=LIMIT)
+    nodes.start_all("n1", "n2", "n3")
+    ids, killed_s = [], {}
+
+    def in_line():
+        return len(nodes.queue.store.in_line(f"{KEY}three", 10 * LIMIT))
+
+    def let_in():
+        return nodes.queue.store.notes([InLine(HOLDS)]).notes[0]
+
+    def hands_over():
+        if in_line() < 10 * LIMIT:
+            ids.extend(push_limited(nodes, 10 * LIMIT))
+        return any(note.place == SUCCESSOR for note in let_in()) and next(iter(under_way(nodes)), None)
+
+    for number in range(KILLS):
+        node = eventually(hands_over, 60.0, "a successor waits")
+        if number % 5 == 1:  # for less than its session lasts
+            node.stop()
+            time.sleep(4 * JOB_S)
+            node.resume()
+            node = eventually(hands_over, 60.0, "a successor waits")
+        node = nodes.leader() if number % 3 == 2 else node
+        nodes.kill(node)
+        killed_s[node.label] = boot_s()
+        del nodes.nodes[node.name]
+        nodes.start(f"{node.name}x")
+    hold(within(lambda: not in_line() and not let_in(), 300.0 if FULL else 60.0), PROMISE,
+         f"{in_line()} wait for the key, and {let_in()} have it")
+    history = nodes.history()
+    history.check_finished(PROMISE, ids)
+    most = most_at_once(history.runs, killed_s)
+    hold(most <= LIMIT, PROMISE, f"{most} ran at once, not {LIMIT}")
+    cut_off = sum(run.end_s is None for run in history.runs)
+    tell(f"{kind}: {len(ids)} jobs of a key for {LIMIT}, {KILLS} nodes killed while successors waited, with {cut_off} "
+         f"jobs under way: never more than {most} at once")
     bit(cut_off, "no killed node ran a job")
 
 

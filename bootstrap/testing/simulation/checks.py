@@ -156,6 +156,7 @@ class Checks:
     def ended(self, node: str, job: TakenJob, kind: EndKind) -> None:
         """A child ended a job."""
         self.world.tell(node, "ended", f"{job.id} {kind.name}")
+        self.gates.ended(job.id, job.token)
         if kind is EndKind.COMPLETED:
             self.completed.add(job.token)
 

@@ -8,6 +8,7 @@ from collections import Counter, defaultdict, deque
 from typing import TYPE_CHECKING
 
 from callboard.core.limits.gatewords import unpack_about
+from callboard.core.limits.permits import USED
 from callboard.core.notes.gates import HOLDS
 from callboard.core.records import JobState
 from callboard.core.storing.ids import is_member
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.store.memory import MemoryStore
     from callboard.core.limits.gatewords import About
+    from callboard.core.records import Token
 
     from .seen import Seen
 
@@ -38,6 +40,7 @@ class GateChecks:
         self.relieved = False
         self.about: dict[str, About] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
+        self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
         self._began_ms: deque[int] = deque()
         self._turn: Counter[str] = Counter()  # by tenant: jobs that this act lets in
         self._turns: dict[str, int] = {}  # by tenant that waits: others' jobs that were let in since its own
@@ -51,7 +54,7 @@ class GateChecks:
         about = self.about[job_id]
         for key in about.keys:
             self._held[key].discard(job_id)
-            if new.state in HELD:
+            if new.state in HELD and not about.may_wait:  # of those that may, `started` tells
                 self._held[key].add(job_id)
                 most = gated.MOST.get(key, 1_000)
                 self._need(len(self._held[key]) <= most, "{} run at once under {}", self._held[key], key)
@@ -64,6 +67,7 @@ class GateChecks:
 
     def after_act(self) -> None:
         """The act is over: whom it let in, and who still waits."""
+        self._leaves_hold()
         if not self._turn:
             return
         waiting = {tenant.name for job_id, about in self.about.items() if not about.keys and (tenant := about.tenant)
@@ -74,13 +78,33 @@ class GateChecks:
 
     def started(self, job_id: str) -> None:
         """A child starts a job: under a rate each start counts, whatever has failed, and with no slack."""
-        if job_id not in self.about or "rate" not in self.about[job_id].keys:
+        if job_id not in self.about:
+            return
+        self._runs[job_id] = self._rows[job_id].token
+        for key in self.about[job_id].keys:
+            runs = [one for one, token in self._runs.items() if key in self.about[one].keys
+                    and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)]
+            self._need(len(runs) <= gated.MOST.get(key, 1_000), "{} have started under {}, and not ended", runs, key)
+        if "rate" not in self.about[job_id].keys:
             return
         limit, now_ms = gated.ORDERED["rate"], self._store.store_now_ms()
         self._began_ms.append(now_ms)
         if len(self._began_ms) > (limit.rate or 0):
             within_ms = now_ms - self._began_ms.popleft()
             self._need(within_ms >= limit.per_s * 1000, "{} starts {} ms after those before it", job_id, within_ms)
+
+    def ended(self, job_id: str, token: Token) -> None:
+        """A child has ended a job."""
+        if self._runs.get(job_id) == token:
+            del self._runs[job_id]
+
+    def _leaves_hold(self) -> None:
+        """No more jobs could start under a key than it lets run, whichever nodes die now."""
+        notes = self._store._table.notes.of_kind(HOLDS)
+        may = Counter(key for job_id, note in notes.items() if not note.place & USED
+                      and self._rows[job_id].state not in OVER for key in self.about[job_id].keys)
+        over = {key: jobs for key, jobs in may.items() if jobs > gated.MOST.get(key, 1_000)}
+        self._need(not over, "too many have leave to start: {}", over)
 
     # At the end
 

@@ -20,6 +20,8 @@ SIEGE: Final = "siege"
 """The name of jobs that run until all others have ended, unless a node dies under them."""
 THROTTLED: Final = "throttled"
 """The name of jobs that are told to come later, now and then."""
+BRIEF: Final = "brief"
+"""The name of jobs that take some tens of milliseconds."""
 FLOOD: Final = 50
 """Jobs that one tenant pushes at once."""
 _KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLED)
@@ -42,6 +44,19 @@ def batches(rng: random.Random) -> Iterator[list[NewJob]]:
         yield [_job(f"big{number}", "ok", "b", About("b", (), Tenant("big"))) for number in range(FLOOD)]
         for number in range(3):
             yield [_job(f"small{number}", "ok", "b", About("b", (), Tenant("small", rng.choice((1.0, 3.0)))))]
+
+
+def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
+    """In place of `batches`: many jobs of one key at a time, so that it gets successors; and some that can be none."""
+    for burst in range(4):
+        jobs: list[NewJob] = []
+        key, queues = rng.choice(("two", "two", "each:a")), rng.choice(("a", "a", "ab"))
+        for number in range(rng.choice((15, 30))):
+            kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
+            keys = ("one", key) if rng.random() < 0.05 else (key,)
+            about = About(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
+            jobs.append(_job(f"b{burst}-{number}", kind, about.queue, about))
+        yield jobs
 
 
 def _job(job_id: str, kind: str, queue: str, about: About, delay_s: float = 0.0) -> NewJob:

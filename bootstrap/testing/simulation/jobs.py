@@ -35,7 +35,8 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
     rng = node.world.random
     if job.name == sleepers.SLEEPER:
         return (yield from sleepers.run(node, job, alive))
-    short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,)}.get(job.name, (0.002, 0.05, 0.3, 1.0))
+    short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,), gated.BRIEF: (0.0, 0.02, 0.05, 0.1)}.get(
+        job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
     while job.name == gated.SIEGE and not job.losses and not node.checks.gates.relieved and alive():
         yield Sleep(1.0)

@@ -1,0 +1,99 @@
+"""A job that waits on its node for a key starts when one that holds it completes there, or goes back in time."""
+
+from __future__ import annotations
+
+import threading
+
+import pytest
+from kit import eventually
+
+from callboard.core.errors import StoreUnavailable
+from callboard.core.limits import handover, successors
+from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.records import JobState, KeyLimit
+
+JOBS = 10
+IDS = [f"j{number}" for number in range(JOBS)]
+
+
+class Key:
+    """For two jobs, each of which runs until it is told to end. `j2` and `j3` run, and two wait on their node."""
+
+    def __init__(self, bench):
+        self.bench, self.began, self.may_end = bench, [], {one: threading.Event() for one in IDS}
+        bench.handler = self.run
+        bench.store.set_key("k", KeyLimit(2))
+        self.node = bench.node(slots=4, lease_ttl_s=30.0, session_ttl_s=30.0)
+        self.end("j0", "j1")
+        bench.push(JOBS, gate=pack_about(About("default", ("k",), may_wait=True)))
+        worker = self.node._parts.directory.ref("worker:default")._actor_weakref()
+        eventually(lambda: worker._starts.successors == 2 and len(self.began) == 4, 20.0, "two run, and two wait")
+
+    def run(self, job):
+        self.began.append(job.id)
+        assert self.may_end[job.id].wait(60.0)
+
+    def end(self, *job_ids):
+        for one in job_ids:
+            self.may_end[one].set()
+
+
+@pytest.fixture
+def key(bench, monkeypatch):
+    monkeypatch.setattr(successors, "BRIEF_MS", 60_000)  # however slow the machine is
+    monkeypatch.setattr(handover, "PATIENCE_S", 60.0)
+    made = Key(bench)
+    yield made
+    made.end(*IDS)
+
+
+def test_it_starts_without_the_store_and_no_end_is_told_before_that_is(bench, key, monkeypatch):
+    tries, note = [], bench.store.note
+
+    def away(changes, *more, **named):
+        if any(change.run for change in changes):
+            tries.append(changes)
+            raise StoreUnavailable("no answer")
+        return note(changes, *more, **named)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(bench.store, "note", away)
+        key.end("j2")
+        eventually(lambda: len(tries) > 1 and "j4" in key.began, 20.0, "it starts, and that is told again")
+        assert (bench.store.job("j2").state, len(key.began)) == (JobState.RUNNING, 5)
+    key.end(*IDS)
+    bench.wait_completed(JOBS)
+    assert sorted(key.began) == IDS
+
+
+def test_after_a_failure_the_leader_gives_the_key(bench, key):
+    bench.store.cancel("j2")
+    eventually(lambda: "j4" in key.began, 20.0, "the oldest successor starts")
+    assert "j5" not in key.began
+
+
+def test_one_that_is_cancelled_ends_at_once_and_never_starts(bench, key):
+    bench.store.cancel("j4")
+    eventually(lambda: bench.store.job("j4").state is JobState.CANCELLED, 20.0, "it is cancelled while the others run")
+    key.end(*IDS)
+    bench.wait_completed(JOBS - 1)
+    assert "j4" not in key.began
+
+
+def test_one_that_has_waited_too_long_goes_back_uncharged(bench, key, monkeypatch):
+    monkeypatch.setattr(handover, "PATIENCE_S", 0.0)
+    eventually(lambda: {bench.store.job(one).state for one in IDS[4:]} == {JobState.WAITING}, 20.0, "all are in line")
+    key.end(*IDS)
+    bench.wait_completed(JOBS)
+    assert (sorted(key.began), bench.store.job("j4").attempts) == (IDS, 1)
+
+
+def test_a_node_that_stops_hands_them_back(bench, key):
+    key.node.stop(30.0)
+    eventually(lambda: {bench.store.job(one).state for one in IDS[4:6]} == {JobState.READY}, 20.0, "they are back")
+    key.end(*IDS)
+    assert key.node.wait(20.0) is not None
+    assert len(key.began) == 4
+    bench.node("n2")
+    bench.wait_completed(JOBS)
+    assert sorted(key.began) == IDS

@@ -1,0 +1,58 @@
+"""The suite sees successors that break a rule of `docs/internals/limits.md`."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING
+
+import pytest
+import test_store_gates_successors as suite
+from test_store_mutants_flows import expect_caught, replaced
+
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.permits import USED
+from callboard.core.limits.successors import Successors
+from callboard.core.notes import starts, stops
+from callboard.core.records import KeyLimit, OutcomeKind
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from mutantkit import Check, Plant
+
+CHAINS, HANDING_OVER = starts.chains_of, starts._handing_over
+BUGS: dict[str, tuple[Plant, Check]] = {
+    "the leader does not read who has taken over": (
+        replaced(Gates, "successors", ()),
+        partial(suite.test_a_key_that_was_handed_over_is_given_to_nobody_else, leader="the same")),
+    "a free key stays free": (
+        replaced(Gates, "promote", lambda *_: []),
+        partial(suite.test_a_key_that_was_not_handed_over_goes_to_the_oldest_successor, kind=OutcomeKind.FAILED)),
+    "the giver keeps its leave": (
+        replaced(starts, "without_leave", lambda flags: flags),
+        suite.test_a_node_that_dies_after_a_handover_leaves_no_more_with_leave_than_the_key_lets),
+    "those between keep theirs": (
+        replaced(starts, "chains_of", lambda told: [(chain[0], chain[-1]) for chain in CHAINS(told)]),
+        suite.test_a_handover_that_is_told_again_with_the_next_one_leaves_one_leave),
+    "a late handover counts": (
+        replaced(starts, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(run=None)),
+        suite.test_a_handover_that_comes_after_its_session_has_ended_does_nothing),
+    "a handover undoes a stop": (
+        replaced(starts, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(expects=())),
+        suite.test_a_handover_is_told_though_its_notes_are_written_meanwhile),
+    "a stop leaves them waiting": (
+        replaced(stops, "without_leave", lambda flags: flags | USED),
+        suite.test_a_stop_holds_for_successors_when_its_order_returns),
+    "new numbers leave them waiting": (
+        replaced(Gates, "stopped", lambda *_: set()),
+        partial(suite.test_successors_go_back_when_their_key_can_have_none, what=KeyLimit(2, rate=100))),
+    "all jobs are brief": (
+        replaced(Successors, "ended", lambda self, _id, key, most, _now_ms: self.want(key, most)),
+        partial(suite.test_a_key_has_no_successors, where="jobs are not brief")),
+}
+
+
+@pytest.mark.parametrize("bug", BUGS)
+def test_a_planted_bug_fails_its_test(bug: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    plant, check = BUGS[bug]
+    expect_caught(check, "memory", plant, tmp_path, monkeypatch)

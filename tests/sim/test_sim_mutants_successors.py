@@ -1,0 +1,47 @@
+"""The simulator notices when a rule of successors is left out. `docs/internals/limits.md` has them by number."""
+
+from __future__ import annotations
+
+from simmutants import each, expect_caught
+
+from callboard.actors.starts import Starts
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.handover import PoolKeys
+from callboard.core.limits.permits import SUCCESSOR, Start
+from callboard.core.notes import starts
+from callboard.testing.simulation.run import has_successors
+
+SEEDS = tuple(filter(has_successors, range(400)))
+
+
+def rule_17_a_successor_starts_at_once(patch):
+    start_of = starts.start_of
+    patch(starts, "start_of", lambda flags, **more: Start.NOW if flags == SUCCESSOR else start_of(flags, **more))
+
+
+def rule_17_any_key_will_do(patch):
+    follows = PoolKeys.follows
+    patch(PoolKeys, "follows", lambda self, token, _key, now_s: follows(self, token, "two", now_s))
+
+
+def rule_18_a_handover_is_not_told(patch):
+    patch(Starts, "tell_handovers", lambda _self: None)
+
+
+def rule_18_the_giver_keeps_its_leave(patch):
+    patch(starts, "without_leave", lambda flags: flags)
+
+
+def rule_19_the_leader_does_not_read_who_has_taken_over(patch):
+    patch(Gates, "successors", ())
+
+
+MUTANTS = (
+    rule_17_a_successor_starts_at_once, rule_17_any_key_will_do, rule_18_a_handover_is_not_told,
+    rule_18_the_giver_keeps_its_leave, rule_19_the_leader_does_not_read_who_has_taken_over,
+)
+
+
+@each(MUTANTS)
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch, SEEDS)

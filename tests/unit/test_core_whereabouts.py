@@ -1,0 +1,45 @@
+"""Successors are sent to the pools whose jobs hold their key."""
+
+from __future__ import annotations
+
+from callboard.core.leading import assignment
+from callboard.core.limits.whereabouts import LetIn, Whereabouts
+from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey
+
+
+def node(number, held=0, slots=10, queue="q", **more):
+    pool = PoolView(PoolReport("p", (QueueShare(queue),), slots, 10 * slots), held)
+    return SessionView(SessionId(number), NodeInfo(f"n{number}", f"boot{number}"), 0, 5.0, (pool,), **more)
+
+
+def planned(where, nodes, jobs, holders=(), successors=(), older=0):
+    """The session of each ready job, in their order. Of `jobs`, capitals are successors."""
+    let_in = [LetIn(name, "q", place, "k" if name.isupper() else None) for place, name in enumerate(jobs)]
+    plan = where.plan(Survey(tuple(nodes), {"q": older + len(jobs)}), let_in, {"k": where.lacking(holders, successors)},
+                      lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0])
+    return [one.session for one in plan.assignments for _ in range(one.jobs)]
+
+
+def held_on_the_first():
+    where = Whereabouts()
+    assert planned(where, [node(1), node(2, held=5)], "abc") == [1, 1, 1]
+    return where
+
+
+def test_successors_go_to_the_holders_and_others_to_the_emptiest():
+    assert planned(held_on_the_first(), [node(1, held=3), node(2)], "AxB", "abc", older=1) == [2, 1, 2, 1]
+
+
+def test_a_holder_gets_one_successor():
+    where = held_on_the_first()
+    assert planned(where, [node(1, held=3), node(2)], "AB", "abc") == [1, 1]
+    assert planned(where, [node(1, held=5), node(2)], "CD", "abc", "AB") == [1, 2]
+
+
+def test_a_key_is_not_kept_on_a_node_that_has_no_slots_for_it():
+    assert planned(held_on_the_first(), [node(1, held=3, slots=2), node(2)], "ABC", "abc") == [1, 2, 2]
+
+
+def test_none_goes_to_a_node_that_is_to_get_nothing():
+    for first in ([], [node(1, 3, draining=True)], [node(1, 3, isolating=True)], [node(1, 3, queue="other")]):
+        assert planned(held_on_the_first(), [*first, node(2)], "AB", "abc") == [2, 2]
