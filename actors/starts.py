@@ -90,8 +90,10 @@ class Starts:
             return None
         pause_s = LOOK_S if self._begun_s else self._pause_s
         self._pause_s = min(2 * pause_s, PAUSE_MAX_S)
-        pauses_s = [pause_s] * bool(self._untold) + [max(0.0, self._reread_s - now_s)] * bool(self._keys)
-        return min(pauses_s, default=None)
+        if not self._keys:
+            return pause_s if self._untold else None
+        reread_s = max(0.0, self._reread_s - now_s)
+        return min(pause_s, reread_s) if self._untold else reread_s
 
     def _to_ask(self, now_s: float) -> list[TakenJob]:
         """Those that have come; and successors after a ring, or now and then, for that may be lost."""

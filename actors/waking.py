@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.leading.waking import Seen, called, calls_for_parents, settled, stays, wake_up
 from callboard.core.notes.events import call_in, put_call
-from callboard.core.notes.gates import HOLDS
+from callboard.core.notes.gates import holds_of
 from callboard.core.notes.jobstates import in_parts, states_of
 from callboard.core.notes.runs import AWAITS, WAKES
-from callboard.core.notes.values import Change, Drop, InLine, These
+from callboard.core.notes.values import Change, Drop, InLine
 from callboard.core.records import JobState
 
 if TYPE_CHECKING:
@@ -61,5 +61,5 @@ def wake(store: FlowStore, epoch: Epoch, notes: Sequence[Note], now_ms: int) -> 
 def _seen(store: FlowStore, job_ids: Sequence[str], now_ms: int) -> Seen:
     states = states_of(store, job_ids)
     delayed = [job_id for job_id, state in states.items() if state is JobState.DELAYED]
-    holders = {note.id for part in in_parts(delayed) for note in store.notes([These(HOLDS, part)]).notes[0]}
+    holders = holds_of(store, delayed)
     return Seen(now_ms, states, holders)

@@ -15,6 +15,7 @@ from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
 from callboard.core.limits.permits import FREE, SUCCESSOR
 from callboard.core.notes.guarded import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
+from callboard.core.notes.jobstates import in_parts
 from callboard.core.notes.lines import LineStore
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Move, Put, These
@@ -40,7 +41,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, GateStep
 
 HOLDS: Final = "holds"
-"""A job that was let in, and has its keys; its data are `GatedRow.about`, its place the flags of `permits.py`."""
+"""A job that was let in; its data are `GatedRow.about`, its place the flags of `permits.py`."""
 SUCCESSORS_TOPIC: Final = "successors"
 """Rung when the leader or an operator has changed the flags of a successor."""
 STARTED: Final = JobState.ASSIGNED
@@ -123,6 +124,11 @@ def holders_now(store: NoteStore, job_ids: Sequence[str]) -> tuple[tuple[GatedRo
     """As `GateStore.holders`, and the store's time: in one round trip, for a key stands idle meanwhile."""
     found = store.notes([These(HOLDS, job_ids)])
     return _rows(*found.notes), found.now_ms
+
+
+def holds_of(store: NoteStore, job_ids: Sequence[str]) -> dict[str, Note]:
+    """The notes of those of these jobs that were let in, by id. For no ids, the store is not asked."""
+    return {note.id: note for part in in_parts(job_ids) for note in store.notes([These(HOLDS, part)]).notes[0]}
 
 
 def put_holds(job_id: str, about: bytes, flags: int = FREE) -> Put:

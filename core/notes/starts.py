@@ -7,9 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.core.limits.handover import chains_of
 from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, SUCCESSOR, USED, Start, start_of, without_leave
 from callboard.core.limits.successors import key_to_hand_over
-from callboard.core.notes.gates import HOLDS, STARTED, put_flags
-from callboard.core.notes.jobstates import in_parts
-from callboard.core.notes.values import ABSENT, Change, Expect, These
+from callboard.core.notes.gates import HOLDS, STARTED, holds_of, put_flags
+from callboard.core.notes.values import ABSENT, Change, Expect
 from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
@@ -36,7 +35,7 @@ def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[To
 
     Those that are `overdue` are refused if they are successors still.
     """
-    notes = _holds(store, [job.id for job in jobs])
+    notes = holds_of(store, [job.id for job in jobs])
     leave = Leave([], [], [], [], [])
     asked: list[tuple[Token, Start, Change]] = []
     for job in jobs:
@@ -72,7 +71,7 @@ def hand_over(store: NoteStore, handovers: Iterable[Handover]) -> None:
     left = chains_of(handovers)
     refused: list[Change] = []
     while left:
-        notes = _holds(store, [run.id for chain in left for run in chain])
+        notes = holds_of(store, [run.id for chain in left for run in chain])
         tries = [(chain, change) for chain in left if (change := _handing_over(chain, notes)) not in refused]
         done = store.note([change for _, change in tries]).done if tries else ()
         failed = [tried for tried, fine in zip(tries, done, strict=True) if not fine]
@@ -86,10 +85,6 @@ def _handing_over(chain: Sequence[Held], notes: Mapping[str, Note]) -> Change:
         flags[taker.id] = FREE if taker.place == SUCCESSOR else taker.place & ~ASKS
     return Change([put_flags(*one) for one in flags.items()],
                   [Expect(HOLDS, job_id, notes[job_id].version) for job_id in flags], run=(chain[0].id, chain[0].token))
-
-
-def _holds(store: NoteStore, job_ids: Sequence[str]) -> dict[str, Note]:
-    return {note.id: note for part in in_parts(job_ids) for note in store.notes([These(HOLDS, part)]).notes[0]}
 
 
 def give_leave_back(store: NoteStore, job_id: str, version: int) -> None:
