@@ -39,7 +39,7 @@ def cluster(url: str, slots: int, cleanup: ExitStack) -> callboard.Queue:
         cleanup.callback(node.wait)
         cleanup.callback(node.terminate)
     while client.status().slots < 2 * slots:
-        time.sleep(0.2)
+        time.sleep(0.2)  # nothing tells a client that a node has joined
     queue = callboard.connect(url)
     cleanup.callback(queue.close)
     return queue

@@ -1,4 +1,4 @@
-"""What a job that holds its keys may do: flags in the place of its note, which the leader and nodes write.
+"""What a job that was let in may do: flags in the place of its note, which the leader and nodes write.
 
 Under a rate, to be let in is leave for one start. It counts from then on, for however long the job waits for a slot,
 and for one more period from when the leader knows that it has started. So no period has more starts than the rate.

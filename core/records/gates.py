@@ -59,8 +59,8 @@ class GatedRow(NamedTuple):
     """A job that must be let in.
 
     Attributes:
-        line: where it waits; LET_IN: nowhere, for it holds its keys.
-        place: in its line, the lowest first; of one that holds its keys, the flags of `core/limits/permits.py`.
+        line: where it waits; LET_IN: nowhere, for it holds its keys or is a successor.
+        place: in its line, the lowest first; of one that was let in, the flags of `core/limits/permits.py`.
         about: see `core/limits/gatewords.py`.
     """
 

@@ -114,7 +114,7 @@ def test_a_limit_holds_while_keys_are_handed_over_whoever_dies(fleet, kind):
         node = eventually(hands_over, 60.0, "a successor waits")
         if number % 5 == 1:  # for less than its session lasts
             node.stop()
-            time.sleep(4 * JOB_S)
+            time.sleep(4 * JOB_S)  # the fault itself: its jobs end meanwhile, and it hears of that late
             node.resume()
             node = eventually(hands_over, 60.0, "a successor waits")
         node = nodes.leader() if number % 3 == 2 else node
