@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import queue
+import threading
 from contextlib import ExitStack
+from itertools import pairwise
+from types import SimpleNamespace
 
 import clusterobjects
 import pytest
@@ -11,12 +14,18 @@ from kit import eventually
 
 import callboard
 from callboard.backends.clock import SystemClock
+from callboard.core.cluster.election import Role
+from callboard.distributed.cluster import MEMBER_TTL_S
 from callboard.stores import open_cluster
+from callboard.testing import FakeClock
 from callboard.version import VERSION
 
 url = clusterobjects.url
 WAIT_S = 20.0
 TTL_S = 1.0
+"""Of what a test waits to see expire."""
+LASTING_S = 30.0
+"""The ttl of what must not expire: longer than any wait, so what ends sooner was given up."""
 
 
 @pytest.fixture
@@ -24,6 +33,15 @@ def pair(url):
     """Two programs' objects on one cluster."""
     with callboard.cluster_from_url(url, "a") as a, callboard.cluster_from_url(url, "b") as b:
         yield a, b
+
+
+@pytest.fixture
+def clock(pair):
+    """The clock of both programs, which the test moves. Memory and SQLite go by it too, servers by their own."""
+    given = FakeClock()
+    for cluster in pair:
+        cluster._clock = given
+    return given
 
 
 class Heard:
@@ -65,14 +83,34 @@ def test_members_come_go_and_are_replaced(pair):
     assert names(a) == []
 
 
-def test_a_member_stays_one_past_its_ttl(pair, monkeypatch):
+def test_a_member_stays_one_past_its_ttl(pair, clock, monkeypatch):
     a, b = pair
-    monkeypatch.setattr("callboard.distributed.cluster.MEMBER_TTL_S", TTL_S)
+    until_s, passed = clock.boot_s() + 2.5 * MEMBER_TTL_S, threading.Event()
+    seen, registered, register = set(), [], a._backend().register
+
+    class Pause(threading.Event):
+        """The member's pauses pass on the given clock; the other program looks at the end of each."""
+
+        def wait(self, timeout):
+            if clock.boot_s() > until_s:
+                passed.set()
+                return super().wait()
+            clock.advance(timeout)
+            seen.add(tuple(names(b)))
+            return self.is_set()
+
+    def noted(info, ttl_s):
+        register(info, ttl_s)
+        registered.append((clock.boot_s(), ttl_s))
+
+    monkeypatch.setattr("callboard.distributed.cluster.threading",
+                        SimpleNamespace(Event=Pause, Thread=threading.Thread))
+    monkeypatch.setattr(a._backend(), "register", noted)
     a.register("a")
-    seen, clock = set(), SystemClock()
-    until_s = clock.boot_s() + 2.5 * TTL_S
-    eventually(lambda: seen.add(tuple(names(b))) or clock.boot_s() > until_s, WAIT_S, "time has passed")
+    assert passed.wait(WAIT_S)
     assert seen == {("a",)}
+    assert registered[-1][0] > until_s
+    assert all(next_s < at_s + ttl_s for (at_s, ttl_s), (next_s, _) in pairwise(registered))
 
 
 def test_locks_exclude_expire_and_are_released_by_their_token_alone(pair):
@@ -95,10 +133,10 @@ def test_locks_exclude_expire_and_are_released_by_their_token_alone(pair):
 def test_one_leads_and_the_other_follows_when_it_stops(pair):
     a, b = pair
     of_a, of_b = Heard(), Heard()
-    a.start_election(of_a, ttl=TTL_S)
+    a.start_election(of_a, ttl=LASTING_S)
     first = of_a.next()
     assert (first.owner, 0.0 < a.trust_left_s() < first.ttl_s) == ("a", True)
-    b.start_election(of_b, ttl=TTL_S)
+    b.start_election(of_b, ttl=LASTING_S)
     a.stop_election()
     assert of_a.next() is None
     assert a.trust_left_s() == 0.0
@@ -110,15 +148,36 @@ def test_one_leads_and_the_other_follows_when_it_stops(pair):
     assert of_b.empty()
 
 
-def test_a_leader_is_renewed_past_its_ttl_while_the_other_waits(pair):
+def was_refused_at(cluster, now_s):
+    """Whether a program has campaigned at this instant, and lost."""
+    state = cluster._candidacy[0]._state
+    return (state.role, state.campaigned_s) == (Role.FOLLOWER, now_s)
+
+
+def test_a_leader_is_renewed_past_its_ttl_while_the_other_waits(pair, clock, monkeypatch):
+    """That a server counts a lock's ttl from its renewal is in test_cluster_locks.py."""
+    monkeypatch.setattr("callboard.distributed.election.IDLE_S", 0.01)  # how soon they see that the clock has moved
     a, b = pair
     of_a, of_b = Heard(), Heard()
-    a.start_election(of_a, ttl=TTL_S)
+    a.start_election(of_a, ttl=LASTING_S)
     term = of_a.next()
-    b.start_election(of_b, ttl=TTL_S)
-    clock = SystemClock()
-    until_s = clock.boot_s() + 2.5 * term.ttl_s
-    eventually(lambda: clock.boot_s() > until_s, WAIT_S, "two and a half ttls have passed")
+    trust_s = a.trust_left_s()
+    b.start_election(of_b, ttl=LASTING_S)
+    renewals, backend = [], a._candidacy[1]
+    acquire = backend.acquire_lock
+
+    def noted(key, holder, ttl_s):
+        if holder == term.handle:
+            renewals.append(ttl_s)
+        return acquire(key, holder, ttl_s)
+
+    monkeypatch.setattr(backend, "acquire_lock", noted)
+    eventually(lambda: was_refused_at(b, clock.boot_s()), WAIT_S, "b is refused")
+    for _ in range(7):
+        clock.advance(0.4 * term.ttl_s)
+        eventually(lambda: a.trust_left_s() == pytest.approx(trust_s), WAIT_S, "a is renewed")
+        eventually(lambda: was_refused_at(b, clock.boot_s()), WAIT_S, "b is refused again")
+    assert renewals == [term.ttl_s] * 7
     assert of_a.empty()
     assert of_b.empty()
     assert a.trust_left_s() > 0.0
@@ -127,15 +186,15 @@ def test_a_leader_is_renewed_past_its_ttl_while_the_other_waits(pair):
 def test_an_election_is_not_the_nodes_own(url, pair):
     a, b = pair
     of_a, of_b = Heard(), Heard()
-    a.start_election(of_a, ttl=TTL_S)
-    b.start_election(of_b, name="another", ttl=TTL_S)
+    a.start_election(of_a, ttl=LASTING_S)
+    b.start_election(of_b, name="another", ttl=LASTING_S)
     assert (of_a.next().owner, of_b.next().owner) == ("a", "b")
     nodes = a._backend() if url.startswith("memory:") else open_cluster(url, SystemClock())
     with ExitStack() as end:
         if nodes is not a._backend():
             end.callback(nodes.close)
         assert nodes.leader() is None
-        term = nodes.campaign("a node", TTL_S)
+        term = nodes.campaign("a node", LASTING_S)
         assert term is not None
         nodes.resign(term)
 
