@@ -8,10 +8,17 @@ from concurrent.futures import ThreadPoolExecutor
 import cluster_kit
 import pytest
 from cluster_kit import ClusterRig, leads, let_in
+from kit import eventually
 
 from callboard.core.errors import ClusterUnavailable
+from callboard.core.records import Term
 
 rig = cluster_kit.rig
+
+
+def short_term(rig: ClusterRig) -> Term:
+    """A term of A that is over soon. Consul grants none to a campaign that took longer than its ttl."""
+    return eventually(lambda: rig.a.campaign("A", rig.ttl_s), rig.wait_s, "A leads")
 
 
 def test_one_of_two_contenders_wins_and_both_see_who(rig: ClusterRig):
@@ -57,22 +64,32 @@ def test_the_loser_is_told_when_the_winner_resigns(rig: ClusterRig):
 
 def test_the_loser_is_told_when_the_winner_dies_and_not_before_its_ttl(rig: ClusterRig):
     before_s = time.monotonic()
-    first = rig.a.campaign("A", rig.ttl_s)
+    first = short_term(rig)
     second = rig.win(rig.b, "B")
     assert time.monotonic() - before_s >= rig.ttl_s * 0.95
     assert second.number > first.number
     assert leads(rig.a, second)
 
 
-def test_a_term_that_is_renewed_stays(rig: ClusterRig):
+def stays_while_renewed(rig: ClusterRig) -> bool:
+    """Whether a term lasted for two and a half ttls; it may end only where its renewal was measured to be late."""
+    renewed_s = time.monotonic()
     term = rig.a.campaign("A", rig.ttl_s)
+    if term is None:  # what a late renewal left behind is not over yet
+        return False
     end_s = time.monotonic() + 2.5 * term.ttl_s
-    renewed = threading.Event()
-    while time.monotonic() < end_s:
-        assert rig.a.renew(term, rig.ttl_s)
-        assert rig.b.campaign("B", rig.ttl_s) is None
-        renewed.wait(rig.ttl_s / 8)
-    assert leads(rig.b, term)
+    while renewed_s < end_s:
+        threading.Event().wait(rig.ttl_s / 8)
+        asked_s = time.monotonic()
+        if not (rig.a.renew(term, rig.ttl_s) and rig.b.campaign("B", rig.ttl_s) is None and leads(rig.b, term)):
+            assert time.monotonic() - renewed_s >= rig.ttl_s * 0.95, "it ended within a ttl of its renewal"
+            return False
+        renewed_s = asked_s
+    return True
+
+
+def test_a_term_that_is_renewed_stays(rig: ClusterRig):
+    eventually(lambda: stays_while_renewed(rig), rig.wait_s, "no renewal is late for two and a half ttls")
 
 
 def test_a_renewal_counts_from_when_it_was_made(rig: ClusterRig):
@@ -82,14 +99,14 @@ def test_a_renewal_counts_from_when_it_was_made(rig: ClusterRig):
 
 
 def test_a_renewal_after_the_end_is_refused_even_if_nobody_else_leads(rig: ClusterRig):
-    term = rig.a.campaign("A", rig.ttl_s)
+    term = short_term(rig)
     rig.told(rig.a, lambda: rig.a.leader() is None, "the term is over")
     assert rig.a.renew(term, rig.ttl_s) is False
     assert rig.a.leader() is None
 
 
 def test_a_deposed_leader_can_neither_renew_nor_end_its_successors_term(rig: ClusterRig):
-    old = rig.a.campaign("A", rig.ttl_s)
+    old = short_term(rig)
     new = rig.win(rig.b, "B", 30.0)
     assert rig.a.renew(old, 30.0) is False
     rig.a.resign(old)
@@ -124,8 +141,9 @@ def test_a_term_that_was_never_granted_neither_renews_nor_resigns(rig: ClusterRi
 
 
 def test_what_is_seen_is_the_backends_state_and_no_memory_of_it(rig: ClusterRig):
-    term = rig.a.campaign("A", rig.ttl_s)
+    term = rig.a.campaign("A", 30.0)
     assert leads(rig.a, term)
+    assert rig.a.renew(term, rig.ttl_s)  # short only now, so that the look can't come too late
     new = rig.win(rig.b, "B", 30.0)
     assert leads(rig.a, new)
     rig.b.resign(new)

@@ -24,7 +24,7 @@ def come_and_go(rig: ClusterRig, number: int) -> None:
     watch = node.watch(lambda: None)
     node.register(info(f"n{number}", owner), rig.ttl_s)
     term = rig.win(node, owner)
-    lock = node.acquire_lock(f"job-{number}", owner, rig.ttl_s)
+    lock = node.acquire_lock(f"job-{number}", owner, 30.0)
     assert lock is not None
     node.broadcast(b"hello")
     inbox.wait(1)

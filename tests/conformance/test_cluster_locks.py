@@ -78,9 +78,18 @@ def test_the_release_of_a_lock_that_ended_is_refused_even_if_nobody_took_it(rig:
 
 
 def test_the_holders_own_call_again_gets_the_same_lock_for_longer(rig: ClusterRig):
-    token = rig.a.acquire_lock("k", "one", rig.ttl_s)
-    again = rig.a.acquire_lock("k", "one", 30.0)
-    assert again.number == token.number
+    def taken_twice() -> LockToken | None:
+        asked_s = time.monotonic()
+        token = rig.a.acquire_lock("k", "one", rig.ttl_s)
+        second = rig.a.acquire_lock("k", "one", 30.0)
+        if token and second and second.number == token.number:
+            return second
+        assert time.monotonic() - asked_s >= rig.ttl_s * 0.95, "only a call that came late may find the lock ended"
+        if second:
+            rig.a.release_lock(second)
+        return None
+
+    again = eventually(taken_twice, rig.wait_s, "the second call comes within the ttl")
     threading.Event().wait(rig.ttl_s * 1.2)  # what is shown is that nothing ends meanwhile
     assert rig.b.acquire_lock("k", "two", 30.0) is None
     assert rig.a.release_lock(again) is True
