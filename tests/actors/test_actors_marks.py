@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections import Counter
 from types import SimpleNamespace
 
@@ -374,18 +373,17 @@ def test_what_is_stopped_at_the_deadline_goes_back_and_at_most_once_jobs_fail(be
 
 
 def test_a_mark_does_not_hold_up_what_ends(bench, calls):
-    stuck = threading.Event()
-    calls.before = lambda _session, _jobs: stuck.wait(20)
-    bench.node(slots=2)
+    stuck, returned = threading.Event(), []
+    calls.before = lambda _session, _jobs: returned.append(stuck.wait(30))
+    bench.node(slots=2, session_ttl_s=60.0)  # a stall does not end the session
     bench.handler = gate = Gate()
     bench.push(1)
     gate.wait(1)
     eventually(lambda: calls.jobs, 5.0, "a mark is on its way")
-    began_s = time.monotonic()
     gate.go.set()
     bench.push(10, prefix="k")
-    bench.wait_completed(11, timeout_s=5.0)
-    assert time.monotonic() - began_s < 5.0
+    bench.wait_completed(11)
+    assert not returned, "the mark is still on its way"
     stuck.set()
 
 

@@ -385,7 +385,9 @@ def test_a_broadcast_that_cannot_be_ours_is_left_out(site):
 # Threads
 
 
-def test_threads_end_with_the_backend_though_they_wait_in_queries(site):
+def test_threads_end_with_the_backend_though_they_wait_in_queries(site, monkeypatch):
+    for module in ("backend", "bells"):  # no query ends by itself meanwhile
+        monkeypatch.setattr(f"callboard.backends.cluster.consul.{module}.HOLD_S", 300.0)
     before = set(threading.enumerate())
     a = site.open()
     a.watch(lambda: None)
@@ -393,7 +395,5 @@ def test_threads_end_with_the_backend_though_they_wait_in_queries(site):
     own = set(threading.enumerate()) - before
     assert len(own) == 3
     eventually(lambda: len(a._bells._client._transports[0]._sockets) == 2, WAIT_S, "both wait")
-    begun_s = SystemClock().boot_s()
     a.close()
-    assert SystemClock().boot_s() - begun_s < 2.0
     assert not any(thread.is_alive() for thread in own)

@@ -2,11 +2,11 @@
 
 import os
 import threading
-import time
 from contextlib import closing
 
 import pytest
 import servers
+from awake import awake_at_most
 from cluster_servers import KINDS, OPEN, edit, prepare
 from kit import eventually
 from servers import mariadbserver, shared
@@ -53,10 +53,8 @@ def acts(cluster, term):
 def fail_in_time(cluster, term):
     """Each act is an error, soon."""
     for call in acts(cluster, term):
-        began_s = time.monotonic()
-        with pytest.raises(ClusterUnavailable):
+        with awake_at_most(TIMEOUT_S + SLACK_S), pytest.raises(ClusterUnavailable):
             call()
-        assert time.monotonic() - began_s < TIMEOUT_S + SLACK_S
 
 
 def works(call):

@@ -3,10 +3,10 @@
 import os
 import resource
 import threading
-import time
 from contextlib import closing, contextmanager, suppress
 
 import pytest
+from awake import awake_at_most
 from cluster_servers import KINDS, OPEN, connect, edit, prepare
 from kit import eventually
 from servers import shared
@@ -75,10 +75,8 @@ def test_a_row_that_another_holds_is_an_error_in_time_and_reads_go_on(opened, ur
     with closing(held(url, "SELECT * FROM callboard_notes FOR UPDATE")):
         for call in (lambda: cluster.renew(term, 10.0), lambda: cluster.resign(term),
                      lambda: cluster.acquire_lock("k", "h", 9.0), lambda: cluster.register(node(), 9.0)):
-            began_s = time.monotonic()
-            with pytest.raises(ClusterUnavailable):
+            with awake_at_most(2.5), pytest.raises(ClusterUnavailable):
                 call()
-            assert time.monotonic() - began_s < 2.5
         assert cluster.leader() == term
         assert cluster.campaign("B", 10.0) is None
         assert cluster.nodes() == (node("first"),)

@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 import pytest
 import servers
 import zookeeperkit as kit
+from awake import awake_at_most
 from kit import eventually
 from servers import shared
 
@@ -54,10 +55,8 @@ def fail_in_time(cluster, term):
         lambda: cluster.resign(term), lambda: cluster.acquire_lock("k", "h", 9.0), lambda: cluster.broadcast(b"x"),
         lambda: cluster.register(kit.node(), 9.0), lambda: cluster.unregister("b"),
     ):  # fmt: skip
-        began_s = time.monotonic()
-        with pytest.raises(ClusterUnavailable):
+        with awake_at_most(kit.TIMEOUT_S + 1.0), pytest.raises(ClusterUnavailable):
             call()
-        assert time.monotonic() - began_s < kit.TIMEOUT_S + 1.0
 
 
 # Killed, stopped, emptied
