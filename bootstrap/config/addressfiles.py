@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from callboard.backends.jobsecrets import variable
 from callboard.backends.logins import came_from, is_same_login
 from callboard.config.addresses import NODE_STORE
 from callboard.config.environment_keys import CLUSTER_ADDRESS, STORE_ADDRESS
@@ -36,21 +38,34 @@ def remember_file_of(address: str) -> None:
         if is_it:
             came_from(address, str(path), read)
             return
+    # A job has the login that its node began with: the node's file may hold a newer one by now.
+    if (of_node := _named_by(NODE_STORE)) and is_same_login(variable(NODE_STORE), address):
+        came_from(address, str(of_node), partial(_address_in, of_node, _settings_in(of_node)[0]))
+
+
+def _named_by(name: str) -> Path | None:
+    """The file that stands for this variable."""
+    file = bare(os.environ.get(f"{name}_FILE", ""))
+    return Path(file).absolute() if file else None
+
+
+def _settings_in(path: Path) -> tuple[str, ...]:
+    """Those that may hold an address, the store's first; an empty name for a file that is one address."""
+    return _SETTINGS if path.name in _SETTINGS_FILES else ("",)
 
 
 def _files() -> Iterator[tuple[Path, Callable[[], str]]]:
-    for variable in _VARIABLES:
-        if name := bare(os.environ.get(f"{variable}_FILE", "")):
-            path = Path(name).absolute()
-            for setting in _SETTINGS if path.name in _SETTINGS_FILES else ("",):
-                yield path, partial(_address_in, path, setting)
+    for path in filter(None, map(_named_by, _VARIABLES)):
+        for setting in _settings_in(path):
+            yield path, partial(_address_in, path, setting)
     folder = Path.cwd()
     for path in (folder / name for name in _SETTINGS_FILES):
         if path.exists():
             for setting in _SETTINGS:
                 yield path, partial(_address_in, path, setting)
-                if named := _setting(path, f"{setting}_file"):
-                    yield (folder / named), partial(_address_in, folder / named, "")
+                with suppress(UsageError):  # the settings may be half-written
+                    if named := _setting(path, f"{setting}_file"):
+                        yield (folder / named), partial(_address_in, folder / named, "")
 
 
 def _address_in(path: Path, setting: str) -> str:

@@ -109,6 +109,7 @@ def first() -> str:
 
 
 def test_a_node_and_what_its_jobs_push_find_it_too(server, tmp_path, monkeypatch):
+    """In a child that has pushed by the old password, and in one that pushes for the first time."""
     (tmp_path / "rotating.py").write_text(APP)
     monkeypatch.chdir(tmp_path)
     place = Place(tmp_path)
@@ -118,17 +119,18 @@ def test_a_node_and_what_its_jobs_push_find_it_too(server, tmp_path, monkeypatch
         settings.write_text(f'store = "{server.url}"\n')
         settings.chmod(0o600)
 
-    write()
-    with place.node(app="rotating"):
-        def run():
-            first = place.ok("push", "first", "--queue", "default").strip()
-            with closing(callboard.connect(server.url)) as queue:
-                return queue.result(queue.result(first, timeout=WAIT_S), timeout=WAIT_S)
+    def run(name):
+        first = place.ok("push", "first", "--queue", name).strip()
+        with closing(callboard.connect(server.url)) as queue:
+            return queue.result(queue.result(first, timeout=WAIT_S), timeout=WAIT_S)
 
-        assert run() == 7
+    write()
+    with place.node(app="rotating", CALLBOARD_QUEUES="default:1 unused:1"):
+        assert run("default") == 7
         ROTATE[server.name](server, canaries.made())
         write()
-        assert run() == 7
+        assert run("default") == 7
+        assert run("unused") == 7
 
 
 @contextmanager

@@ -11,6 +11,7 @@ import pytest
 
 from callboard.backends import logins
 from callboard.backends.logins import Login, came_from
+from callboard.config.addressfiles import remember_file_of
 from callboard.core.errors import InvalidArgument
 
 OLD, NEW = "redis://u:old@h:1/0?name=x", "redis://u:new@h:1/0"
@@ -126,3 +127,34 @@ def test_many_threads_that_are_refused_at_once_all_connect(server):
     for thread in threads:
         thread.join(10)
     assert done == ["connected"] * 8
+
+
+@pytest.fixture
+def of_a_job(server, tmp_path, monkeypatch):
+    """As in a child that has opened nothing yet: it knows the address that its node began with, and no file."""
+    del server
+    logins._files.clear()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("CALLBOARD_NODE_STORE", OLD)
+
+    def write(name, text):
+        (tmp_path / name).write_text(text)
+        (tmp_path / name).chmod(0o600)
+        monkeypatch.setenv("CALLBOARD_NODE_STORE_FILE", str(tmp_path / name))
+
+    return write
+
+
+@pytest.mark.parametrize(("name", "whole"), [("address", NEW), ("callboard.toml", f'store = "{NEW}"')])
+@pytest.mark.parametrize("written", [0, 12, None], ids=["empty", "half-written", "whole"])
+def test_a_job_that_first_connects_after_the_change_finds_its_nodes_file(server, of_a_job, name, whole, written):
+    of_a_job(name, whole[:written])
+    remember_file_of(OLD)
+    of_a_job(name, whole)
+    assert server.connect() == "connected"
+
+
+def test_a_jobs_own_login_is_not_taken_from_its_nodes_file(of_a_job):
+    of_a_job("address", NEW)
+    remember_file_of(own := "redis://other:own@h:1/0")
+    assert not logins.file_of(own)
