@@ -209,7 +209,8 @@ class History:
     def check_once(self, promise):
         """No job started twice."""
         twice = {job: runs for job, runs in self.by_job.items() if len(runs) > 1}
-        hold(not twice, promise, f"{len(twice)} jobs started more than once: {list(twice.values())[:3]}")
+        hold(not twice, promise, f"{len(twice)} jobs started more than once: {list(twice.values())[:3]}; "
+                                 f"sessions of living nodes that were ended: {self.ended_alive()}")
 
     def check_tokens(self, promise):
         """A token names one start of one job; a later start has a higher one; a higher one has started last."""

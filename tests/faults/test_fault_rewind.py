@@ -8,7 +8,6 @@ from faultacts import WAIT_S, caught_assigning, check_one_leader, first_assign, 
 from faulthistory import bit, hold
 from faultkit import FULL, MARGIN_S, Load, boot_s, tell, within
 from kit import eventually
-from servers import shared
 
 TTL_S = 1.0
 BOUND_S = 2 * 1.5 * TTL_S + MARGIN_S
@@ -18,20 +17,17 @@ pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
 
 
 class Copy:
-    """All keys of one installation, as they were."""
+    """All keys of a server, as they were."""
 
-    def __init__(self, name) -> None:
-        self._client = redis.Redis.from_url(shared.url("redis"), protocol=2)
-        self._pattern = f"*{name}*"
-        self._kept = {key: (self._client.dump(key), max(0, self._client.pttl(key))) for key in self._keys()}
-
-    def _keys(self):
-        return list(self._client.scan_iter(match=self._pattern))
+    def __init__(self, url) -> None:
+        self._client = redis.Redis.from_url(url, protocol=2)
+        self._kept = {key: (value, max(0, self._client.pttl(key)))
+                      for key in self._client.keys() if (value := self._client.dump(key))}
 
     def come_back(self):
         """Put them in the place of what there is, at once; its subscribers notice nothing."""
         with self._client.pipeline(transaction=True) as together:
-            together.delete(*self._keys())
+            together.flushdb()
             for key, (value, ttl_ms) in self._kept.items():
                 together.restore(key, ttl_ms, value)
             together.execute()
@@ -56,9 +52,10 @@ def check(nodes, load):
 
 
 def test_a_redis_that_lost_its_last_term_brings_no_old_leader_back(fleet):
-    nodes = fleet("leader_acts", cluster="redis", lease_ttl_s=TTL_S, session_ttl_s=10.0)
+    """On a Redis of its own: a search among others' keys would keep the leader stopped until its session is over."""
+    nodes = fleet("leader_acts", cluster="redis", cluster_options={"own": True}, lease_ttl_s=TTL_S, session_ttl_s=10.0)
     nodes.start_all("n1", "n2", "n3")
-    copy = Copy(nodes.cluster.url.rpartition("name=")[2])
+    copy = Copy(nodes.cluster.server.url)
     with closing(copy), Load(nodes) as load:
         nodes.move(nodes.leader())
         old = eventually(lambda: caught_assigning(nodes), WAIT_S, "a leader to stop")
