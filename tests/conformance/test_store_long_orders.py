@@ -8,18 +8,24 @@ from callboard.core.records import JobState, Outcome, OutcomeKind, Retried, Uniq
 
 MANY = 4_300
 """More than two slices."""
+AT_ONCE = 500
+"""Jobs of one act while a test prepares. A server ends a transaction whose client is silent for 3 s, and working out
+the ends of all MANY, more than any node sends at once, takes that long on a busy machine."""
+
+
+def end_all(rig: Rig, jobs: int, kind: OutcomeKind, queue: str = "q") -> None:
+    """Let so many jobs that are ready run, and end so."""
+    session = rig.node("ending", queue, capacity=AT_ONCE)
+    for done in range(0, jobs, AT_ONCE):
+        taken = rig.get(session, min(AT_ONCE, jobs - done), queue)
+        assert rig.store.finish(session, [Outcome(held(one), kind) for one in taken]).applied == len(taken)
+    rig.store.close_session(session)
 
 
 def fail(rig: Rig, *names: str, queue: str = "q", **options: object) -> None:
     """Push jobs, and let them fail for good."""
     rig.push(*names, queue=queue, **options)
-    session = rig.node(f"n-{names[0]}", queue, capacity=len(names))
-    rig.assign(session, len(names), queue)
-    taken = rig.take(session, queue)
-    assert len(taken) == len(names)
-    receipt = rig.store.finish(session, [Outcome(held(one), OutcomeKind.FAILED) for one in taken])
-    assert receipt.applied == len(names)
-    rig.store.close_session(session)
+    end_all(rig, len(names), OutcomeKind.FAILED, queue)
 
 
 def test_a_purge_goes_in_slices_and_others_have_their_turn(rig: Rig):
@@ -49,9 +55,7 @@ def test_all_that_failed_is_retried_and_forgotten_in_slices(rig: Rig):
     assert (sum(told), rig.counts().ready, rig.counts().failed) == (MANY, MANY, 0)
     assert max(told) < MANY
     assert (rig.record(names[0]).attempts, rig.record(names[-1]).state) == (0, JobState.READY)
-    session = rig.node("again", capacity=MANY)
-    rig.assign(session, MANY)
-    rig.store.finish(session, [Outcome(held(one), OutcomeKind.FAILED) for one in rig.take(session)])
+    end_all(rig, MANY, OutcomeKind.FAILED)
     told.clear()
     assert rig.store.forget_failed(None, told=told.append) == sum(told) == MANY
     assert max(told) < MANY
@@ -111,11 +115,7 @@ def test_a_leader_that_waits_is_rung_for_what_is_retried(rig: Rig):
 def test_an_operator_removes_what_is_over_however_young(rig: Rig):
     names = [f"job-{number}" for number in range(MANY)]
     rig.push(*names)
-    session = rig.node(capacity=MANY)
-    rig.assign(session, MANY)
-    taken = rig.take(session)
-    assert len(taken) == MANY
-    rig.store.finish(session, [Outcome(held(one), OutcomeKind.COMPLETED) for one in taken])
+    end_all(rig, MANY, OutcomeKind.COMPLETED)
     rig.push("cancelled", "waits")
     rig.store.cancel("cancelled")
     fail(rig, "failed", queue="other")
