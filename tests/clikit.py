@@ -5,16 +5,15 @@ from __future__ import annotations
 import json
 import os
 import signal
-import sqlite3
 import subprocess
 import sys
 import threading
-from contextlib import closing, contextmanager
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import canaries
 import commandhost
-from kit import eventually, stands_still
+from kit import eventually, stop_outside_locks
 
 from callboard.client import Client
 
@@ -170,10 +169,7 @@ class Place:
 
     def stand_still(self, node: NodeProcess) -> None:
         """SIGSTOP, but not within a write: that would stop the file for all, and no other node could beat."""
-        with closing(sqlite3.connect(self.folder / "callboard.db", timeout=30.0, isolation_level=None)) as writer:
-            writer.execute("BEGIN IMMEDIATE")
-            node.signal(signal.SIGSTOP)
-            eventually(lambda: stands_still(node.process.pid), 10, "it stands still")
+        stop_outside_locks(node.process.pid)
 
     @property
     def client(self) -> Client:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import time
 import traceback
@@ -25,6 +26,8 @@ T = TypeVar("T")
 ROOT = Path(__file__).resolve().parent.parent
 _POLL_S = 0.01
 _REST, _REST_S = 8, 0.25  # times what an answer took, at most: what is asked shall not be slowed by the asking
+_STOP_S = 30.0
+_EXCLUSIVE = re.compile(r"^lock:.* POSIX +ADVISORY +WRITE ", re.MULTILINE)
 
 
 class Topic(str):
@@ -116,3 +119,25 @@ def family(pid: int) -> list[int]:
 def stands_still(pid: int) -> bool:
     """Whether all threads of a process have stopped after its SIGSTOP: on a busy machine some go on for a moment."""
     return all(state_of(int(thread.name)) in {"", "T"} for thread in Path(f"/proc/{pid}/task").glob("*"))
+
+
+def locks_others_out(pid: int) -> bool:
+    """Whether a process that stands still holds an exclusive lock on bytes of a file, as SQLite takes them.
+
+    SQLite can't be asked: a reader has such a lock for an instant too, and whoever meets that one waits for 10 s,
+    whatever its timeout is. Nor can the file: who closes it loses the locks of its own connections.
+    """
+    return any(_EXCLUSIVE.search(file.read_text()) for file in Path(f"/proc/{pid}/fdinfo").iterdir())
+
+
+def stop_outside_locks(pid: int) -> None:
+    """SIGSTOP a process, at an instant when it keeps nobody out of a SQLite file."""
+    def stopped() -> bool:
+        os.kill(pid, signal.SIGSTOP)
+        eventually(lambda: stands_still(pid), _STOP_S, f"{pid} has stopped")
+        if not locks_others_out(pid):
+            return True
+        os.kill(pid, signal.SIGCONT)
+        return False
+
+    eventually(stopped, _STOP_S, f"{pid} holds no lock")

@@ -102,12 +102,3 @@ def caught_assigning(nodes):
         return leader
     file.unlink()
     return None
-
-
-def stop(nodes, node):
-    """SIGSTOP it, but not inside a write transaction: that stops a SQLite file's cluster, and is no promise."""
-    node.stop()
-    while not nodes.file.free(0.5):
-        node.resume()
-        hold(nodes.file.free(10.0), "G4", "nobody can write any more")
-        node.stop()

@@ -1,6 +1,5 @@
 """What a fault test judges by: the jobs' own evidence, the store's rows read without callboard, and the nodes' logs."""
 
-import contextlib
 import functools
 import sqlite3
 from dataclasses import dataclass, field
@@ -84,7 +83,6 @@ class StoreFile:
     """Whether what a process had sent may be carried out after its death."""
 
     def __init__(self, path) -> None:
-        self._path = path
         self._db = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", uri=True, isolation_level=None, timeout=10)
 
     def rows(self):
@@ -138,16 +136,6 @@ class StoreFile:
         self._db.execute("COMMIT")
         running, assigned = ({row[1]: row[2:4] for row in held if row[0] == state} for state in (RUNNING, ASSIGNED))
         return Death(process.label, session, running, assigned, frozenset(row[1] for row in held if row[4] is not None))
-
-    def free(self, wait_s):
-        """Whether a write transaction can begin within that time: nobody stands still inside of one."""
-        with contextlib.closing(sqlite3.connect(self._path, isolation_level=None, timeout=wait_s)) as db:
-            try:
-                db.execute("BEGIN IMMEDIATE")
-            except sqlite3.OperationalError:
-                return False
-            db.execute("ROLLBACK")
-            return True
 
     def close(self):
         """Close the connection."""

@@ -71,11 +71,6 @@ class StoreView:
                      {job.id: tuple(job.token) for job in assigned},
                      frozenset(job.id for job in running if job.started_ms is not None))
 
-    def free(self, wait_s):
-        """Nobody who stands still keeps others from writing: the server ends idle transactions."""
-        del wait_s
-        return True
-
     def close(self):
         """The fleet's own queue is the same client, and is closed by it."""
 

@@ -12,7 +12,7 @@ import commandhost
 import faultkit
 import pytest
 import servers
-from kit import eventually, state_of
+from kit import eventually, state_of, stop_outside_locks
 
 TTL_S = 1.0
 WAIT_S = 30.0
@@ -156,7 +156,7 @@ def stop_leaders(nodes, rounds):
     for _ in range(rounds):
         term, name = nodes.leader()
         process = nodes.running[name]
-        process.send_signal(signal.SIGSTOP)
+        stop_outside_locks(process.pid)
         resume_s = boot_s() + TTL_S * chance.uniform(1.5, 3.0)
         nodes.leader_after(term)
         eventually(lambda: boot_s() >= resume_s, WAIT_S, "the pause is over")  # noqa: B023 - used at once

@@ -3,7 +3,7 @@
 import signal
 
 import pytest
-from faultacts import caught_assigning, check_one_leader, first_assign, first_term, read_acts, refused, stop
+from faultacts import caught_assigning, check_one_leader, first_assign, first_term, read_acts, refused
 from faultclusters import on_clusters
 from faulthistory import bit, hold
 from faultkit import FULL, MARGIN_S, READY_S, Load, boot_s, tell, within
@@ -29,7 +29,7 @@ def pause_leader(nodes, *, holding):
     """Stop the leader for 1.5 to 3 ttl, with an assign under way if `holding`; it goes on while another leads."""
     ready = eventually(lambda: caught_assigning(nodes) if holding else nodes.leader(), READY_S, "a leader to stop")
     epoch = nodes.queue.store.fence().epoch
-    stop(nodes, ready)
+    ready.stop()
     resume_s = boot_s() + TTL_S * nodes.chance.uniform(1.5, 3.0)
     hold(within(lambda: nodes.queue.store.fence().epoch > epoch, 3 * TTL_S + MARGIN_S), "G4", "no other node leads")
     eventually(lambda: boot_s() >= resume_s, READY_S, "the pause is over")

@@ -4,7 +4,7 @@ from contextlib import closing
 
 import pytest
 import redis
-from faultacts import WAIT_S, caught_assigning, check_one_leader, first_assign, read_acts, refused, stop
+from faultacts import WAIT_S, caught_assigning, check_one_leader, first_assign, read_acts, refused
 from faulthistory import bit, hold
 from faultkit import FULL, MARGIN_S, Load, boot_s, tell, within
 from kit import eventually
@@ -22,7 +22,7 @@ class Copy:
     def __init__(self, url) -> None:
         self._client = redis.Redis.from_url(url, protocol=2)
         self._kept = {key: (value, max(0, self._client.pttl(key)))
-                      for key in self._client.keys() if (value := self._client.dump(key))}
+                      for key in self._client.keys("*") if (value := self._client.dump(key))}
 
     def come_back(self):
         """Put them in the place of what there is, at once; its subscribers notice nothing."""
@@ -61,7 +61,7 @@ def test_a_redis_that_lost_its_last_term_brings_no_old_leader_back(fleet):
         old = eventually(lambda: caught_assigning(nodes), WAIT_S, "a leader to stop")
         epoch = nodes.queue.store.fence().epoch
         bit(epoch > 1, "Redis has no term to lose")
-        stop(nodes, old)
+        old.stop()
         lost_s = boot_s()
         copy.come_back()
         found = within(lambda: first_assign(read_acts(nodes.folder), lost_s, epoch + 1), BOUND_S)

@@ -65,16 +65,11 @@ class Round:
         return self.fleet.folder / f"hold-{self.node.label}"
 
     def _stop(self, decided):
-        """Not inside a write transaction: that stops a SQLite file's cluster, and is no promise (see the docs)."""
         if self.mode == MODES[0]:
             self._hold_file().touch()
             self._touch("first")
             eventually(lambda: all(run.end_s for run in self._runs(decided)), 10, "the first runs end")
         self.node.stop(tree=self.mode == MODES[2])
-        while not self.fleet.file.free(1.0):
-            self.node.resume()
-            hold(self.fleet.file.free(10.0), "G6", "nobody can write any more")
-            self.node.stop(tree=self.mode == MODES[2])
 
     def _until_its_session_is_over(self):
         """What the node held when it stopped, and all that was assigned to it meanwhile."""

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from faultacts import caught_assigning, check_one_leader, first_assign, read_acts, refused, stop
+from faultacts import caught_assigning, check_one_leader, first_assign, read_acts, refused
 from faultclusters import Coordination
 from faulthistory import bit, hold
 from faultkit import FULL, MARGIN_S, READY_S, Load, boot_s, tell, within
@@ -90,7 +90,7 @@ def switch_in_time(here, kind):
     hold(within(lambda: any(run.node == moved.label and run.start_s > moved_s for run in nodes.history().runs), SOON_S),
          "G4", "a node that waits for the order gets no jobs")
     old = eventually(lambda: caught_assigning(nodes), READY_S, "a leader to stop")
-    stop(nodes, old)
+    old.stop()
     took_s = here.leads(kind, here.adopt())
     resumed_s = boot_s()
     old.resume()

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
+
 import pytest
-from kit import eventually, require
+from kit import eventually, locks_others_out, require, stands_still, stop_outside_locks
 
 
 def test_eventually_returns_the_first_true_value() -> None:
@@ -30,3 +33,30 @@ def test_require_fails_in_ci(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CI", "true")
     with pytest.raises(pytest.fail.Exception, match="missing in CI: no redis"):
         require(None, "no redis")
+
+
+LOCKS_UNTIL_CONTINUED = """
+import signal, sqlite3, sys
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCONT])
+db = sqlite3.connect(sys.argv[1], isolation_level=None)
+db.execute("PRAGMA journal_mode = WAL")
+db.execute("BEGIN IMMEDIATE")
+print(flush=True)
+signal.sigwait([signal.SIGCONT])
+db.execute("ROLLBACK")
+sys.stdin.read()
+"""
+
+
+@pytest.mark.linux
+def test_a_process_is_stopped_only_once_it_has_left_its_lock(tmp_path) -> None:
+    with subprocess.Popen([sys.executable, "-c", LOCKS_UNTIL_CONTINUED, tmp_path / "a.db"], stdin=subprocess.PIPE,
+                          stdout=subprocess.PIPE) as process:
+        try:
+            process.stdout.readline()
+            assert locks_others_out(process.pid)
+            stop_outside_locks(process.pid)
+            assert stands_still(process.pid)
+            assert not locks_others_out(process.pid)
+        finally:
+            process.kill()
