@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
+pytest_plugins = ["tiers.plugin"]
+
 _LONG = ("faults", "sim", "integration", "conformance", "upgrade")  # folders
 _STARTED_S = time.time()
 _END_S = 5.0  # for processes that are on their way out when the last test ends
@@ -59,11 +61,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, exitstatu
         outcomes = [faultreport.Outcome(report.nodeid, kind, report.duration, _figures(report))
                     for kind in ("passed", "failed", "skipped") for report in terminalreporter.stats.get(kind, ())]
         took_s = time.time() - _STARTED_S
-        if config.getoption("lf"):
-            with (ROOT / target).open("a") as page:
-                page.write(faultreport.second_page(outcomes, took_s))
-        else:
-            (ROOT / target).write_text(faultreport.page(outcomes, _STARTED_S, took_s))
+        (ROOT / target).write_text(faultreport.page(outcomes, _STARTED_S, took_s))
 
 
 @pytest.hookimpl(wrapper=True)

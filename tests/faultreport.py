@@ -52,13 +52,6 @@ def page(outcomes: Iterable[Outcome], started_s: float, took_s: float) -> str:
     return "\n".join([*lines, *_table(found)]) + "\n"
 
 
-def second_page(outcomes: Iterable[Outcome], took_s: float) -> str:
-    """What is put behind the page: those that had failed, run again."""
-    found = list(outcomes)
-    head = f"What had failed, once more, with the machine to itself, {took_s / 60:.0f} minutes: {_told(found)}."
-    return "\n".join(["", head, "", *_table(found)]) + "\n"
-
-
 def _told(outcomes: Sequence[Outcome]) -> str:
     counts = {kind: sum(one.outcome == kind for one in outcomes) for kind in ("passed", "failed", "skipped")}
     return ", ".join(f"{count} {kind}" for kind, count in counts.items() if count)

@@ -1,7 +1,7 @@
 """The one folder of a run: its tests' files, its nodes' sockets, and whatever goes to the system's temporary files.
 
-A run in which all has passed leaves nothing. What a failed one leaves is there for who looks into it, until a second
-run of what failed passes, or two more have failed.
+A run in which all has passed leaves nothing. What a failed one leaves is there for who looks into it, until a run with
+--last-failed passes, or two more have failed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def begin(config: pytest.Config) -> Path:
 
 
 def end(config: pytest.Config, folder: Path, *, passed: bool) -> None:
-    """Remove it if all has passed; and if that was the second run of what had failed, the first one's, too."""
+    """Remove it if all has passed; with --last-failed, those of the runs that had failed, too."""
     cache = getattr(config, "cache", None)  # not there with -p no:cacheprovider
     kept: list[str] = cache.get(_KEPT, []) if cache else []
     if not passed:

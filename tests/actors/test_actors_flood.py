@@ -98,6 +98,7 @@ def bench(bench):
     return bench
 
 
+@pytest.mark.slow
 def test_a_flood_is_refused_at_the_bound_and_moves_no_leadership(bench):
     check(bench)
 

@@ -91,6 +91,7 @@ def test_any_bytes_up_to_the_limit_pass_and_one_more_is_refused(rig: ClusterRig)
     assert inbox.wait(4) == [*sent, b"end"]
 
 
+@pytest.mark.slow("postgresql", "mariadb", "redis", "etcd", "consul", "zookeeper")
 def test_a_flood_from_many_arrives_whole_at_every_subscriber(rig: ClusterRig):
     inboxes = [Inbox(rig, rig.a), Inbox(rig, rig.b)]
 

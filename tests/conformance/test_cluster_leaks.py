@@ -6,6 +6,7 @@ import threading
 import time
 
 import cluster_kit
+import pytest
 from cluster_kit import ClusterRig, Inbox, info
 from kit import eventually
 
@@ -51,6 +52,7 @@ def settled(rig: ClusterRig) -> int:
     return rig.place.kept()
 
 
+@pytest.mark.slow("postgresql", "mariadb", "redis", "etcd", "consul", "zookeeper")
 def test_what_nodes_left_behind_ends(rig: ClusterRig):
     come_and_go(rig, 0)
     least = settled(rig)

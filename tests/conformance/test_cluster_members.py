@@ -69,6 +69,7 @@ def test_two_lives_of_one_name_are_two_members(rig: ClusterRig):
     assert {member.boot_id for member in rig.a.nodes()} == {"boot-1", "boot-2"}
 
 
+@pytest.mark.slow("postgresql", "mariadb", "redis", "etcd", "consul", "zookeeper")
 def test_two_hundred_nodes(rig: ClusterRig):
     everyone = tuple(info(f"n{n:03}", host="host-" + "x" * 100) for n in range(200))
     for n, node in enumerate(everyone):

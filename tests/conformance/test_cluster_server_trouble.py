@@ -69,6 +69,7 @@ def works(call):
     return eventually(tried, WAIT_S, "the server is back")[0]
 
 
+@pytest.mark.slow
 def test_a_killed_server_is_an_error_at_once_and_what_it_promised_is_there_when_it_is_back(server, opened):
     cluster, other, got, hints = opened(), opened(), [], []
     other.subscribe(got.append)
@@ -93,6 +94,7 @@ def test_a_killed_server_is_an_error_at_once_and_what_it_promised_is_there_when_
     assert other.campaign("B", 60.0).number == term.number + 1
 
 
+@pytest.mark.slow
 def test_a_stopped_server_is_an_error_in_time_and_all_goes_on_when_it_does(server, opened):
     cluster = opened()
     term = cluster.campaign("A", 60.0)
@@ -105,6 +107,7 @@ def test_a_stopped_server_is_an_error_in_time_and_all_goes_on_when_it_does(serve
     assert works(cluster.nodes) == (NodeInfo("n", "b"),)
 
 
+@pytest.mark.slow
 def test_an_idle_connection_that_the_server_closed_is_opened_again_without_an_error(server, opened):
     cluster = opened()
     term = cluster.campaign("A", 60.0)

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
 from storekit import Rig, held, ids
 
 from callboard.core.records import JobState, Outcome, OutcomeKind, Retried, UniqueUntil
+
+pytestmark = pytest.mark.slow
 
 MANY = 4_300
 """More than two slices."""

@@ -61,6 +61,8 @@ if TYPE_CHECKING:
 
     Draw = Callable[[st.SearchStrategy[Any]], Any]
 
+pytestmark = pytest.mark.slow
+
 EXAMPLES, _, STEPS = os.environ.get("MODEL_PROFILE", "").partition("x")
 DEFAULTS = {"memory": 60, "sqlite": 15, "postgresql": 5, "mariadb": 5}
 

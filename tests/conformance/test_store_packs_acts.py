@@ -135,6 +135,7 @@ ACTS: dict[str, Act] = {
 }
 
 
+@pytest.mark.slow("sqlite", "postgresql", "mariadb", "redis")
 @pytest.mark.parametrize("state", STATES)
 def test_each_act_on_one_job_of_a_pack(rig: Rig, tmp_path: Path, state: str):
     with ExitStack() as cleanup:

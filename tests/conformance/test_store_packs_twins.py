@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 
     from callboard.core.records import NewPack, TakenJob
 
+pytestmark = pytest.mark.slow
+
 SEEDS = int(os.environ.get("PACKS_SEEDS", "2"))
 STEPS = 100
 CAPACITY = 90

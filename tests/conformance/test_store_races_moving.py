@@ -284,6 +284,7 @@ class Crowd:
         pytest.fail("some jobs never end")
 
 
+@pytest.mark.slow
 def test_nothing_is_lost_in_a_crowd(rig: Rig):
     crowd = Crowd(rig, 60)
     acts = [Act(partial(act, rig.another())) for act in (crowd.look, crowd.lead, crowd.work, crowd.cancel, crowd.wait)]

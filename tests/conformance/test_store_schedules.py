@@ -319,6 +319,7 @@ def test_who_is_overtaken_each_time_is_told_so(rig: Rig, monkeypatch):
         rig.store.put_schedule(ROW)
 
 
+@pytest.mark.slow
 def test_a_program_syncs_thousands_of_entries(rig: Rig):
     names = [f"e{number:04}" for number in range(4_100)]  # more than Lua passes to one command
     rig.store.sync_schedules("shop", of("shop", *names))

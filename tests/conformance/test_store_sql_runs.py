@@ -338,6 +338,7 @@ def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind:
     check_counts(server, all_ids, "RCCRRR" if kind is OutcomeKind.COMPLETED else "RFFRRR")
 
 
+@pytest.mark.slow
 def test_no_job_of_a_pack_is_lost_or_doubled_in_a_crowd(server: Rig):
     session, epoch, over = server.node(capacity=40), server.epoch, threading.Event()
     all_ids = [one for number in range(4) for one in pushed(server, 100, number)]

@@ -18,6 +18,8 @@ from callboard.core.records import JobState
 if TYPE_CHECKING:
     from storekit import Rig
 
+pytestmark = pytest.mark.slow
+
 SECONDS = float(os.environ.get("STRESS_S", "2.0"))
 LIVE = (JobState.DELAYED, JobState.READY, JobState.ASSIGNED, JobState.RUNNING)
 

@@ -25,6 +25,8 @@ from callboard.backends.cluster.zookeeper.election import Election
 from callboard.backends.cluster.zookeeper.session import Session
 from callboard.core.errors import ClusterUnavailable
 
+pytestmark = pytest.mark.slow
+
 WAIT_S = 40.0
 """A renewal after a long silence is refused for half a session: 15 s where the ttl is 30 s."""
 

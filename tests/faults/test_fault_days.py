@@ -116,6 +116,7 @@ def repeats_of(lines, ids):
     return len(lines) - len(ids) * len(daysjobs.STEPS)
 
 
+@pytest.mark.smoke("sqlite")
 @pytest.mark.parametrize("kind", KINDS if FULL else ("sqlite", "redis"))
 def test_jobs_that_sleep_and_wait_end_once_whoever_dies(fleet, kind):
     nodes = fleet(kind=kind, slots=SLOTS, app="daysjobs")

@@ -64,6 +64,7 @@ def test_kill_9_of_either_node_and_the_other_assigns_in_time(fleet, kind):
     hold(leaders[-1] < bound_s, "G7", f"the other assigned only after {leaders[-1]:.2f} s")
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize(("kind", "cluster"), PAIRS, ids=map("-".join, PAIRS))
 def test_what_is_pushed_when_the_leader_has_died_never_waits_for_the_end_of_its_session(fleet, kind, cluster):
     """Its membership and its session outlive its lease by far: the next leader must not count on it."""

@@ -113,6 +113,7 @@ def judge(watch, figures, late_s, kind):
          f"+{grown_kib / 1024:.1f} MiB, heartbeats late by {late_s:.3f} s at p99")
 
 
+@pytest.mark.smoke
 @with_mutants("unbounded_mailbox", kinds=SHORT)  # what is flooded is not the store
 def test_a_flood_and_a_worker_that_stands_still_cost_bounded_memory_and_no_leadership(fleet, caught, kind, mutant):
     caught(mutant, lambda: flood(fleet(mutant, "flood_from_within", kind=kind, slots=2), kind))

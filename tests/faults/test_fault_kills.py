@@ -136,6 +136,7 @@ def tell_of(load, killer, history):
          f"{uncharged} others")
 
 
+@pytest.mark.smoke("sqlite")
 @with_mutants("no_rescue", "acknowledged_before_run",
               kinds=KINDS if FULL else ("sqlite", "postgresql"))
 def test_nodes_killed_under_load_lose_nothing_and_charge_exactly(fleet, caught, kind, mutant):
@@ -151,6 +152,7 @@ def test_children_and_nodes_killed_under_load(fleet, kind):
     bit(attempts > 0, "no child was killed inside of a job")
 
 
+@pytest.mark.smoke("sqlite")
 @on_stores("sqlite", "redis")
 def test_without_faults_each_of_10000_jobs_runs_once_and_both_nodes_work(fleet, kind):
     nodes = fleet(kind=kind, slots=4)

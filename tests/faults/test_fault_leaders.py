@@ -43,6 +43,7 @@ def pause_leader(nodes, *, holding):
                                for act in read_acts(nodes.folder)), READY_S, "what was under way comes out")
 
 
+@pytest.mark.smoke
 @on_clusters("redis", mutants=(("sqlite", "redis", "no_epoch_check"), ("sqlite", "store", "epoch_checked_apart")))
 def test_a_leader_that_stood_still_acts_in_no_epoch_but_its_own(fleet, caught, kind, cluster, mutant):
     def check():

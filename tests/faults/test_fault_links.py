@@ -138,6 +138,7 @@ EVERY = [(kind, cluster, fault) for kind, cluster in [*((kind, "store") for kind
          for fault in FAULTS]
 
 
+@pytest.mark.smoke("redis")
 @pytest.mark.parametrize(("kind", "cluster", "fault"), [case for case in EVERY if FULL or case in SHORT])
 def test_bad_links_lose_no_job_and_let_no_old_leader_or_node_in(fleet, kind, cluster, fault):
     lease_ttl_s, session_ttl_s = ((SLOW_LEASE_TTL_S, 2 * SLOW_LEASE_TTL_S) if fault == "slow" else

@@ -129,6 +129,7 @@ def test_a_run_is_beside_another_until_its_process_is_dead(died_s, alone):
         check_alone(history, "last")
 
 
+@pytest.mark.smoke
 @with_mutants("losses_not_counted", "no_isolation", kinds=SHORT)
 def test_poison_jobs_do_not_take_the_others_with_them(fleet, caught, kind, mutant):
     def check():

@@ -102,6 +102,7 @@ class Round:
         history.check_charges("G6")
 
 
+@pytest.mark.smoke
 @with_mutants("matched_by_id", "token_reused", kinds=SHORT)
 def test_a_node_that_was_paused_past_its_ttl_does_no_harm(fleet, caught, kind, mutant):
     """Every take and finish also comes a second time, late: the same finish twice is one success."""

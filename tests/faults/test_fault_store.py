@@ -119,6 +119,7 @@ def play(nodes, number):
     return ids, took_s
 
 
+@pytest.mark.smoke("redis")
 @on_stores("redis", "postgresql")
 def test_a_store_that_is_away_for_a_while_loses_and_kills_and_rescues_nothing(fleet, kind):
     nodes = fleet(kind=kind, slots=SLOTS, lease_ttl_s=1.0, session_ttl_s=SESSION_TTL_S)

@@ -47,6 +47,7 @@ def ticks_over_failovers(made, failovers):
     tell(f"G14: {len(ticks)} ticks over {failovers} failovers, each once")
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("mutant", ["", "last_tick_not_compared"])
 def test_each_tick_is_enqueued_once(fleet, caught, mutant):
     plants = [mutant, "late_ticks", "minute_a_second"]
@@ -80,6 +81,7 @@ def jump(made):
          "of leader, no session ended, nothing early")
 
 
+@pytest.mark.smoke
 @pytest.mark.parametrize("mutant", ["", "leases_by_wall_clock"])
 def test_wall_clock_jumps_move_nothing(fleet, caught, mutant):
     caught(mutant, lambda: jump(fleet(mutant, "wall_jumps")))

@@ -174,6 +174,7 @@ def test_tests_see_what_was_pushed():
     assert drain(queue).runs[0].arguments == {"decimal": Decimal("1.50")}
 
 
+@pytest.mark.slow
 def test_a_sum_that_is_pushed_wrongly_says_how_it_is_meant():
     queue = memory_queue()
     with pytest.raises(InvalidArgument, match=r"queue belongs to the push: queue.push\(take.bind\(...\), queue=...\)"):

@@ -17,6 +17,8 @@ from callboard.stores import open_store
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
 
+pytestmark = pytest.mark.slow
+
 WAIT_S = 30.0
 BEFORE = 400
 

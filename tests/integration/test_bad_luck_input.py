@@ -141,6 +141,7 @@ def open_place():
         yield Place(Path(folder))
 
 
+@pytest.mark.slow
 def test_a_read_only_store_is_one_line_and_exit_code_3(open_place):
     place = open_place
     require(os.geteuid() == 0, "root, to become a user who may not write")
@@ -157,6 +158,7 @@ def test_a_read_only_store_is_one_line_and_exit_code_3(open_place):
     assert queue_of(place.status(), "emails")["ready"] == 1
 
 
+@pytest.mark.slow
 def test_a_push_onto_a_full_disk_is_one_line_and_exit_code_3(place):
     place.push("send_email", "--arg", "to=x")
     full = subprocess.run([sys.executable, "-m", "callboard", *PUSH, "--arg", "to=y"], cwd=place.folder, env=place.env,
@@ -170,6 +172,7 @@ def test_a_push_onto_a_full_disk_is_one_line_and_exit_code_3(place):
     assert queue_of(place.status(), "emails")["ready"] in (2, 3), "y may have been written: then the line says so"
 
 
+@pytest.mark.slow
 def test_a_second_node_of_a_living_name_ends_with_one_line_that_says_who_has_it(place):
     with place.node("--node-id", "n1") as first:
         second = NodeProcess(place.folder, ("--app", "shop", "--node-id", "n1", "--lease-ttl", "0.5",
@@ -187,6 +190,7 @@ def test_a_second_node_of_a_living_name_ends_with_one_line_that_says_who_has_it(
         place.until("the first works on", lambda s: queue_of(s, "default")["completed"] == 1)
 
 
+@pytest.mark.slow
 def test_the_name_of_a_node_that_was_killed_is_free_again_after_its_session(place):
     """However impatient the new one is: a session that ends only after some time keeps it waiting, not more."""
     with place.node("--node-id", "n1", "--session-ttl", "4") as first:
@@ -242,6 +246,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_memory_queue_is_served_by_a_worker_in_the_program(tmp_path):
     """And when it was full, it takes jobs again once some are done."""
     (tmp_path / "program.py").write_text(PROGRAM)

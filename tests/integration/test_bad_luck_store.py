@@ -74,6 +74,7 @@ def test_a_node_whose_store_is_gone_for_good_ends_with_one_line(place, name):
         assert len(node.events) < 60, "an event a change, not one a try"
 
 
+@pytest.mark.slow
 def test_what_was_moved_away_is_complete_when_it_comes_back(place):
     with place.node(*TTLS) as node:
         place.push("wait_for", "--arg", "path=go", "--queue", "default")
@@ -88,6 +89,7 @@ def test_what_was_moved_away_is_complete_when_it_comes_back(place):
     assert (place.folder / "go.started").read_text() == "xx"
 
 
+@pytest.mark.slow
 def test_a_copy_that_was_made_while_a_node_ran_is_whole(place, tmp_path):
     """As the manual says to make one."""
     other = tmp_path / "restored"
@@ -129,6 +131,7 @@ def locked(folder: Path) -> Iterator[None]:
         connection.execute("ROLLBACK")
 
 
+@pytest.mark.slow
 def test_a_file_that_another_process_locks_for_long_costs_the_leadership_and_no_job(place):
     with place.node(*TTLS) as node:
         place.push("wait_for", "--arg", "path=go", "--queue", "default")
@@ -151,6 +154,7 @@ def limit_file_size(node: NodeProcess, size_bytes: int) -> None:
     resource.prlimit(node.process.pid, resource.RLIMIT_FSIZE, (size_bytes, resource.RLIM_INFINITY))
 
 
+@pytest.mark.slow
 def test_a_full_disk_makes_the_node_wait_and_it_goes_on_when_there_is_room(place):
     """A limit of file sizes on the node's process, as on a full disk: it can't write, others can."""
     with place.node(*TTLS) as node:
@@ -171,6 +175,7 @@ def test_a_full_disk_makes_the_node_wait_and_it_goes_on_when_there_is_room(place
     assert (place.folder / "sent.txt").read_text() == "meanwhile 1\n"
 
 
+@pytest.mark.slow
 def test_a_second_signal_ends_a_node_soon_though_its_store_is_away(place):
     """What it could not store is not lost: others run it again."""
     with place.node("--session-ttl", "30") as node:

@@ -59,6 +59,7 @@ def run(folder, program):
                           cwd=folder)
 
 
+@pytest.mark.slow
 def test_a_worker_whose_node_gave_up_says_why(tmp_path):
     done = run(tmp_path, PROGRAM)
     assert done.returncode == 0, done.stderr
@@ -105,6 +106,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_node_that_was_killed_is_started_again_as_it_was(tmp_path):
     done = run(tmp_path, RETURNS)
     assert done.stdout == "None 3\n", done.stderr
@@ -112,6 +114,7 @@ def test_a_node_that_was_killed_is_started_again_as_it_was(tmp_path):
     assert done.stderr.endswith(" ended with exit code -9; it is started again\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("by", "code"), [(signal.SIGKILL, -9), (signal.SIGTERM, 0)])
 def test_one_that_was_killed_too_often_or_asked_to_stop_is_gone_until_its_worker_is_started_again(tmp_path, by, code):
     done = run(tmp_path, f"BY = {int(by)}\n{STAYS_AWAY}")
@@ -143,6 +146,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_a_fork_of_the_program_neither_stops_its_node_nor_keeps_it(tmp_path):
     (tmp_path / "program.py").write_text(FORKS)
     with subprocess.Popen([sys.executable, "program.py"], stdout=subprocess.PIPE, text=True, cwd=tmp_path) as program:
@@ -172,12 +176,14 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 def test_ctrl_c_while_a_worker_starts_leaves_no_node(tmp_path):
     (tmp_path / "slow.py").write_text("import os, signal\nos.kill(int(os.environ['PROGRAM']), 2)\nsignal.pause()\n")
     done = run(tmp_path, INTERRUPTED)
     assert done.stdout == "no node is left\n", done.stderr
 
 
+@pytest.mark.slow
 def test_a_node_that_ends_while_it_starts_is_told_at_once(tmp_path, monkeypatch):
     (tmp_path / "hasty.py").write_text("import os\nos.kill(os.getppid(), 9)\n")
     monkeypatch.syspath_prepend(tmp_path)

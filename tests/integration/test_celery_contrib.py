@@ -42,6 +42,7 @@ def test_for_all(celery_session_app, celery_session_worker):
 """
 
 
+@pytest.mark.slow
 def test_celery_s_fixtures_work(tmp_path):
     (tmp_path / "test_theirs.py").write_text(WITH_FIXTURES)
     command = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--rootdir", str(tmp_path), str(tmp_path)]

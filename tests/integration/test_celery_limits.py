@@ -44,6 +44,7 @@ def test_the_soft_limit_warns_and_the_hard_one_ends_the_task(place, executor):
         assert cleaning.get(timeout=WAIT_S) == "cleaned up"
 
 
+@pytest.mark.slow
 def test_a_task_that_was_killed_runs_again_only_if_it_says_so(place):
     with place.node("--queue", "default:3", "--executor", "process", app="celery_limits_app"):
         stubborn, dying, once = tasks.stubborn.delay("s"), tasks.dying.delay("d"), tasks.dying_once.delay("o")

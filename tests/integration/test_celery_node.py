@@ -66,6 +66,7 @@ def test_tasks_run_as_on_a_worker(place, queue):
     assert told.count("on_failure WorkerLostError") == 1
 
 
+@pytest.mark.slow
 def test_beat_entries_fire_without_a_beat_process(place, queue):
     name = job_name("each 10 s")
     with place.node(app="celery_app") as node:

@@ -87,6 +87,7 @@ def place(tmp_path):
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("more", "file"), [([], "callboard.db"), (["callboard.django"], "db.sqlite3")])
 def test_a_django_project_moves_by_its_imports(place, more, file):
     for name, text in PROJECT.items():
@@ -107,6 +108,7 @@ def test_a_django_project_moves_by_its_imports(place, more, file):
     assert "none of Celery's: of_a_package" in str(node.events)
 
 
+@pytest.mark.slow
 def test_a_node_serves_the_declared_queues_and_can_be_inspected(place):
     (place.folder / "waiting.py").write_text(WAITING)
     app = Celery("asking", set_as_current=False)

@@ -22,6 +22,7 @@ def git(folder, **files):
         path.write_text(f"{text}\n")
 
 
+@pytest.mark.slow
 def test_deploys_leaders_and_orders_outlive_their_nodes(tmp_path):
     place = Place(tmp_path)
     git(tmp_path / ".git", HEAD=ONE)

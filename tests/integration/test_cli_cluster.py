@@ -11,6 +11,7 @@ def place(tmp_path):
     return Place(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_store_is_handed_over_by_order_only(place):
     """A second SQLite file stands for another coordination service."""
     first = place.push("send_email", "--arg", "to=x")

@@ -32,6 +32,7 @@ def node(place):
         yield running
 
 
+@pytest.mark.slow
 def test_status_shows_nodes_queues_and_what_runs(place, node):
     job_id = place.push("wait_for", "--arg", "path=go")
     eventually((place.folder / "go.started").exists, 20.0, "the job runs")
@@ -50,6 +51,7 @@ def test_status_shows_nodes_queues_and_what_runs(place, node):
     (place.folder / "go").touch()
 
 
+@pytest.mark.slow
 def test_a_waiting_queue_that_no_node_serves_is_a_warning(place, node):
     del node
     place.push("send_email", "--arg", "to=x")
@@ -62,6 +64,7 @@ def test_a_waiting_queue_that_no_node_serves_is_a_warning(place, node):
     assert (shown["health"], shown["unserved"]) == ("warning", {"reports": 1})
 
 
+@pytest.mark.slow
 def test_a_node_tells_at_its_start_where_jobs_wait_that_no_node_serves(place):
     place.push("send_email", "--arg", "to=x")
     place.push("boom", "--in", "600")
@@ -72,6 +75,7 @@ def test_a_node_tells_at_its_start_where_jobs_wait_that_no_node_serves(place):
     assert not [event for event in other.events if event["event"] == "node.unserved"]
 
 
+@pytest.mark.slow
 def test_the_log_says_how_long_a_job_took(place):
     with place.node("--queue", "default:1", "--log-level", "debug") as node:
         began_s = time.monotonic()
@@ -85,6 +89,7 @@ def test_the_log_says_how_long_a_job_took(place):
     assert least_s <= done["duration_s"] <= time.monotonic() - began_s
 
 
+@pytest.mark.slow
 def test_an_order_to_scale_shows_and_can_be_lifted(place):
     with place.node("--node-id", "n1", "--queue", "emails:5") as node:
         assert not [event for event in node.events if event["event"] == "node.scaled"]
@@ -103,6 +108,7 @@ def test_an_order_to_scale_shows_and_can_be_lifted(place):
         assert queue_of(place.status(), "emails")["ordered"] == {}
 
 
+@pytest.mark.slow
 def test_scale_changes_a_running_pool_and_late_nodes_follow(place, node):
     assert place.ok("scale", "emails", "7") == "emails: 7 slots on every node\n"
     assert node.wait_event("worker.scaled", pool="emails")["slots"] == 7
@@ -117,6 +123,7 @@ def test_scale_changes_a_running_pool_and_late_nodes_follow(place, node):
         place.until("both follow", lambda s: queue_of(s, "emails")["slots"] == 12)
 
 
+@pytest.mark.slow
 def test_orders_that_nobody_follows_are_taken_and_said_so(place, node):
     del node
     done = place.run("scale", "emials", "3")
@@ -132,6 +139,7 @@ def test_orders_that_nobody_follows_are_taken_and_said_so(place, node):
     assert "nobody to divide 3 slots among" in done.err
 
 
+@pytest.mark.slow
 def test_pause_and_resume(place, node):
     del node
     assert place.ok("pause", "emails") == "emails: paused\n"
@@ -143,6 +151,7 @@ def test_pause_and_resume(place, node):
     place.until("it ran", lambda s: queue_of(s, "emails")["completed"] == 1)
 
 
+@pytest.mark.slow
 def test_cancel_a_job_that_waits_one_that_runs_and_one_that_ended(place, node):
     waiting = place.push("send_email", "--arg", "to=x", "--in", "3600")
     running = place.push("wait_for", "--arg", "path=never")
@@ -158,6 +167,7 @@ def test_cancel_a_job_that_waits_one_that_runs_and_one_that_ended(place, node):
     assert len(unknown.err.splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_purge_forgets_what_waits_and_its_ids_make_new_jobs(place, node):
     del node
     for number in range(3):
@@ -168,6 +178,7 @@ def test_purge_forgets_what_waits_and_its_ids_make_new_jobs(place, node):
     assert place.run("purge", "emails", "--json").json == {"queue": "emails", "purged": 0}
 
 
+@pytest.mark.slow
 def test_drain_gives_a_node_nothing_new_until_it_is_off(place, node):
     del node
     assert place.ok("drain", "n1") == "n1: draining\n"
@@ -179,6 +190,7 @@ def test_drain_gives_a_node_nothing_new_until_it_is_off(place, node):
     place.until("it ran", lambda s: queue_of(s, "emails")["completed"] == 1)
 
 
+@pytest.mark.slow
 def test_push_options_reach_the_job_and_a_unique_key_gives_its_holder(place, node):
     del node
     first = place.ok("push", "send_email", "--arg", "to=x", "--in", "3600", "--unique", "once", "--priority", "-7",
@@ -207,6 +219,7 @@ def test_what_may_become_of_a_job_is_said_with_its_push(place, node):
     assert (row.at_most_once, row.expires_ms, row.unique) == (False, None, "v")
 
 
+@pytest.mark.slow
 def test_a_push_says_at_what_time_its_job_is_due(place, node):
     del node
     when = datetime.now(ZoneInfo("Asia/Tokyo")).replace(microsecond=0) + timedelta(hours=1)
@@ -219,6 +232,7 @@ def test_a_push_says_at_what_time_its_job_is_due(place, node):
     assert (done.code, "write it like 2026-07-01T08:00+02:00" in done.err) == (2, True)
 
 
+@pytest.mark.slow
 def test_a_push_without_an_app_is_checked_by_the_nodes(place, node):
     del node
     for args, said in ((("send_emial", "--arg", "to=x"), "(did you mean 'send_email'?) on the 1 node(s)"),
@@ -229,6 +243,7 @@ def test_a_push_without_an_app_is_checked_by_the_nodes(place, node):
         assert said in done.err
 
 
+@pytest.mark.slow
 def test_the_failed_list_is_paged_shown_retried_and_forgotten(place, node):
     del node
     ids = [place.push("boom", "--arg", f"text=no {n}") for n in range(3)]
@@ -257,6 +272,7 @@ def test_the_failed_list_is_paged_shown_retried_and_forgotten(place, node):
     assert queue_of(place.status(), "default")["failed"] == 0
 
 
+@pytest.mark.slow
 def test_schedules_are_listed_with_their_next_tick(place, node):
     del node
     job = NewJob("template", "nightly", "reports", b"\x81\xa1a\x80")
@@ -300,6 +316,7 @@ def test_schedules_are_paused_and_resumed_by_name(place):
     assert not any(row["paused"] for row in place.run("schedule", "list", "--json").json)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 def test_schedules_are_removed_by_name(place):
     job = NewJob("r", "report", "default", b"\x80")
@@ -313,6 +330,7 @@ def test_schedules_are_removed_by_name(place):
     assert place.client.store.schedules() == ()
 
 
+@pytest.mark.slow
 def test_without_a_node_orders_go_to_the_store_and_the_next_node_finds_them(place):
     place.push("send_email", "--arg", "to=x")
     place.ok("pause", "emails")
@@ -327,6 +345,7 @@ def test_without_a_node_orders_go_to_the_store_and_the_next_node_finds_them(plac
     assert "no node of sqlite:///callboard.db runs;" in done.err
 
 
+@pytest.mark.slow
 def test_a_node_that_stands_still_is_shown_as_such_and_holds_up_no_order(place, node):
     assert "does not answer" not in place.ok("status")
     place.stand_still(node)
@@ -340,6 +359,7 @@ def test_a_node_that_stands_still_is_shown_as_such_and_holds_up_no_order(place, 
         node.signal(signal.SIGCONT)
 
 
+@pytest.mark.slow
 def test_doctor_checks_everything_and_says_what_holds(place, node):
     del node
     done = place.run("doctor", "--app", "shop", "--json", CALLBOARD_STOER="x")

@@ -55,6 +55,7 @@ def dump(place):
         return list(connection.iterdump())
 
 
+@pytest.mark.slow
 def test_an_event_is_sent_once_and_shown(place):
     place.env["CALLBOARD_PAYLOAD_KEY"] = KEY
     job_id = push(place, "days_fulfil")
@@ -92,6 +93,7 @@ def test_what_can_not_be_sent_is_said(place):
         assert (done.code, said in done.err, done.out) == (code, True, ""), done
 
 
+@pytest.mark.slow
 def test_a_replay_writes_nothing_and_says_where_it_would_wait(place):
     ids = {does: push(place, "days_replayed", "--arg", f"does={does}")
            for does in ("sleep", "receive", "run", "order", "send")}
@@ -112,6 +114,7 @@ def test_a_replay_writes_nothing_and_says_where_it_would_wait(place):
     assert dump(place) == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_files", [False, True])
 def test_a_replay_leaves_a_large_result_as_it_is(place, in_files):
     def files():

@@ -59,6 +59,7 @@ def named(event, **fields):
     return match
 
 
+@pytest.mark.slow
 def test_events_are_followed_as_they_happen_across_nodes_that_join(place):
     with place.node("--node-id", "n1", "--queue", "emails:1"), followed(place, "--json") as (process, wait, seen):
         wait(named("node.ready", node="n1"))
@@ -74,6 +75,7 @@ def test_events_are_followed_as_they_happen_across_nodes_that_join(place):
         assert process.wait(20) == 0
 
 
+@pytest.mark.slow
 def test_filters_hold_and_text_is_for_people(place):
     with place.node("--node-id", "n1", "--queue", "default:1"):
         failing = place.push("boom", "--arg", "text=a\x1b[31mb")
@@ -92,6 +94,7 @@ def test_filters_hold_and_text_is_for_people(place):
         assert place.ok("events", "--event", "nothing.such") == ""
 
 
+@pytest.mark.slow
 def test_events_of_several_nodes_are_one_list_by_time(place):
     def both():
         """All events and the last two, if none came meanwhile."""
@@ -105,6 +108,7 @@ def test_events_of_several_nodes_are_one_list_by_time(place):
         assert [line["time"] for line in last] == [line["time"] for line in lines[-2:]]
 
 
+@pytest.mark.slow
 def test_a_follower_first_gets_the_last_events_of_all_nodes_by_time(place):
     with place.node("--node-id", "n1"), place.node("--node-id", "n2"):
         kept = list(place.client.events())
@@ -139,6 +143,7 @@ def test_wrong_filters_fail_where_they_are_given(place):
         place.client.events()
 
 
+@pytest.mark.slow
 def test_where_nothing_is_found_it_says_where_a_jobs_history_is(place):
     with place.node():
         job_id = place.push("send_email", "--arg", "to=x", "--queue", "default")

@@ -47,6 +47,7 @@ def running(node):
         node.close()
 
 
+@pytest.mark.slow
 def test_what_it_writes_runs_as_it_is(place):
     told = place.run("init")
     assert told.code == 0, told
@@ -63,6 +64,7 @@ def test_what_it_writes_runs_as_it_is(place):
         assert "hello, Ada" in place.ok(*commands[2])
 
 
+@pytest.mark.slow
 def test_the_unit_s_command_starts_a_node_and_systemd_takes_it(place):
     folder = place.folder / "a shop"
     place.ok("init", str(folder))
@@ -93,6 +95,7 @@ def test_the_unit_s_node_sees_a_home_where_its_python_is_there(base, hidden, mon
     assert f"\nProtectHome={hidden}\n" in text
 
 
+@pytest.mark.slow
 def test_nothing_that_is_there_is_written_over(place):
     mine = {"jobs.py": "mine", ".env": "MINE=1", "requirements.txt": "mine", "Containerfile": "FROM mine"}
     for name, text in mine.items():
@@ -122,6 +125,7 @@ def test_it_fits_into_a_project_with_settings_and_a_package_of_that_name(place):
         assert (told.code, "Python" in told.err) == (2, True)
 
 
+@pytest.mark.slow
 def test_the_image_s_node_runs_as_any_user_on_a_read_only_root(place):
     """No engine is needed: namespaces make of the files what one would."""
     require(os.geteuid() == 0 and shutil.which("unshare") and shutil.which("setpriv"), "root, unshare and setpriv")
@@ -154,6 +158,7 @@ def test_the_image_s_node_runs_as_any_user_on_a_read_only_root(place):
         assert engine.returncode == 0, told
 
 
+@pytest.mark.slow
 def test_the_wheel_is_whole(tmp_path):
     write_wheel(tmp_path / "callboard-0-py3-none-any.whl")
     with zipfile.ZipFile(tmp_path / "callboard-0-py3-none-any.whl") as archive:

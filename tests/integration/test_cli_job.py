@@ -21,6 +21,7 @@ def why(place, job_id):
     return found["code"], found["sentence"]
 
 
+@pytest.mark.slow
 def test_a_job_that_no_node_can_run_says_what_to_start(place):
     job_id = place.push("send_email", "--arg", "to=x")
     code, sentence = why(place, job_id)
@@ -33,6 +34,7 @@ def test_a_job_that_no_node_can_run_says_what_to_start(place):
         assert "--queue emails" in sentence
 
 
+@pytest.mark.slow
 def test_what_is_in_a_jobs_way_on_a_running_node(place):
     with place.node("--node-id", "n1", "--queue", "default:1", "--queue", "emails:1") as node:
         node.wait_event("dispatcher.term_begun")
@@ -52,6 +54,7 @@ def test_what_is_in_a_jobs_way_on_a_running_node(place):
         assert why(place, first)[0] == "completed"
 
 
+@pytest.mark.slow
 def test_a_cluster_that_the_store_does_not_obey_is_named(place):
     with place.node("--node-id", "n1", "--queue", "emails:1") as node:
         node.wait_event("dispatcher.term_begun")
@@ -63,6 +66,7 @@ def test_a_cluster_that_the_store_does_not_obey_is_named(place):
         assert "callboard cluster adopt" in sentence
 
 
+@pytest.mark.slow
 def test_a_jobs_way_is_told_with_its_error_and_arguments(place):
     with place.node("--node-id", "n1") as node:
         node.wait_event("dispatcher.term_begun")
@@ -90,6 +94,7 @@ def test_an_unknown_id_is_one_line(place):
         assert "no job has the id 'nosuch'" in done.err
 
 
+@pytest.mark.slow
 def test_no_command_shows_what_steers_a_terminal_or_cuts_a_line(place):
     """Whatever an app's errors and arguments hold: on a terminal it would be obeyed, in JSON some readers end lines."""
     said = "a \x1b[31m \x9b31m \x85 \u2028 \u202e \x7f"

@@ -12,6 +12,7 @@ from callboard.control.orders import this_user
 from callboard.core.errors import InvalidArgument
 
 
+@pytest.mark.slow
 def test_a_key_is_stopped_by_a_command_and_starts_again_by_itself_under_the_next_leader(tmp_path):
     place = Place(tmp_path)
     with place.client as client:

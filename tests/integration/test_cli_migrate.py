@@ -128,6 +128,7 @@ def test_what_was_left_out_is_said_in_words_and_as_json(place):
             told["unreadable_count"], told["damaged_count"], told["jobs"]["failed"]) == (5, 2, 2, 1, 1, 4)
 
 
+@pytest.mark.slow
 def test_djangos_migrate_names_the_command_that_carries_an_old_store_over(place):
     load("sqlite", f"sqlite:///{place.folder}/shop.db")
     (place.folder / "site_settings.py").write_text(

@@ -63,6 +63,7 @@ def test_with_nothing_but_an_app_it_works_on_a_file_and_a_push_needs_only_the_no
     assert (place.folder / "callboard.db").stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.slow
 def test_a_second_node_joins_and_takes_over_when_the_first_is_killed(place):
     with place.node("--node-id", "n1", "--queue", "emails:2") as first:
         first.wait_event("dispatcher.term_begun")
@@ -130,6 +131,7 @@ def test_a_second_signal_kills_what_runs_and_the_job_goes_back_uncharged(place, 
     assert (row.state, row.attempts, row.losses, row.doubts) == (JobState.READY, 0, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_hangups_not_ignored")
 def test_a_signal_that_comes_twice_at_once_is_one(place):
     """As `timeout` and a terminal that closes send it."""
@@ -146,6 +148,7 @@ def test_a_signal_that_comes_twice_at_once_is_one(place):
     assert queue_of(place.status(), "default")["completed"] == 1
 
 
+@pytest.mark.slow
 def test_a_signal_that_somebody_else_handles_stops_nothing(place):
     """As an agent does that a company's sitecustomize loads, to write a dump."""
     (place.folder / "program.py").write_text(DUMPS)
@@ -158,6 +161,7 @@ def test_a_signal_that_somebody_else_handles_stops_nothing(place):
         assert [event["signal"] for event in node.events if event["event"] == "node.signal"] == ["SIGTERM"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("executor", KINDS)
 def test_a_job_that_outlasts_the_grace_of_every_stop_goes_back_uncharged_each_time(place, executor):
     job = place.push("wait_for", "--arg", "path=go")
@@ -175,6 +179,7 @@ def test_a_job_that_outlasts_the_grace_of_every_stop_goes_back_uncharged_each_ti
         eventually(lambda: place.client.store.job(job).state is JobState.COMPLETED, 20.0, "it ends")
 
 
+@pytest.mark.slow
 def test_a_node_that_is_killed_within_its_grace_costs_its_jobs_nothing(place):
     """As by `docker stop`, which waits for ten seconds, and a supervisor that has lost its patience."""
     with place.node("--stop-grace", "60") as node:
@@ -214,6 +219,7 @@ def test_a_signal_while_the_app_is_imported_stops_the_start(place):
         node.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("threads", [0, 3, 4, 5, 9, 14, 16, 19])
 def test_where_the_system_gives_no_more_threads_one_line_says_so(place, threads):
     """As with a low `ulimit -u`, or the limit of a container."""
@@ -226,6 +232,7 @@ def test_where_the_system_gives_no_more_threads_one_line_says_so(place, threads)
     assert [line.count("(see `ulimit -u`, and the limit of the container") for line in node.other] == [1]
 
 
+@pytest.mark.slow
 def test_a_second_node_of_the_same_name_gives_up_with_the_reason(place):
     with place.node("--node-id", "n1"):
         args = ("--app", "shop", "--node-id", "n1", "--lease-ttl", "0.5", "--session-ttl", "0.5")
@@ -239,6 +246,7 @@ def test_a_second_node_of_the_same_name_gives_up_with_the_reason(place):
         assert place.status()["nodes"][0]["reachable"]
 
 
+@pytest.mark.slow
 def test_signals_that_the_parent_ignored_stay_ignored(place):
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)  # inherited, as under nohup
     try:
@@ -300,6 +308,7 @@ def test_settings_of_a_file_hold_and_flags_are_stronger(place):
         node.close()
 
 
+@pytest.mark.slow
 def test_defaults_for_jobs_that_say_nothing_themselves(place):
     (place.folder / "plain.py").write_text(
         "import callboard, time\n@callboard.job\ndef slow(): time.sleep(60)\n")
@@ -325,6 +334,7 @@ def test_the_main_thread_sleeps_while_the_node_works(place):
         assert ticks() - before <= 2
 
 
+@pytest.mark.slow
 def test_a_node_whose_app_defines_no_job_says_so(place):
     """As where the jobs are in myapp.jobs, and --app names myapp."""
     (place.folder / "bare.py").touch()

@@ -23,6 +23,7 @@ def place(tmp_path):
     return Place(tmp_path)
 
 
+@pytest.mark.slow
 def test_the_leader_is_killed_and_the_other_takes_over(place, server):
     url = f"{server.url}?name={place.folder.name}"
     place.env |= {"CALLBOARD_STORE": "sqlite:///callboard.db", "CALLBOARD_CLUSTER": url}

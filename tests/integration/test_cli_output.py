@@ -26,6 +26,7 @@ def to(place: Place, redirection: str, *args: str, **env: str) -> tuple[int, lis
     return done.returncode, [line for line in done.stderr.splitlines() if not line.startswith("the app prints")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_json", [(), ("--json",)])
 def test_a_push_whose_id_can_not_be_printed_is_done(place, as_json):
     push = ("push", "boom", "--app", "shop", *as_json, "--id")
@@ -38,6 +39,7 @@ def test_a_push_whose_id_can_not_be_printed_is_done(place, as_json):
     assert to(place, f"{FULL} 2>&1", "pause", "default") == (0, [])
 
 
+@pytest.mark.slow
 def test_what_only_shows_something_has_failed_where_nobody_gets_it(place):
     place.push("boom")
     code, (said,) = to(place, FULL, "status")
@@ -67,6 +69,7 @@ def test_an_unknown_id_keeps_no_other_from_its_turn(place, as_json):
         assert {place.client.store.job(job_id).state.name.lower() for job_id in known} == {done}
 
 
+@pytest.mark.slow
 def test_what_can_not_be_encoded_is_no_crash(place):
     place.push("boom", "--in", "3600", "--arg", "text=\N{SNOWMAN}", "--id", "a")
     code, shown = to(place, ">&2", "job", "a", PYTHONIOENCODING="latin-1")

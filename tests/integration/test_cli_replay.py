@@ -114,6 +114,7 @@ def state_of(place):
     return [job | {"why": ""} for job in jobs], place.run("schedule", "list", "--json").out
 
 
+@pytest.mark.slow
 def test_a_failed_job_runs_again_and_the_store_stays_as_it_is(each_store):
     place = each_store
     with place.node(app="bills"):
@@ -163,6 +164,7 @@ def test_where_it_raised(place):
     assert "'no order'" in place.run("replay", pushed, "--app", "bills", "--pdb", stdin="p 'no' + ' order'\nq\n").out
 
 
+@pytest.mark.slow
 def test_what_a_replay_can_not_do_is_said(place):
     waits = place.ok("push", "replayed_wait", "--app", "bills").strip()
     assert "was pushed by a replay, which pushes nothing" in place.run("replay", waits, "--app", "bills").err
@@ -180,6 +182,7 @@ def test_what_a_replay_can_not_do_is_said(place):
     assert "--app MODULE" in place.run("replay", waits).err
 
 
+@pytest.mark.slow
 def test_the_steps_of_a_workflow_have_what_those_before_them_returned(each_store):
     place = each_store
     url = place.env["CALLBOARD_STORE"]

@@ -100,6 +100,7 @@ class Terminal:
         return self.process.returncode
 
 
+@pytest.mark.slow
 def test_flush_asks_first_and_no_means_no(place):
     fail_jobs(place, 3)
     with on_a_terminal(place, "failed", "flush") as terminal:
@@ -115,6 +116,7 @@ def test_flush_asks_first_and_no_means_no(place):
     assert place.client.status().jobs.failed_jobs == 0
 
 
+@pytest.mark.slow
 def test_flush_leaves_what_fails_while_it_asks(place):
     with running_jobs(place, 4) as (store, fail):
         fail(1, 2)
@@ -127,6 +129,7 @@ def test_flush_leaves_what_fails_while_it_asks(place):
         assert {row.id for row in store.jobs(JobState.FAILED, None, 10)} == {"f0", "f3"}
 
 
+@pytest.mark.slow
 def test_flush_of_many_shows_how_far_it_is_and_yes_asks_nothing(place):
     fail_jobs(place, 1200)
     with on_a_terminal(place, "failed", "flush", "--yes") as terminal:
@@ -137,6 +140,7 @@ def test_flush_of_many_shows_how_far_it_is_and_yes_asks_nothing(place):
     assert "1,200 jobs forgotten" in terminal.text
 
 
+@pytest.mark.slow
 def test_purge_asks_first_and_no_means_no(place):
     for to in "ab":
         place.push("send_email", "--arg", f"to={to}")
@@ -157,6 +161,7 @@ def test_purge_asks_first_and_no_means_no(place):
             assert "[y/N]" not in terminal.text
 
 
+@pytest.mark.slow
 def test_a_push_says_that_no_node_serves_its_queue(place):
     push = ("push", "send_email", "--arg", "to=x", "--app", "shop")
     with place.node("--queue", "email:1"):
@@ -169,6 +174,7 @@ def test_a_push_says_that_no_node_serves_its_queue(place):
             assert "serves" not in terminal.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("columns", [80, 110, 200])
 def test_tables_fit_the_terminal_and_use_its_width(place, columns):
     text = "the card was declined by the bank, which gave no reason and asked to try again in an hour or two"
@@ -187,6 +193,7 @@ def test_tables_fit_the_terminal_and_use_its_width(place, columns):
     assert widest["doctor",] > min(columns, 150) - 15
 
 
+@pytest.mark.slow
 def test_colours_are_for_terminals_and_can_be_turned_off(place):
     place.push("send_email", "--arg", "to=x")
     place.ok("purge", "emails")
@@ -211,6 +218,7 @@ def test_watch_shows_it_again_until_ctrl_c(place):
         assert terminal.end() == 0
 
 
+@pytest.mark.slow
 def test_a_reader_that_goes_away_is_no_error(place):
     fail_jobs(place, 900)
     command = subprocess.Popen([sys.executable, "-m", "callboard", "failed", "list", "--limit", "900"],

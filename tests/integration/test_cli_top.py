@@ -29,6 +29,7 @@ def drawn(client, columns=80, rows=24, chosen="default", said=""):
     return "".join(part for _, part in text).split("\n")
 
 
+@pytest.mark.slow
 def test_the_screen_fits_the_terminal_and_says_what_is_and_what_comes(place):
     with place.node("--node-id", "n1") as node:
         node.wait_event("dispatcher.term_begun")
@@ -58,6 +59,7 @@ def test_the_screen_fits_the_terminal_and_says_what_is_and_what_comes(place):
         assert len(drawn(client, rows=8)) <= 9
 
 
+@pytest.mark.slow
 def test_keys_choose_pause_scale_and_retry(place):
     with place.node("--node-id", "n1", "--queue", "default:2", "--queue", "emails:1") as node, \
             create_pipe_input() as keys:

@@ -67,6 +67,7 @@ def away(monkeypatch):
     monkeypatch.setattr(socket, "gethostname", lambda: "another-machine")
 
 
+@pytest.mark.slow
 def test_the_command_line_from_another_machine(cluster):
     status = cluster.run("status", "--json")
     assert status.code == 0, status
@@ -86,6 +87,7 @@ def test_the_command_line_from_another_machine(cluster):
     assert [(line["node"], line["slots"]) for line in map(json.loads, events.out.splitlines())] == [("n2", 7)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", ["sqlite"], indirect=True)
 def test_a_remote_node_is_followed(cluster):
     path = os.pathsep.join((str(cluster.place.folder / "away"), cluster.place.env.get("PYTHONPATH", "")))
@@ -121,6 +123,7 @@ def _status(cluster):
     return json.loads(cluster.place.ok("status", "--json"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cluster", ["sqlite"], indirect=True)
 def test_a_node_of_this_hosts_name_whose_socket_is_not_here_is_reached_all_the_same(cluster):
     """As in a container that has the host's network and a /tmp of its own."""
@@ -138,6 +141,7 @@ def test_a_node_of_this_hosts_name_whose_socket_is_not_here_is_reached_all_the_s
                 path.with_suffix(".elsewhere").rename(path)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("away")
 def test_a_program_on_another_machine(cluster):
     with cluster.client() as client:
@@ -158,6 +162,7 @@ def test_a_program_on_another_machine(cluster):
         assert time.monotonic() - started_s < 1.0  # S-goal: within a second on every node
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("away")
 def test_a_client_is_answered_in_a_forked_child_and_in_its_parent(cluster):
     with cluster.client() as client:
@@ -171,6 +176,7 @@ def test_a_client_is_answered_in_a_forked_child_and_in_its_parent(cluster):
         ask()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("away")
 def test_only_who_has_a_key_is_answered(tmp_path):
     place = Place(tmp_path)

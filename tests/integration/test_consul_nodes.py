@@ -29,6 +29,7 @@ def url():
     cluster.close()
 
 
+@pytest.mark.slow
 def test_two_nodes_one_leads_and_the_other_takes_over(place, url):
     place.env["CALLBOARD_CLUSTER"] = url
     token = url.partition("//")[2].partition("@")[0]

@@ -53,6 +53,7 @@ def tried(call):
         return None
 
 
+@pytest.mark.slow
 def test_after_a_request_without_an_answer_no_idle_connection_is_used():
     """Whatever took the one has most likely taken them too, and each would cost a timeout."""
     url = shared.url("consul")
@@ -73,6 +74,7 @@ def test_after_a_request_without_an_answer_no_idle_connection_is_used():
         assert len(four_at_once() - before) == len(before) == 4
 
 
+@pytest.mark.slow
 def test_a_server_that_is_killed_and_started_again_in_mid_lease(opened):
     with servers.consul() as server:
         a, b = opened(server.url), opened(server.url)
@@ -122,6 +124,7 @@ def test_a_server_that_is_stopped_costs_the_timeout_and_holds_nobody_up(opened):
         server.resume()
 
 
+@pytest.mark.slow
 def test_a_server_that_lost_its_data_is_noticed(opened):
     with servers.consul() as server, servers.consul(token=server.password) as other:
         a = opened(server.url)
@@ -146,6 +149,7 @@ def test_of_several_agents_the_next_is_asked(opened):
             opened(f"consul://{server.password}@127.0.0.1:1,localhost:2")
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_three_servers_of_which_the_leading_one_is_killed(opened):
     with servers.consul_ensemble() as ensemble:
@@ -163,6 +167,7 @@ def test_three_servers_of_which_the_leading_one_is_killed(opened):
         assert eventually(lambda: tried(a.leader), WAIT_S, "both see it") == term
 
 
+@pytest.mark.slow
 def test_tokens_the_least_that_is_enough_and_less(opened, caplog):
     with servers.consul() as server, caplog.at_level(logging.DEBUG):
         enough, less = server.token(POLICY), server.token('key_prefix "callboard/" { policy = "write" }')
@@ -199,6 +204,7 @@ def test_a_right_that_lacks_is_said_and_not_taken_for_a_lost_race(opened):
                 call()
 
 
+@pytest.mark.slow
 def test_an_agent_without_a_leader_is_passed_over(opened):
     """It answers, with HTTP status 500; another one does better."""
     ensemble = servers.consul_ensemble()
@@ -212,6 +218,7 @@ def test_an_agent_without_a_leader_is_passed_over(opened):
         assert a.renew(term, 9.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("status", "says"), [(429, "limits requests"), (503, "behind a proxy")])
 def test_an_agent_that_is_busy_or_stops_is_left(status, says):
     """Consul since 1.14 answers so, and what stands before an agent that ends."""
@@ -238,6 +245,7 @@ def test_an_agent_that_is_busy_or_stops_is_left(status, says):
             thread.join()
 
 
+@pytest.mark.slow
 def test_a_load_balancer_before_agents_is_named(opened, caplog):
     with servers.consul_ensemble() as ensemble, closing(Proxy(ensemble.servers[0].port)) as balancer:
         a = opened(f"consul://{ensemble.servers[0].password}@127.0.0.1:{balancer.port}")
@@ -249,6 +257,7 @@ def test_a_load_balancer_before_agents_is_named(opened, caplog):
         assert "load balancer" in caplog.text
 
 
+@pytest.mark.slow
 def test_tls_checks_who_answers(opened, tmp_path):
     import trustme  # noqa: PLC0415 - only who uses TLS needs it
 
@@ -272,6 +281,7 @@ def test_a_datacenter_is_the_agents_own(opened):
             opened(f"{server.url}dc=elsewhere")
 
 
+@pytest.mark.slow
 def test_the_environments_word_does_not_count(opened, monkeypatch):
     with servers.consul() as server:
         for name, value in {"CONSUL_HTTP_ADDR": "127.0.0.1:1", "CONSUL_HTTP_TOKEN": "other", "HTTP_PROXY": "http://127.0.0.1:1",

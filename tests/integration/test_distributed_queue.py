@@ -64,6 +64,7 @@ def config(node_id, store, **more):
     return callboard.DistributedConfig(node_id, store=store, **{**QUICK, **more})
 
 
+@pytest.mark.slow
 def test_two_programs_share_the_work_and_one_leads(store):
     first = callboard.DistributedQueue(config("n1", store))
     second = callboard.DistributedQueue(config("n2", store, worker_count=2))
@@ -94,6 +95,7 @@ def test_two_programs_share_the_work_and_one_leads(store):
     assert first.worker_pool.stats().status == "stopped"
 
 
+@pytest.mark.slow
 def test_a_node_of_another_cluster_object_is_one_of_the_same_cluster(tmp_path):
     store = f"sqlite:///{tmp_path}/jobs.db"
     with callboard.cluster_from_url(f"sqlite:///{tmp_path}/cluster.db", "n1") as cluster:
@@ -107,6 +109,7 @@ def test_a_node_of_another_cluster_object_is_one_of_the_same_cluster(tmp_path):
         assert cluster.nodes() == ()  # still open: it was given
 
 
+@pytest.mark.slow
 def test_with_a_memory_store_the_node_runs_in_this_process(memory):
     with callboard.DistributedQueue(config("n1", memory)) as distributed:
         job_id = distributed.later(0.05, distributed_double.bind(5))
@@ -118,6 +121,7 @@ def test_with_a_memory_store_the_node_runs_in_this_process(memory):
             distributed.set_concurrency(6)
 
 
+@pytest.mark.slow
 def test_without_election_a_node_works_for_another_and_without_distribution_it_leads_only(memory):
     worker = callboard.DistributedQueue(config("w", memory, enable_leader_election=False))
     leader = callboard.DistributedQueue(config("l", memory, enable_job_distribution=False))
@@ -133,6 +137,7 @@ def test_without_election_a_node_works_for_another_and_without_distribution_it_l
             assert (stats.is_leader, stats.leader, stats.total_workers) == (False, "l", 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("given", "says"), [
     ({"enable_leader_election": False, "enable_job_distribution": False}, "nothing to do"),
     ({"worker_count": 6}, "worker_count"),

@@ -12,13 +12,15 @@ from servers import shared
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.slow
+
 RUN_S = 200.0
 CHECKS_MIN = 30
 
 
 @pytest.mark.timeout(600)  # the first one may install Django 6
 @pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
-@pytest.mark.parametrize("django", DJANGOS)
+@pytest.mark.parametrize("django", [pytest.param(DJANGOS[0], marks=pytest.mark.smoke("sqlite")), *DJANGOS[1:]])
 def test_all_checks_pass(django: str, kind: str, tmp_path: Path):
     python = python_of(django)
     url = shared.url("postgresql") if kind == "postgresql" else "sqlite://"

@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.slow
+
 PAGE = (ROOT / "docs" / "django.md").read_text()
 WAIT_S = 100.0
 TASKS = 500

@@ -17,6 +17,8 @@ from test_docs_guide import read
 import callboard
 from callboard.stores import migrate_store
 
+pytestmark = pytest.mark.slow
+
 PAGE = read("days.md")
 WEEKS = """
 from orders import fulfil

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
+pytestmark = pytest.mark.slow
+
 MANUAL = ROOT / "docs"
 WITH_SERVERS = {"frameworks.md", "days.md"}  # test_web_frameworks.py and test_docs_days.py do it
 PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]

@@ -88,6 +88,7 @@ def test_rights_to_its_own_keys_are_enough_and_without_them_it_says_so(server):
             cluster._act(do=[ask.get(b"/other/x")])
 
 
+@pytest.mark.slow
 def test_one_of_three_servers_dies_and_every_act_goes_on():
     with servers.etcd_ensemble() as three, closing(open_etcd_cluster(three.url)) as cluster:
         term = cluster.campaign("A", 60.0)
@@ -122,6 +123,7 @@ def test_leases_are_kept_by_way_of_etcds_proxy(user):
             eventually(lambda: got == [b"x"], WAIT_S, "the broadcast arrives")
 
 
+@pytest.mark.slow
 def test_a_learner_is_passed_over():
     """A member without a vote refuses reads and writes."""
     with servers.etcd(users=False) as leader, servers.etcd_learner(leader) as learner:
@@ -135,6 +137,7 @@ def test_a_learner_is_passed_over():
             open_etcd_cluster(f"etcd://127.0.0.1:{learner.port}")
 
 
+@pytest.mark.slow
 def test_newer_learners_say_it_with_another_code(opened):
     class Newer(grpc.RpcError):
         def code(self):

@@ -62,6 +62,7 @@ def test_a_lock_without_an_end_holds_nobody_up_and_one_with_an_end_does(opened):
     assert cluster.acquire_lock("b", "h", 9.0) is None
 
 
+@pytest.mark.slow
 def test_broadcasts_over_the_limit_are_left_out_and_the_next_arrive(opened, monkeypatch):
     monkeypatch.setattr(module, "_LARGE", 2)
     cluster, got = opened(), []
@@ -164,6 +165,7 @@ def refused(call):
     return ""
 
 
+@pytest.mark.slow
 def test_a_full_etcd_refuses_what_is_new_and_keeps_what_is_held():
     with servers.etcd(quota_bytes=4 << 20, users=False) as small, closing(open_etcd_cluster(small.url)) as cluster:
         term, lock = cluster.campaign("A", 60.0), cluster.acquire_lock("k", "h", 60.0)
@@ -203,6 +205,7 @@ def test_closing_ends_every_thread(server):
     eventually(lambda: set(threading.enumerate()) <= before, WAIT_S, "its threads have ended")
 
 
+@pytest.mark.slow
 def test_close_from_a_callback_returns(server):
     cluster, closed = open_etcd_cluster(server.url), threading.Event()
     cluster.watch(lambda: (cluster.close(), closed.set()))

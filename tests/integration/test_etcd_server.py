@@ -14,6 +14,8 @@ from callboard.backends.cluster.etcd.bells import EtcdBells
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import LockToken
 
+pytestmark = pytest.mark.slow
+
 server = etcdkit.server
 opened = etcdkit.opened
 

@@ -7,6 +7,8 @@ import re
 import pytest
 from examplekit import run_example, started
 
+pytestmark = pytest.mark.slow
+
 JOBS = 300  # too many to be done before the leader is killed
 
 

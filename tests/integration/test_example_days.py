@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 FULL = os.environ.get("CALLBOARD_FAULTS", "") == "full"
-pytestmark = pytest.mark.timeout(900 if FULL else 200)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900 if FULL else 200)]
 
 
 @pytest.fixture(autouse=True)

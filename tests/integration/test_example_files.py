@@ -13,6 +13,8 @@ from callboard import testing
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.slow
+
 BROKEN = ["broken-cut.jpg", "broken-empty.png", "broken-text.gif"]
 
 

@@ -23,6 +23,8 @@ from callboard.core.errorrecord import decode_error
 from callboard.core.records import JobRecord, JobState
 from callboard.stores import open_store
 
+pytestmark = pytest.mark.slow
+
 NAME = "library_index"
 LIBRARY = Path(sysconfig.get_path("stdlib"))
 NOT_OURS = {"site-packages", "dist-packages", "__pycache__"}

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
+@pytest.mark.slow
 def test_mails_arrive_once_the_server_is_there_and_refused_ones_fail_for_good(tmp_path: Path):
     output = run_example("mail", "--work", str(tmp_path))
     mails = [email.message_from_bytes(path.read_bytes()) for path in (tmp_path / "mails").glob("*.eml")]

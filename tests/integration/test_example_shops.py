@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
     from examplekit import Program
 
+pytestmark = pytest.mark.slow
+
 START_S, SENT_S = 60.0, 60.0
 
 

@@ -14,6 +14,8 @@ import callboard
 if TYPE_CHECKING:
     from pathlib import Path
 
+pytestmark = pytest.mark.slow
+
 NAME = "word_count"
 FILES = 20_000
 

@@ -217,6 +217,7 @@ def test_it_is_told_of_again_when_its_child_dies(rig, tmp_path):
     assert rig.kinds(tokens) == [EndKind.COMPLETED]
 
 
+@pytest.mark.slow
 def test_shrinking_to_nothing_and_growing_again_keeps_it(rig):
     token = careful(rig, "nothing")
     poised(rig, token)

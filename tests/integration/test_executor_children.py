@@ -59,6 +59,7 @@ def test_without_such_a_wish_only_children_that_run_one_job_at_a_time_are_replac
     assert (options.jobs_max(single=False), options.jobs_max(single=True)) == (10_000, math.inf)
 
 
+@pytest.mark.slow
 def test_a_child_that_grew_fat_is_replaced(kind):
     with running(kind, slots=1, recycle_rss_mb=150) as rig:
         for _ in range(3):
@@ -139,6 +140,7 @@ def test_whatever_a_job_writes_over_the_shared_memory_every_job_ends_once(kind):
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.slow
 def test_a_flood_from_a_program_slows_nobody_down(kind):
     with running(kind, slots=2) as rig:
         flood = rig.start("floods", seconds=2)

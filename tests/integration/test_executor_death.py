@@ -112,6 +112,7 @@ def test_completed_jobs_stay_completed_and_waiting_ones_run_when_their_child_is_
     assert len(ran) == len(set(ran))  # no completed job ran twice
 
 
+@pytest.mark.slow
 def test_poison_among_a_thousand_harms_none_of_them(tmp_path):
     path = tmp_path / "ran"
     with running("process", slots=4) as rig:
@@ -300,6 +301,7 @@ def test_without_a_template_what_another_user_runs_is_told_of_too(tmp_path, monk
     assert f"process {pid} outlives its job: it is another user's" in rig.output()
 
 
+@pytest.mark.slow
 @pytest.mark.templates
 def test_a_daemon_that_took_off_its_marks_dies_with_the_template_at_the_latest(tmp_path):
     with running("process", slots=1) as rig:
@@ -327,6 +329,7 @@ def test_jobs_that_kill_their_children_one_after_the_other_are_no_fault_of_the_c
         assert rig.run("nothing").kind == EndKind.COMPLETED
 
 
+@pytest.mark.slow
 def test_a_daemon_of_another_job_survives_the_kill_of_a_child(tmp_path):
     with running("process", slots=2, kill_grace_s=0.0) as rig:
         for how in ("daemon", "forked-daemon", "session"):

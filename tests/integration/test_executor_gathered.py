@@ -112,6 +112,7 @@ def test_a_child_tells_of_many_completions_in_any_case(account, sent):
     assert len(sent) == 1
 
 
+@pytest.mark.slow
 def test_a_child_tells_now_and_then_how_long_its_jobs_take(account, sent):
     made, _ = account
     completes(made, NEWS_NS + 1)

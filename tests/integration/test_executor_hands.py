@@ -164,6 +164,7 @@ def test_small_results_need_no_frame_unless_their_job_has_said_something(rig, lo
     assert list(map(decode_result, framed)) == [fits + "x", 2]
 
 
+@pytest.mark.slow
 def test_the_ring_goes_round_beside_a_job_that_keeps_its_place(hosts, log):
     with hosts.running("thread", 3) as rig:
         long = rig.start("acts", log=log, how="waits")
@@ -184,6 +185,7 @@ def test_large_bodies_go_in_several_frames_and_one_that_is_too_large_fails_alone
     assert rig.kinds(rig.submit(*jobs[61:])) == [EndKind.RAISED, *DONE]
 
 
+@pytest.mark.slow
 def test_jobs_that_block_behind_quick_ones_get_all_slots(hosts, log):
     """Threads that stood by while one did the quick ones."""
     with hosts.running("thread", 4) as rig:

@@ -155,6 +155,7 @@ def test_a_hook_is_a_function():
         assert timeout == 5
 
 
+@pytest.mark.slow
 def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp_path):
     page = (ROOT / "docs" / "hooks.md").read_text()
     app = tmp_path / "errors.py"
@@ -182,6 +183,7 @@ def test_the_manuals_hook_reports_an_error_to_sentry_before_the_process_ends(tmp
     assert b'"job":"divide"' in report
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.templates
 def test_children_that_are_spawned_for_the_apps_threads_have_their_hooks_too(tmp_path, kind):

@@ -65,6 +65,7 @@ def hosts(web, postgresql):
         made.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_job_gets_its_own_answer(hosts, kind):
     with hosts.running(kind, 4) as rig:
@@ -89,6 +90,7 @@ def test_django_replaces_a_connection_that_was_cut(hosts, postgresql, kind, job)
         assert len(seen) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.templates
 def test_what_nobody_knows_is_named(tmp_path, web):
     host, _, port = web.partition(":")

@@ -156,6 +156,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_a_process_keeps_its_mark_while_its_threads_come_and_go():
     """Else one look in eighty took it for somebody else's, and two in a row let it outlive its job."""
     marked = {**os.environ, linux._MARK: "mine"}

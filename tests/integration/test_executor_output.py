@@ -150,6 +150,7 @@ def test_the_newest_progress_of_a_job_that_ends_at_once_is_told_too(rig, tmp_pat
                                                     for note in told.of("job.progress")), "the newest")
 
 
+@pytest.mark.slow
 def test_threads_of_a_job_work_for_it_until_it_has_ended(rig, tmp_path):
     go = tmp_path / "go"
     for _ in range(2):  # the app's pool keeps its thread

@@ -143,6 +143,7 @@ def test_the_capacity_grows_with_fast_jobs_and_is_the_slots_with_slow_ones(kind,
         eventually(lambda: rig.pool.capacity() == 2, 5, "the average has risen")
 
 
+@pytest.mark.slow
 def test_thousands_of_jobs_in_one_call_each_end_once(rig):
     tokens = rig.submit(*(rig.job("nothing") for _ in range(3_000)))
     assert rig.kinds(tokens) == [EndKind.COMPLETED] * 3_000
@@ -375,6 +376,7 @@ def test_jobs_waiting_in_a_child_behind_a_cancelled_one_run_once(rig, gates, tmp
     assert {kind for token, kind in kinds.items() if token != others[20]} <= {EndKind.COMPLETED, EndKind.DISPLACED}
 
 
+@pytest.mark.slow
 def test_a_lone_job_that_finds_an_empty_child_stands_in_no_line(rig, monkeypatch):
     rig.run("nothing")  # a child is there
     monkeypatch.setattr(rig.pool.jobs, "accept", lambda _: pytest.fail("it went the long way"))

@@ -47,6 +47,7 @@ def test_it_is_small_and_the_child_goes_on(kind):
         assert not rig.told.of("template.died")
 
 
+@pytest.mark.slow
 def test_a_child_that_dies_is_replaced_by_another_template_s_and_leaves_nothing(kind, tmp_path):
     with running(kind) as rig:
         first = rests(rig)
@@ -60,6 +61,7 @@ def test_a_child_that_dies_is_replaced_by_another_template_s_and_leaves_nothing(
         assert rests(rig) != first
 
 
+@pytest.mark.slow
 def test_a_job_that_runs_too_long_is_stopped_while_the_next_child_serves(kind, tmp_path):
     with running(kind, slots=1, kill_grace_s=0.1, replace_grace_s=0.1) as rig:
         rests(rig)
@@ -68,6 +70,7 @@ def test_a_job_that_runs_too_long_is_stopped_while_the_next_child_serves(kind, t
         assert rig.end(token).kind == EndKind.TIMED_OUT
 
 
+@pytest.mark.slow
 def test_a_job_that_reaches_its_limit_has_the_next_template_made_ready(kind, tmp_path):
     with running(kind, slots=1, kill_grace_s=1e6) as rig:
         rests(rig)
@@ -76,6 +79,7 @@ def test_a_job_that_reaches_its_limit_has_the_next_template_made_ready(kind, tmp
         assert len(rig.told.of("child.started")) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path(SHELL).exists(), reason=f"there is no {SHELL}")
 def test_a_guard_that_is_asleep_wakes_to_reap_what_jobs_leave_behind(kind, tmp_path, monkeypatch):
     monkeypatch.setattr(resting, "_LOOK_S", 0.01)

@@ -43,6 +43,7 @@ def runs(url, mark):
         return any(mark in (text or "") for (text,) in cursor.fetchall())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("job", ["with_driver", "with_session", "in_a_thread", "in_a_thread_of_the_loop"])
 def test_a_statement_ends_with_its_job(hosts, kind, job, url):
@@ -93,6 +94,7 @@ def free(database):
         connection.cursor().execute(statements_app.LOCK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("job", ["in_a_block", "awaited"])
 def test_a_statement_of_django_ends_with_its_job_and_its_connection_goes_on(kind, job, database):
@@ -106,6 +108,7 @@ def test_a_statement_of_django_ends_with_its_job_and_its_connection_goes_on(kind
         assert decode_result(end.result) == 1
 
 
+@pytest.mark.slow
 def test_a_statement_of_django_ends_though_its_process_is_killed(database):
     with django_jobs("process", database, kill_grace_s=0.0) as rig:
         token = rig.start("goes_on", mark="of the dead", timeout_s=TIMEOUT_S)
@@ -115,6 +118,7 @@ def test_a_statement_of_django_ends_though_its_process_is_killed(database):
         free(database)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_transaction_that_a_job_left_open_is_not_the_next_one_s(kind, database):
     with django_jobs(kind, database) as rig:

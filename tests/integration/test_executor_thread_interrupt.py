@@ -55,6 +55,7 @@ class Worker(threading.Thread):
             self.outside += 1
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("hasty")
 def test_nothing_comes_after_user_code_has_ended():
     target = Target()

@@ -32,6 +32,7 @@ def spoil(store):
     store.note([Change([Put(HOURS, "night", b"\xc1")])])
 
 
+@pytest.mark.slow
 def test_limit_sets_shows_and_lifts_hours_apart_from_other_limits(place):
     def shown(*flags):
         found = place.run("limit", "night", *flags, "--json").json

@@ -19,6 +19,8 @@ from callboard.core.records import JobState, NewJob, NodeInfo, PoolReport, Queue
 from callboard.runtime.node import Node
 from callboard.stores import migrate_store, open_cluster, open_store
 
+pytestmark = pytest.mark.slow
+
 SERVED = ["sqlite", "redis", "postgresql", "mariadb"]
 DAY_MS = 86_400_000
 APP = """

@@ -66,6 +66,7 @@ def other_idle_ones_are_used(kind: str, url: str, fail: Callable[[Any, Proxy], N
         return bool(four_at_once() & before)
 
 
+@pytest.mark.slow
 def test_after_one_that_is_dead_no_other_idle_one_is_used(kind: str, url: str):
     def fail(store, proxy):
         proxy.cut()
@@ -74,6 +75,7 @@ def test_after_one_that_is_dead_no_other_idle_one_is_used(kind: str, url: str):
     assert not other_idle_ones_are_used(kind, url, fail)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["postgresql", "mariadb"], indirect=True)  # on Redis an act is one command
 def test_nor_after_one_that_died_in_a_transaction(kind: str, url: str):
     def fail(store, proxy):

@@ -25,6 +25,8 @@ from callboard.stores import migrate_store
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+pytestmark = pytest.mark.slow
+
 WINDOW_S = 4.0
 CALM_S = 60.0
 START_S = 1.0

@@ -6,6 +6,8 @@ import subprocess
 import sys
 from importlib.metadata import version
 
+import pytest
+
 HEAVY = {
     "aiohttp",
     "click",
@@ -36,6 +38,7 @@ def test_import_callboard_loads_nothing_heavy() -> None:
     assert heavy_after("import callboard") == set()
 
 
+@pytest.mark.slow
 def test_what_is_heavy_would_be_seen() -> None:
     assert heavy_after("import callboard, sqlalchemy.sql") == {"sqlalchemy"}
 

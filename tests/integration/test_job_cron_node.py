@@ -36,6 +36,7 @@ def names_of(place):
     return [row.name for row in place.client.store.schedules()]
 
 
+@pytest.mark.slow
 def test_each_release_has_the_lines_of_its_code(place):
     queue = callboard.connect(f"sqlite:///{place.folder}/callboard.db")
     with callboard.Scheduler(queue) as scheduler:
@@ -59,6 +60,7 @@ def test_each_release_has_the_lines_of_its_code(place):
     queue.close()
 
 
+@pytest.mark.slow
 def test_a_tick_is_run(place):
     release(place, clean='(cron=callboard.Cron("* * * * *", missed="all"))')
     with place.node(app="shop_cron") as node:

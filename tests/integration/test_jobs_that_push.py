@@ -54,6 +54,7 @@ with callboard.Worker(queue):
 """
 
 
+@pytest.mark.slow
 def test_in_a_node_on_memory_it_says_why_it_can_not(place):
     done = subprocess.run([sys.executable, "-c", PROGRAM], cwd=place.folder, env=place.env, capture_output=True,
                           text=True, timeout=60, check=True)
@@ -86,6 +87,7 @@ def push_in_each_way() -> list:
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("executor", "at_import"), [
     ("process", ""), ("thread", ""), ("asyncio", ""),
     ("process", "threading.Thread(target=threading.Event().wait, daemon=True).start()"),

@@ -141,6 +141,7 @@ def test_what_is_rung_while_a_table_is_emptied_is_heard(url: str, two):
     assert ear.hears()
 
 
+@pytest.mark.slow
 def test_who_was_cut_off_looks_again_and_goes_on_hearing():
     with servers.mariadb() as server:
         prepare(server.url)
@@ -195,6 +196,7 @@ def test_old_rings_are_forgotten(url: str, two, monkeypatch: pytest.MonkeyPatch)
     assert asked(url, "SELECT topic FROM callboard_bells WHERE topic = 'job-old'") == []
 
 
+@pytest.mark.slow
 def test_the_server_waits_longer_than_other_statements_may_take(two, monkeypatch: pytest.MonkeyPatch):
     """Else it is asked many times a second, for ever."""
     sent: list[float] = []

@@ -32,6 +32,7 @@ def cipher(url: str) -> str:
             return str(connection.run("SHOW STATUS LIKE 'Ssl_cipher'").fetchone()[1])
 
 
+@pytest.mark.slow
 def test_a_server_that_is_who_it_should_be(tls: tuple[str, Path]):
     url, folder = tls
     assert cipher(f"{url}?ssl_ca={folder}/ca.pem")
@@ -60,6 +61,7 @@ def test_without_encryption_there_is_no_way_in(tls: tuple[str, Path]):
         open_mariadb(f"{url}?ssl_mode=disabled")
 
 
+@pytest.mark.slow
 def test_a_server_without_tls_is_refused_where_it_is_required():
     with servers.mariadb() as plain, pytest.raises(StoreUnavailable, match="encrypted"):
         open_mariadb(f"{plain.url}?ssl_mode=required")

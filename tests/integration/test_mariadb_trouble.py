@@ -49,6 +49,7 @@ def test_connections_that_died_while_nobody_used_them_are_replaced(url: str, sto
     assert store.counts(["q"])[0].ready == 4
 
 
+@pytest.mark.slow
 def test_a_server_that_was_killed_is_used_again():
     with servers.mariadb() as server, closing(open_mariadb(server.url)) as store:
         store.push([job("a")])
@@ -60,6 +61,7 @@ def test_a_server_that_was_killed_is_used_again():
         assert store.job("a") is not None
 
 
+@pytest.mark.slow
 def test_a_server_that_keeps_silent_is_given_up_in_time():
     with servers.mariadb() as server, closing(open_mariadb(server.url)) as store:
         store.push([job("a")])
@@ -159,6 +161,7 @@ def test_a_client_that_was_stopped_inside_a_leaders_act_keeps_nobody_from_leadin
     assert store.fence().owner == "boot-2"
 
 
+@pytest.mark.slow
 def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
     connection = connect(url)
     with connection.cursor() as cursor:
@@ -289,6 +292,7 @@ def test_a_batch_of_many_messages_that_is_cut_off_leaves_nothing(url: str):
         assert store.job("0") is None
 
 
+@pytest.mark.slow
 def test_thousands_of_jobs_in_one_act(store):
     epoch = store.begin_term(claim())
     session = node_of(store, capacity=5_000)
@@ -317,6 +321,7 @@ def test_connections_that_say_read_only_are_not_kept():
             assert store.push([job("b")]).new == 1
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(600)  # it may be the first that fetches this server
 def test_mysql_is_refused_by_name():
     with servers.mysql() as server:
@@ -325,6 +330,7 @@ def test_mysql_is_refused_by_name():
                 call()
 
 
+@pytest.mark.slow
 def test_a_galera_member_that_is_cut_off_ends_no_node(tmp_path):
     """It refuses all that it is asked until it is back: error 1047."""
     place = Place(tmp_path)

@@ -189,6 +189,7 @@ class Killed(BaseException):
     """Nothing of ours catches it."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", STORES)
 @pytest.mark.usefixtures("small_batches")
 def test_killed_after_each_act_and_within_each_batch_it_goes_on(kind, expected, url, monkeypatch):
@@ -230,6 +231,7 @@ def opens(url):
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", STORES)
 @pytest.mark.usefixtures("small_batches")
 def test_several_at_once_do_what_one_does(expected, url):
@@ -375,6 +377,7 @@ def test_new_refs_and_tokens_are_above_all_old_ones_and_forgotten_ids_stay_known
     assert taken.token.seq > max(last, *(job.token.seq for job in old if job.token))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["redis"])
 def test_a_server_without_room_for_the_jobs_twice_is_migrated(expected):
     with servers.redis() as own, server(own.url) as admin:
@@ -480,6 +483,7 @@ def only_rows(kind, url):
         execute(url, f"DROP OWNED BY {user}; DROP ROLE {user}" if kind == "postgresql" else f"DROP USER {user}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["postgresql", "mariadb"])
 def test_an_administrator_changes_the_tables_and_a_user_carries_the_rows_over(kind, expected, url):
     with only_rows(kind, url) as user:
@@ -541,6 +545,7 @@ def test_nothing_is_changed_while_the_clusters_lease_is_renewed(kind, cluster, t
     assert asked(store, "SELECT version_num FROM callboard_schema") == [("0010",)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["redis"])
 def test_a_release_makes_no_second_cluster_on_a_migrated_or_a_new_server(cluster, empty, tmp_path):
     """Its cluster reads no schema."""

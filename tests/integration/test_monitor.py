@@ -61,10 +61,16 @@ def samples(port):
             for family in text_string_to_metric_families(text) for sample in family.samples}
 
 
+def all_are_counted(seen):
+    """The node counts an end when it happens, and the store has it a moment later."""
+    return seen["callboard_job_wait_seconds_count", "default"] == 4 and seen["callboard_jobs", "default", "failed"]
+
+
 def port_of(node):
     return node.wait_event("node.monitored")["port"]
 
 
+@pytest.mark.slow
 def test_a_node_tells_what_it_has_done_and_the_leader_what_there_is(place):
     with place.node("--monitor", "0", "--node-id", "one") as node:
         node.wait_event("dispatcher.term_begun")
@@ -79,8 +85,7 @@ def test_a_node_tells_what_it_has_done_and_the_leader_what_there_is(place):
         for number in range(3):
             place.push("send_email", "--arg", f"to={number}", "--queue", "default")
         place.push("boom", "--queue", "default")
-        found = eventually(lambda: (seen := samples(port)).get(("callboard_job_wait_seconds_count", "default")) == 4
-                           and seen, 20.0, "they are counted")
+        found = eventually(lambda: all_are_counted(seen := samples(port)) and seen, 20.0, "they are counted")
         assert found["callboard_jobs_ended_total", "boom", "default", "failed"] == 1
         assert found["callboard_jobs_ended_total", "completed", "default", "send_email"] == 3
         assert found["callboard_job_duration_seconds_count", "default", "send_email"] == 3
@@ -98,6 +103,7 @@ def jobs_told(port):
     return {key: value for key, value in samples(port).items() if key[0] in {"callboard_jobs", "callboard_node_leads"}}
 
 
+@pytest.mark.slow
 def test_the_board_tells_of_the_cluster_while_its_leader_does_not(place):
     place.push("boom", "--queue", "waits")
     with socket.create_server(("127.0.0.1", 0)) as free:
@@ -114,6 +120,7 @@ def test_the_board_tells_of_the_cluster_while_its_leader_does_not(place):
             assert jobs_told(port) == {}, "sums would have them twice"
 
 
+@pytest.mark.slow
 def test_the_scale_counts_what_could_run(place):
     with place.node("--monitor", "0", "--queue", "served:1") as node:
         port, client = port_of(node), place.client
@@ -127,6 +134,7 @@ def test_the_scale_counts_what_could_run(place):
         assert json.loads(ask(port, "/scale")[1]) == {"jobs": 0}
 
 
+@pytest.mark.slow
 def test_without_its_store_a_node_lives_and_is_not_ready(place):
     with servers.redis() as server, place.node("--monitor", "0", CALLBOARD_STORE=server.url) as node:
         port = port_of(node)
@@ -210,6 +218,7 @@ def test_a_node_that_gets_no_jobs_is_not_ready_and_says_why(place):
         go.touch()
 
 
+@pytest.mark.slow
 def test_names_with_markup_stay_names(place):
     with place.node("--monitor", "0") as node:
         node.wait_event("dispatcher.term_begun")
@@ -250,6 +259,7 @@ def test_what_is_no_address_is_refused(text):
         address_of(text)
 
 
+@pytest.mark.slow
 def test_prometheus_reads_two_nodes_and_every_rule_and_panel_finds_its_numbers(place):
     rules = EXAMPLES / "alerts.yml"
     with place.node("--monitor", "0") as node, place.node("--monitor", "0", "--node-id", "two") as other:

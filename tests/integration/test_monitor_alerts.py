@@ -9,8 +9,11 @@ import re
 from contextlib import closing
 from typing import NamedTuple
 
+import pytest
 import servers
 from kit import ROOT
+
+pytestmark = pytest.mark.slow
 
 RULES = ROOT / "examples" / "monitoring" / "alerts.yml"
 FIRING = 'sum by (alertname, queue, name) (count_over_time(ALERTS{alertstate="firing"}[%ds]))'

@@ -45,6 +45,7 @@ def said(node, text):
     eventually(lambda: any(text in line for line in node.other), WAIT_S, f"it says {text!r}")
 
 
+@pytest.mark.slow
 def test_each_saved_change_is_served_by_a_new_node(place):
     app = (place.folder / "shop.py").read_text()
     with place.node("--reload", program=REAL) as node:
@@ -76,6 +77,7 @@ def test_each_saved_change_is_served_by_a_new_node(place):
         queue.close()
 
 
+@pytest.mark.slow
 def test_a_change_of_the_same_size_within_the_same_second_is_served(place):
     """Python tells by size and whole seconds whether what it has compiled is still good."""
     app, path = (place.folder / "shop.py").read_text(), place.folder / "shop.py"

@@ -12,6 +12,8 @@ from kit import ROOT, require
 from servers.condaforge import conda
 from servers.packages import Missing
 
+pytestmark = pytest.mark.slow
+
 PROGRAM = """
 import os
 import callboard

@@ -117,6 +117,7 @@ def test_many_jobs_are_retried_by_one_order(place):
             client.order(RetryJobs(jobs, tokens))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 def test_each_command_is_obeyed_and_leaves_an_event(place):
     began = datetime.now(UTC)
@@ -129,6 +130,7 @@ def test_each_command_is_obeyed_and_leaves_an_event(place):
         eventually(lambda order=order: SEEN[order](place.client), 20, f"{order} is in force")
 
 
+@pytest.mark.slow
 def test_commands_work_where_no_node_runs(place, caplog):
     with place.node("--node-id", "n1", "--queue", "emails:2"):
         fill(place.client)
@@ -141,6 +143,7 @@ def test_commands_work_where_no_node_runs(place, caplog):
     assert f"'by': '{this_user()}', 'command': 'SetPaused', 'queue': 'later'" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("node")
 def test_a_page_a_client_and_a_queue_give_orders_alike(place):
     client = place.client
@@ -168,6 +171,7 @@ def test_what_is_refused_leaves_no_event(place, node):
     assert node.stop() == 0
 
 
+@pytest.mark.slow
 def test_one_node_logs_an_order_from_another_machine(place, node, monkeypatch):
     with place.node("--node-id", "n2", "--queue", "emails:2") as other:
         for one in (node, other):

@@ -49,6 +49,7 @@ def in_transactions(pooler) -> bool:
     return pooler.options.mode == "transaction"
 
 
+@pytest.mark.slow
 def test_other_programs_find_the_sessions_as_they_were(server):
     with servers.pgbouncer(server, size=1) as pooler:
         with psycopg.connect(pooler.url, autocommit=True) as other:
@@ -64,6 +65,7 @@ def test_other_programs_find_the_sessions_as_they_were(server):
             assert other.execute("SELECT pg_listening_channels()").fetchall() == []
 
 
+@pytest.mark.slow
 def test_each_change_of_a_cluster_is_heard(url):
     with closing(PostgresqlCluster(url)) as one, closing(PostgresqlCluster(url, poll_s=600.0)) as two:
         hint, got = threading.Event(), threading.Event()
@@ -92,6 +94,7 @@ def test_our_settings_hold_within_a_transaction(url):
                                       ).fetchall() == [("off", "4s")]
 
 
+@pytest.mark.slow
 def test_a_pooler_that_was_set_up_anew_is_noticed(server):
     """Sessions were ours alone when it was asked, and are shared now."""
     with servers.pgbouncer(server, size=1) as pooler, closing(opened(pooler.url)) as store:
@@ -117,6 +120,7 @@ def test_bells_are_heard(url):
         assert heard.wait(WAIT_S)
 
 
+@pytest.mark.slow
 def test_nodes_work_behind_it(url, tmp_path):
     place = Place(tmp_path)
     place.env["CALLBOARD_STORE"] = url

@@ -13,6 +13,8 @@ from sqlitekit import job
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def two():

@@ -91,6 +91,7 @@ def test_who_may_not_set_a_sequence_is_told_who_may(url):
     edit(url, "DROP OWNED BY few_rights", "DROP ROLE few_rights")
 
 
+@pytest.mark.slow
 def test_with_the_replication_of_the_server_itself():
     """Rows are copied, then follow; the program goes on at the replica."""
     with servers.postgresql(settings={"wal_level": "logical"}) as server:

@@ -95,6 +95,7 @@ def test_a_connection_that_is_cut_in_a_transaction_leaves_nothing(url, store):
 # A server that goes away ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_restart_is_survived_and_nothing_acknowledged_is_lost(own):
     store = opened(own.url, QUICK)
     heard = threading.Semaphore(0)
@@ -189,6 +190,7 @@ def test_a_session_that_is_read_only_is_not_kept(own):
         store.close()
 
 
+@pytest.mark.slow
 def test_of_several_servers_the_one_that_takes_writes_is_used(own):
     with servers.postgresql(settings={"default_transaction_read_only": "on"}) as standby:
         passwords = own.write("pass", "".join(f"*:{one.port}:*:*:{one.password}\n" for one in (standby, own)))
@@ -424,6 +426,7 @@ def test_a_wrong_password_is_told_as_such(own):
     assert "c4nary" not in str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_forked_child_has_connections_of_its_own(store):
     epoch = lead(store)
     read_fd, write_fd = os.pipe()

@@ -12,6 +12,8 @@ from servers import shared
 import callboard
 from callboard.core.notes import output
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import callboard
 

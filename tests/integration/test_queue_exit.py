@@ -23,6 +23,7 @@ tell()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["sqlite", "redis", "postgresql", "mariadb"])
 def test_nothing_is_said_at_the_end(kind, tmp_path):
     (tmp_path / "exitjobs.py").write_text("import callboard\n\n@callboard.job\ndef greet(): pass\n")

@@ -30,6 +30,7 @@ def campaigns(cluster) -> bool:
         return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["url", "direct_url"])
 def test_after_a_failover_the_new_primary_is_found(way: str):
     with servers.redis_watched() as group, opened(getattr(group, way)) as store, \
@@ -48,6 +49,7 @@ def test_after_a_failover_the_new_primary_is_found(way: str):
             eventually(lambda: other.ring("leader") or heard.wait(0.5), WAIT_S, "bells are heard")
 
 
+@pytest.mark.slow
 def test_a_primary_that_became_a_replica_is_asked_once_more_and_no_more():
     """As an administrator changes them: it lives, and so do all connections to it."""
     with servers.redis_watched() as group, opened(group.direct_url) as store:

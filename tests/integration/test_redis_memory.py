@@ -55,6 +55,7 @@ def kept(store: RedisStore) -> list[str]:
     return sorted(job.id for job in store.jobs(JobState.COMPLETED, None, 1_000) if job.body)
 
 
+@pytest.mark.slow
 def test_a_push_takes_the_room_of_jobs_that_are_over(server: RedisServer):
     with opened(server.url) as store:
         epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))
@@ -81,6 +82,7 @@ def test_what_waits_gives_no_room(server: RedisServer):
         assert all(job.body == BIG for job in store.jobs(JobState.READY, None, 1_000))
 
 
+@pytest.mark.slow
 def test_pruning_keeps_a_part_of_the_memory_free(server: RedisServer):
     with opened(server.url) as store:
         epoch = store.begin_term(TermClaim("c", "redis", 1, "boot"))

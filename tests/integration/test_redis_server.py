@@ -51,6 +51,7 @@ def lead(store: RedisStore) -> tuple:
     return store.begin_term(TermClaim("c", "redis", 1, "boot")), store.open_session(NodeInfo("n", "boot"), 5.0, POOL)
 
 
+@pytest.mark.slow
 def test_a_store_that_a_newer_callboard_made_is_refused(server: RedisServer):
     with opened(server.url):
         pass

@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 server = rediskit.server
 
 
+@pytest.mark.slow
 def test_a_server_that_stands_still_is_unavailable_in_time_and_a_push_says_that_it_does_not_know(server: RedisServer):
     with opened(server.url, SOON) as store:
         session = store.open_session(NodeInfo("n", "boot"), 5.0, POOL)

@@ -65,6 +65,7 @@ def test_what_jobs_return_comes_back_and_why_they_failed(shop):
         queue.result("nosuch", timeout=20)
 
 
+@pytest.mark.slow
 def test_progress_is_seen_in_status_and_why_while_it_runs(shop):
     job_id = push(shop, "stages", path="go")
     found = shop.until("it says how far it is", lambda s: any(job["message"] for job in s["running"]))
@@ -79,6 +80,7 @@ def test_progress_is_seen_in_status_and_why_while_it_runs(shop):
     assert queue.result(job_id, timeout=20) == "done"
 
 
+@pytest.mark.slow
 def test_a_queues_depth_is_bounded_by_an_order(shop):
     assert shop.ok("limit", "slow") == "slow: no bound of its own\n"
     assert shop.ok("limit", "slow", "--max-depth", "2", "--aging", "30") == (

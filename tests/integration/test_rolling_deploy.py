@@ -203,6 +203,7 @@ NEEDS = {"invoice": "takes argument language", "bill": "is content with order", 
          "decorated": "takes argument language", "dated": "reads argument day as date"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_jobs_with_arguments_that_a_node_does_not_take_wait_for_one_that_does(place, say, executor):
     for name, code in FORMS.items():

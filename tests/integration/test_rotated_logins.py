@@ -108,6 +108,7 @@ def first() -> str:
 """
 
 
+@pytest.mark.slow
 def test_a_node_and_what_its_jobs_push_find_it_too(server, tmp_path, monkeypatch):
     """In a child that has pushed by the old password, and in one that pushes for the first time."""
     (tmp_path / "rotating.py").write_text(APP)
@@ -170,6 +171,7 @@ def zookeeper():
         yield lambda: server.url, lambda: again(server, canaries.made())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [etcd, consul, zookeeper])
 def test_a_cluster_of_its_own_finds_the_new_login(kind, tmp_path, monkeypatch):
     with kind() as (url, rotate):
@@ -191,6 +193,7 @@ def renew(folder):
         (folder / f"{name}.key").write_bytes(made.private_key_pem.bytes())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["etcd", "consul", "redis"])
 def test_certificates_by_a_new_authority_are_read_again(kind):
     more = {"client_certificates": True} if kind == "etcd" else {}

@@ -22,7 +22,7 @@ from callboard.stores import open_cluster, open_store
 if TYPE_CHECKING:
     from callboard.core.ports import ClusterBackend, JobStore
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 """Who comes first fetches the server, which takes minutes on a slow line."""
 STORES = (("postgresql", "bullseye"), ("postgresql", "trixie"), ("postgresql", "sid"), ("mariadb", "trixie"),
           ("redis", "6.2"), ("redis", "trixie"), ("valkey", "trixie"), ("valkey", "sid"))

@@ -23,6 +23,8 @@ from kit import ROOT, eventually, require
 from servers import folders, mariadbserver, mysqlserver, packages, shared
 from servers.packages import Missing, Recipe
 
+pytestmark = pytest.mark.slow
+
 KINDS = ("redis", "postgresql", "mariadb")
 ALL_KINDS = (*KINDS, "etcd", "consul")
 WAIT_S = 30.0

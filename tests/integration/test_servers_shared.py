@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 from kit import ROOT, eventually
 
+pytestmark = pytest.mark.slow
+
 TESTS = """
 from pathlib import Path
 from servers import shared

@@ -10,6 +10,8 @@ from clusterobjects import named
 from servers import shared
 from storecopies import left_empty
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=["sqlite", "postgresql", "mariadb", "redis", "etcd", "consul", "zookeeper"])
 def address(request, tmp_path):

@@ -34,6 +34,7 @@ def test_with_the_only_node_killed_no_command_counts_on_it(place):
     assert "start one" in why["sentence"]
 
 
+@pytest.mark.slow
 def test_events_come_without_those_of_nodes_that_stand_still_and_name_them(place, monkeypatch):
     monkeypatch.setattr(event_stream, "ANSWER_S", 2.0)
     lasting = ("--session-ttl", "60")

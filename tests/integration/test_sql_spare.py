@@ -81,6 +81,7 @@ def test_the_next_leader_passes_by_those_that_have_none(url):
         assert [name for name in names if store.job(name).body] == names[50:]
 
 
+@pytest.mark.slow
 def test_a_few_large_ones_among_many_small_ones_are_met(url):
     """It goes by a sample: about so much is left."""
     with closing(open_store(url, SystemClock(), spare_max_bytes=1_000_000)) as store:

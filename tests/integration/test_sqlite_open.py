@@ -65,6 +65,7 @@ def test_it_works_in_a_folder_whose_name_needs_quoting(tmp_path):
     assert {one.name for one in folder.iterdir()} == {"jobs?.db"}
 
 
+@pytest.mark.slow
 def test_many_processes_open_a_fresh_file_at_the_same_moment(path):
     code = """
 import sys

@@ -61,6 +61,7 @@ def acknowledged(name: str, numbers: list[int]) -> set[str]:
     return {f"{name}-{number}-{k}" for number in numbers for k in range(number % 4 + 1)}
 
 
+@pytest.mark.slow
 def test_kill_9_of_a_pusher_loses_nothing_acknowledged(path):
     seed = random.randrange(1 << 30)
     _LOG.warning("seed %s", seed)
@@ -83,6 +84,7 @@ def test_kill_9_of_a_pusher_loses_nothing_acknowledged(path):
     check_counters(path)
 
 
+@pytest.mark.slow
 def test_pushers_a_leader_and_workers_share_one_file(path):
     """Each job is taken once, and nobody has to give up for being locked out."""
     store = opened(path)

@@ -27,6 +27,7 @@ def done(place):
     return (place.folder / "done.txt").read_text().splitlines()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_a_step_is_done_once_though_its_job_fails_and_is_killed(place, executor):
     with place.node("--executor", executor, app="steps_app"):
@@ -39,6 +40,7 @@ def test_a_step_is_done_once_though_its_job_fails_and_is_killed(place, executor)
         assert done(place)[2:] == ["charge 8"]
 
 
+@pytest.mark.slow
 def test_on_a_server_too(place):
     with (shared.redis_database() as url, place.node(app="steps_app", CALLBOARD_STORE=url),
           callboard.Client(url) as client):
@@ -47,6 +49,7 @@ def test_on_a_server_too(place):
         assert done(place) == ["charge 9"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("executor", "in_files"), [("process", True), ("thread", False), ("asyncio", True)])
 def test_large_steps_and_results_are_kept(place, executor, in_files, monkeypatch):
     folder = place.folder / "results"
@@ -57,6 +60,7 @@ def test_large_steps_and_results_are_kept(place, executor, in_files, monkeypatch
     assert len(list(folder.glob("*"))) == 4 * in_files
 
 
+@pytest.mark.slow
 def test_a_step_that_returns_too_much_says_so(place):
     with place.node(app="steps_app"):
         job_id = place.client.push_named("too_much", {})
@@ -64,6 +68,7 @@ def test_a_step_that_returns_too_much_says_so(place):
             place.client.queue.result(job_id, 60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 def test_steps_side_by_side_are_each_done_once_though_one_of_them_fails(place, executor):
     with place.node("--executor", executor, app="steps_app"):
@@ -75,6 +80,7 @@ def test_steps_side_by_side_are_each_done_once_though_one_of_them_fails(place, e
             (place.folder / "done.txt").unlink()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("executor", "name"), [("process", "outlasts"), ("process", "aoutlasts"),
                                                 ("thread", "outlasts"), ("asyncio", "aoutlasts"),
                                                 ("process", "plain_in_async")])
@@ -90,6 +96,7 @@ def test_a_step_waits_until_its_store_is_back(place, executor, name):
         assert done(place) == ["charge"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("executor", "name"), [("process", "outlasts"), ("process", "aoutlasts"),
                                                 ("thread", "outlasts"), ("asyncio", "aoutlasts")])
 def test_a_store_that_is_away_for_longer_than_the_job_may_run_fails_it_for_good(place, executor, name):

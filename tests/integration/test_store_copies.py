@@ -22,6 +22,8 @@ from callboard.core.errors import Unavailable
 from callboard.core.messages import AskStatus, PushJobs
 from callboard.stores import open_store
 
+pytestmark = pytest.mark.slow
+
 STOCK = """
 import callboard
 

@@ -14,6 +14,8 @@ from kit import eventually
 import callboard
 from callboard.core.errors import StoreUnavailable
 
+pytestmark = pytest.mark.slow
+
 PUSHES = 30
 WAIT_S = 30.0
 """Three time-outs. One after the other, on the few threads or connections that there are, they take four to six."""

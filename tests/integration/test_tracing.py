@@ -49,6 +49,7 @@ def spans_of(folder):
     return {span["context"]["span_id"]: span for span in found}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
 @pytest.mark.parametrize("one_trace", ["", "1"])
 def test_a_request_can_be_followed_to_the_last_job(tmp_path, executor, one_trace):
@@ -171,6 +172,7 @@ print([point.count for point in pushes.data.data_points],
 """
 
 
+@pytest.mark.slow
 def test_the_size_of_a_batch_is_in_its_span_and_makes_no_series():
     done = subprocess.run([sys.executable, "-c", BATCHES], capture_output=True, text=True, timeout=100, check=False)
     assert done.stdout == "[3] [None, 2, 3]\n", done.stderr

@@ -26,7 +26,7 @@ from callboard.control.orders import this_user
 from callboard.core.records import NewJob, OutcomeKind, QueueCounts
 from callboard.core.watching.minutes import Tally, leaders_note
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 QUEUES = ("emails:2", "payments:1", "webhooks:1", "exports:1", "imports:4", "reports:1", "search:1")
 EVIL = "<img src=x onerror=alert(1)>"
 
@@ -201,6 +201,7 @@ def test_an_operator_s_day(place, browser):
     assert {event["by"] for event in orders} == {this_user()}
 
 
+@pytest.mark.smoke
 def test_a_page_follows_what_happens_without_being_loaded_again(place, browser):
     window = browser()
     with board(place) as url:

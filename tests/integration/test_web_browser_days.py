@@ -9,6 +9,8 @@ import pytest
 from browser import board, browsers
 from clikit import Place
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import callboard
 from callboard import Workflow, event

@@ -71,6 +71,7 @@ def test_it_tells_what_broke_and_what_came_before(board, now):
     assert page.count('class="ghost"') == 4
 
 
+@pytest.mark.slow
 def test_each_span_comes_to_the_same_minute_and_a_calm_one_says_so(board, now):
     pasts.fold_all(board.client.store)
     for span in ("hour", "day", "week"):

@@ -43,6 +43,7 @@ def test_elsewhere_than_here_it_wants_to_know_who_comes(place, address):
     assert node.code == 2
 
 
+@pytest.mark.slow
 def test_it_says_what_is_wrong(place, users):
     assert place.run("web", "--address", "8400").code == 2
     assert "there is no store yet" in place.run("web", "--store", "sqlite:///none.db").err
@@ -59,6 +60,7 @@ def test_it_says_what_is_wrong(place, users):
         assert (done.code, "can't be listened on" in done.err) == (3, True)
 
 
+@pytest.mark.slow
 def test_only_for_looking_unless_more_is_said(place):
     pause = {"order": "pause", "queue": "emails", "sure": "yes"}
     with board(place) as url:
@@ -70,6 +72,7 @@ def test_only_for_looking_unless_more_is_said(place):
     assert place.status()["paused"] == ["emails"]
 
 
+@pytest.mark.slow
 def test_signing_in(place, users):
     with board(place, "--users", str(users)) as url:
         code, headers, _ = ask(url)
@@ -92,6 +95,7 @@ def test_signing_in(place, users):
         assert ask(url, Cookie=ada)[0] == 303
 
 
+@pytest.mark.slow
 def test_a_proxy_names_who_comes(place, users):
     with board(place, "--user-header", "X-Forwarded-User", "--role", "operate") as url:
         assert ask(url)[0] == 403
@@ -103,6 +107,7 @@ def test_a_proxy_names_who_comes(place, users):
         assert ask(url, X_Forwarded_User="grace")[0] == 403, "this is not the proxy"
 
 
+@pytest.mark.slow
 def test_a_node_serves_it_too(place):
     with place.node("--web", CALLBOARD_WEB_ADDRESS="127.0.0.1:0") as node:
         url = node.wait_event("node.web")["url"]

@@ -110,6 +110,7 @@ def test_a_wrong_proxy_or_path_is_said_at_once(serve):
         serve(web_path="/a?b")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("given", [{}, {"web_path": "/ops/board/"}, {"web_path": "https://tools.example.org/ops/board"},
                                    {"web_proxies": (PROXY,)}])
 @pytest.mark.parametrize("takes_away", [True, False])
@@ -140,6 +141,7 @@ def test_a_board_below_the_name_of_a_page(serve):
     assert all("<title>Jobs" in board.get(path).text for path in ("/jobs", "/jobs/jobs"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prefix", ["//elsewhere.example", "/\\elsewhere.example", "https://elsewhere.example",
                                     "/a;Domain=example.org", '/"><script>'])
 def test_a_hostile_path_is_in_no_link_and_no_cookie(serve, users, prefix):
@@ -218,6 +220,7 @@ def test_an_order_after_the_session_ran_out(serve, users):
     assert board.post("/order", data={"order": "x"}, headers=OURS).headers["location"] == "./sign-in?late=yes"
 
 
+@pytest.mark.slow
 def test_a_users_file_as_editors_save_it(serve, users):
     users.write_text(line_of("jo\u0308rg", "read", "secret") + "\r\n", encoding="utf-8-sig")
     board = serve(web_users=str(users))
@@ -234,6 +237,7 @@ def test_a_users_file_that_became_wrong_says_so(serve, users):
     assert "secret" not in answer.text
 
 
+@pytest.mark.slow
 def test_replicas_know_who_signed_in(serve, users):
     one, other = (serve(web_users=str(users)) for _ in range(2))
     ada, eve = cookie_of(sign_in(one)), cookie_of(sign_in(other, "eve"))

@@ -119,6 +119,7 @@ def answers(client: httpx.Client) -> bool:
     return True
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)  # the first run installs Litestar
 @pytest.mark.parametrize("name", FAILS)
 def test_orders_and_their_jobs_are_there_together(name, tmp_path):
@@ -148,6 +149,7 @@ def test_orders_and_their_jobs_are_there_together(name, tmp_path):
     queue.close()
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 @pytest.mark.parametrize("name", FAILS)
 def test_the_page_s_own_tests_pass(name, tmp_path):

@@ -62,6 +62,7 @@ def pages(http, ids):
     return {path: http.get(path).text for path in asked}
 
 
+@pytest.mark.slow
 def test_who_may_not_see_arguments_finds_them_nowhere(place, monkeypatch):
     monkeypatch.setattr("callboard.web.nodes.LONG_S", 0.0)
     roles = {"eve": "read", "ada": "operate"}
@@ -79,6 +80,7 @@ def test_who_may_not_see_arguments_finds_them_nowhere(place, monkeypatch):
     assert "match" in eve.get("/jobs?q=tag:spring").text
 
 
+@pytest.mark.slow
 def test_a_search_tells_nobody_what_he_may_not_see(place):
     for role, finds in (("read", False), ("operate", True)):
         http = Http(callboard.web.app(place.client.url, arguments="operate", login=lambda _, role=role: ("x", role)))
@@ -102,6 +104,7 @@ def test_an_order_is_about_what_its_giver_can_find(place):
     place.client.cancel(again)
 
 
+@pytest.mark.slow
 def test_the_command_hides_them_by_role_too(place):
     for role, sees in (("read", False), ("operate", True)):
         with board(place, "--role", role, "--arguments", "operate") as url:

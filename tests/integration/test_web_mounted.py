@@ -119,6 +119,7 @@ for cookies in (known, stranger, {}):
 """
 
 
+@pytest.mark.slow
 def test_the_manual_s_way_into_django(tmp_path):
     page = (ROOT / "docs" / "board.md").read_text()
     block = re.search(r"<!-- file: asgi.py -->\n```python\n(.*?)```", page, re.DOTALL)

@@ -11,7 +11,7 @@ import servers
 from browser import board, browsers
 from clikit import Place
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 HOST = "board.example.org"
 BELOW = """
     location /ops/board/ {{ proxy_pass {board}; {more} }}

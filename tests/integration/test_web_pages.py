@@ -70,6 +70,7 @@ class Tags(HTMLParser):
         self.attributes |= {name for name, _ in attrs}
 
 
+@pytest.mark.slow
 def test_users_text_stays_text_on_each_page(board):
     queries = fill(board.client.store)
     ids = [record.id for record in board.client.store.jobs(JobState.FAILED, None, 10)]
@@ -88,6 +89,7 @@ def test_users_text_stays_text_on_each_page(board):
     assert seen > 20, "the hostile texts were there"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [2**62, -(2**62)])
 def test_absurd_numbers_in_rows_hide_no_page(tmp_path, number):
     board = Board(f"sqlite:///{tmp_path}/jobs.db")
@@ -151,6 +153,7 @@ def reads_of(url, viewers, monkeypatch):
     return store.asked
 
 
+@pytest.mark.slow
 def test_fifty_viewers_make_no_more_reads_than_one(url, monkeypatch):
     fill(callboard.connect(url).store)
     one = reads_of(url, 1, monkeypatch)

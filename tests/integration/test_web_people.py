@@ -29,7 +29,7 @@ from callboard.web.people import line_of
 from callboard.web.server import WebServer
 from callboard.web.standalone import site_of
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 WIDTHS = (390, 1024, 1440)
 LONG = "imports_of_the_catalogue_for_customers_in_northern_europe"
 ENTER, ESCAPE = "\ue007", "\ue00c"

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import importlib
 
+import pytest
 from kit import ROOT
+
+pytestmark = pytest.mark.slow
 
 
 def test_no_page_reads_more_of_a_fuller_store_or_has_other_numbers(tmp_path, monkeypatch):

@@ -185,6 +185,7 @@ def test_an_edit_that_can_t_be_is_refused_and_not_offered(url, board):
     assert operator.give("run-edited", job=old, drawn="1").status_code == 403
 
 
+@pytest.mark.slow
 def test_a_delayed_retry_is_retried_now_by_who_may(url, board):
     store, job_id = board.client.store, board.client.queue.push(mail.bind(1))
     later = board.client.queue.push(mail.bind(2), delay=60)

@@ -9,7 +9,7 @@ from numberskit import MadeUp
 
 from callboard.core.records import KeyLimit
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 LONG = "a-queue-whose-name-goes-on-and-on_" + "x" * 60
 CUT = """return [document.documentElement, ...document.querySelectorAll('.choices span, .choices label')]
     .filter(one => one.scrollWidth > one.clientWidth + 1).map(one => one.textContent.slice(0, 40))"""

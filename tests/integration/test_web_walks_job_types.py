@@ -12,7 +12,7 @@ from kit import ROOT
 
 from callboard.web.jobtypes import SHOWN
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 EVIL = "<img src=x onerror=alert(1)>"
 
 

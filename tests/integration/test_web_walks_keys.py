@@ -13,7 +13,7 @@ from pasts import keys_minute, pools_minute, write
 
 from callboard.core.watching.stretches import KeyUse
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 
 
 def an_hour(store):

@@ -15,7 +15,7 @@ from callboard.core.notes import output, tags
 from callboard.core.records import NewJob, NewJobs, NewPack
 from callboard.pushes.ids import new_pack_ids
 
-pytestmark = pytest.mark.timeout(500)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]  # a browser on a busy machine
 APP = """
 import callboard, os, sys, time
 

@@ -14,7 +14,7 @@ from callboard.backends.clock import SystemClock
 from callboard.core.records import KeyLimit
 from callboard.stores import open_store
 
-pytestmark = pytest.mark.timeout(300)  # a browser on a busy machine
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 
 
 @pytest.fixture(scope="module")

@@ -18,6 +18,8 @@ from kit import ROOT, eventually, require
 from packaging.version import Version
 from servers.packages import Missing, Recipe, find
 
+pytestmark = pytest.mark.slow
+
 FOLDERS = {"bootstrap": "callboard"} | {name: f"callboard/{name}" for name in ("core", "backends", "actors")}
 NEWER = {"3.13": "trixie", "3.14": "forky"}
 """Pythons that Debian has in later releases."""

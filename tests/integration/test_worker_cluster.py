@@ -49,6 +49,7 @@ def store(tmp_path):
     callboard.connect(f"sqlite:///{tmp_path}/jobs.db").close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [worker, distributed])
 @pytest.mark.parametrize("name", [by_variable, by_file, by_config])
 def test_the_node_joins_the_cluster_that_was_named(make, name, store, tmp_path, monkeypatch):
@@ -58,6 +59,7 @@ def test_the_node_joins_the_cluster_that_was_named(make, name, store, tmp_path, 
         assert eventually(cluster.nodes, WAIT_S, "the node is a member")[0].node == "mine"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [worker, distributed])
 def test_a_memory_store_is_its_own_cluster(make, monkeypatch):
     monkeypatch.setenv("CALLBOARD_CLUSTER", "redis://nobody.invalid")

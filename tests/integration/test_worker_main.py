@@ -24,6 +24,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("told", "file", "how"), [
     (("-m", "hall"), "hall/__main__.py", "from . import text"),
     (("-m", "hall.porter"), "hall/porter.py", "from . import text"),
@@ -41,6 +42,7 @@ def test_the_node_finds_the_jobs_of_the_main_module(tmp_path, told, file, how):
     assert (done.returncode, done.stdout) == (0, "hello, Ada\n"), done.stderr
 
 
+@pytest.mark.slow
 def test_a_program_without_a_guard_is_told_so_instead_of_starting_nodes_for_ever(tmp_path):
     """The node imports the program to know its jobs, and so comes by what starts a node."""
     guarded, _, starts = PROGRAM.format(how="").partition('if __name__ == "__main__":\n')

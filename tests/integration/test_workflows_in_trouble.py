@@ -65,6 +65,7 @@ def mortal(tmp_path):
     return Situation(tmp_path)
 
 
+@pytest.mark.slow
 def test_callbacks_run_although_all_parts_end_at_nearly_the_same_time(here, jobs):
     flows = [here.queue.push(chord([jobs.say.bind("crowd")] * 100, jobs.say.bind("crowd's callback")))
              for _ in range(5)]
@@ -72,6 +73,7 @@ def test_callbacks_run_although_all_parts_end_at_nearly_the_same_time(here, jobs
     assert len(here.notes("crowd")) == 505
 
 
+@pytest.mark.slow
 def test_a_callback_runs_once_although_its_last_part_ran_twice(mortal, jobs):
     flow = mortal.queue.push(chord([jobs.say.bind("part"), jobs.waits.bind("last")], jobs.say.bind("callback")))
     with mortal.node() as node:
@@ -115,6 +117,7 @@ def test_cleaning_up_what_has_ended_takes_nothing_from_the_callback(here, jobs):
     assert here.queue.result(flow, DEADLINE_S) == ["kept", "slow"]
 
 
+@pytest.mark.slow
 def test_a_job_is_no_larger_for_what_comes_after_it(here, jobs):
     def largest(layers: int) -> int:
         layer = chord([jobs.say.bind("small")] * 3, jobs.say.bind("small"))
@@ -161,6 +164,7 @@ def test_a_callback_of_no_parts_runs(here, jobs):
     assert here.queue.result(here.queue.push(empty_between), DEADLINE_S) == "two"
 
 
+@pytest.mark.slow
 def test_cleaning_up_begins_although_the_step_before_died_with_its_node(mortal, jobs):
     mortal.queue.push(chain(jobs.waits_once.bind("alone"), jobs.say.bind("never")))
     flow = mortal.queue.push(Workflow().add("a", jobs.waits_once.bind("doomed")).add(

@@ -33,6 +33,7 @@ def jobs():
     return flows_app
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgresql", "mariadb"])
 def test_a_chord_and_a_chain_on_each_store(place, jobs, store):
     database = {"sqlite": lambda: nullcontext(f"sqlite:///{place.folder}/jobs.db"), "redis": shared.redis_database}.get(
@@ -54,6 +55,7 @@ def test_a_chord_and_a_chain_on_each_store(place, jobs, store):
         queue.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("executor", ["thread", "asyncio"])
 def test_results_reach_jobs_of_each_executor(place, jobs, executor):
     with place.node("--executor", executor, app="flows_app"):
@@ -69,6 +71,7 @@ def test_results_reach_jobs_of_each_executor(place, jobs, executor):
         assert queue.result(asked, 60) == 7, "no app defines the job that waits"
 
 
+@pytest.mark.slow
 def test_the_commands_name_steps_and_what_each_waits_for(place, jobs):
     with place.node("--node-id", "n1", app="flows_app") as node:
         node.wait_event("dispatcher.term_begun")
@@ -99,6 +102,7 @@ def test_a_workflow_s_own_job_needs_no_node(place, jobs):
         assert "no node serves" not in place.ok("status")
 
 
+@pytest.mark.slow
 def test_the_page_of_a_job_says_its_key_and_when_that_has_room(place, jobs):
     client = place.client
     with place.node("--node-id", "n1", app="flows_app") as node, board(place) as url:

@@ -7,6 +7,7 @@ import re
 from urllib.error import URLError
 from urllib.request import Request, urlopen
 
+import pytest
 from laptop import ROOT, WAIT_S, eventually, free_port, laptop  # noqa: F401 - a fixture
 
 FILE = re.compile(r"<!-- file: (\S+) -->\n```\w+\n(.*?)^```$", re.DOTALL | re.MULTILINE)
@@ -61,6 +62,7 @@ class Shop:
         return bought["job"]
 
 
+@pytest.mark.slow
 def test_fastapi_with_a_node(laptop):
     text = fastapi_page(laptop)
     (route,) = re.findall(r"^```text\n(@app\.get.*?)^```$", text, re.DOTALL | re.MULTILINE)
@@ -76,6 +78,7 @@ def test_fastapi_with_a_node(laptop):
     server.says("Application shutdown complete")
 
 
+@pytest.mark.slow
 def test_fastapi_with_one_process_less(laptop):
     text = fastapi_page(laptop)
     (lines,) = re.findall(r"^```text\n( +with callboard\.Worker.*?)^```$", text, re.DOTALL | re.MULTILINE)
@@ -89,6 +92,7 @@ def test_fastapi_with_one_process_less(laptop):
     server.says("Application shutdown complete")
 
 
+@pytest.mark.slow
 def test_fastapi_s_own_test(laptop):
     fastapi_page(laptop)
     assert "1 passed" in laptop.run("python -m pytest -q -p no:cacheprovider test_shop.py")

@@ -18,6 +18,7 @@ def failure(queue, job):
     return str(caught.value)
 
 
+@pytest.mark.slow
 @each_executor
 def test_jobs_end_as_they_do_everywhere(laptop, executor):
     node, queue = laptop.node(f"--executor {executor}"), laptop.queue()
@@ -34,6 +35,7 @@ def test_jobs_end_as_they_do_everywhere(laptop, executor):
     assert queue.result(laptop.push("add", a=3, b=4), timeout=WAIT_S) == 7
 
 
+@pytest.mark.slow
 @each_executor
 def test_time_limits_and_cancel(laptop, executor):
     laptop.node(f"--executor {executor}")
@@ -47,6 +49,7 @@ def test_time_limits_and_cancel(laptop, executor):
     eventually(lambda: queue.job(job).state == "cancelled", "it is cancelled")
 
 
+@pytest.mark.slow
 @each_executor
 def test_ctrl_c_lets_jobs_end(laptop, executor):
     node, queue = laptop.node(f"--executor {executor}"), laptop.queue()
@@ -60,6 +63,7 @@ def test_ctrl_c_lets_jobs_end(laptop, executor):
     assert (laptop.folder / "go.begun").read_text() == "x"
 
 
+@pytest.mark.slow
 @each_executor
 def test_a_killed_node_leaves_no_process_and_its_job_runs_again_at_once(laptop, roll, executor):
     options = f"--executor {executor} --node-id one --session-ttl 600 --lease-ttl 300"  # nobody may wait for these
@@ -73,6 +77,7 @@ def test_a_killed_node_leaves_no_process_and_its_job_runs_again_at_once(laptop, 
     assert queue.result(job, timeout=WAIT_S) == "again"
 
 
+@pytest.mark.slow
 def test_a_job_that_takes_too_much_memory_fails_and_says_so(laptop):
     laptop.node("--child-memory-max-mb 300")
     queue = laptop.queue()
@@ -95,6 +100,7 @@ def test_an_app_that_is_being_edited_is_named_and_jobs_wait_for_it(laptop):
     assert queue.result(laptop.push("about"), timeout=WAIT_S)["pid"] != first["pid"]
 
 
+@pytest.mark.slow
 def test_an_app_that_cannot_be_imported_is_one_line(laptop):
     laptop.write("broken.py", "import no_such_package\n")
     said = laptop.run("callboard node --app broken --log-format off", code=2)
@@ -118,6 +124,7 @@ if __name__ == "__main__":
 """
 
 
+@pytest.mark.slow
 @each_executor
 def test_a_worker_ends_with_its_program(laptop, roll, executor):
     laptop.write("program.py", WORKER.replace("EXECUTOR", executor))
@@ -133,6 +140,7 @@ def test_a_worker_ends_with_its_program(laptop, roll, executor):
     roll.all_end()
 
 
+@pytest.mark.slow
 def test_reload_serves_what_was_saved_and_lets_jobs_end(laptop):
     node, queue = laptop.node("--reload --executor thread"), laptop.queue()
     saves = laptop.push("until_stop")
@@ -146,6 +154,7 @@ def test_reload_serves_what_was_saved_and_lets_jobs_end(laptop):
     assert len(node.events("node.stopped")) == len(node.events("node.ready"))
 
 
+@pytest.mark.slow
 def test_a_node_ends_with_who_watches_its_files(laptop, roll):
     node = laptop.node("--reload --executor thread", ROLL_PORT=str(roll.port))
     roll.wait_for(1)
@@ -153,6 +162,7 @@ def test_a_node_ends_with_who_watches_its_files(laptop, roll):
     roll.all_end()
 
 
+@pytest.mark.slow
 def test_init_writes_what_runs_here(laptop):
     (laptop.folder / "jobs.py").unlink()
     said = laptop.run("callboard init")

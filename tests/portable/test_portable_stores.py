@@ -36,6 +36,7 @@ scheduler.start()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", PLACES)
 def test_push_wait_schedule_and_look(laptop, place):
     store, cluster = PLACES[place]
@@ -55,6 +56,7 @@ def test_push_wait_schedule_and_look(laptop, place):
     assert node.wait() == 0
 
 
+@pytest.mark.slow
 def test_the_board_is_served_until_ctrl_c(laptop):
     job = laptop.run("callboard push add --app jobs --arg a=1 --arg b=2").split()[0]
     port = free_port()

@@ -129,6 +129,7 @@ class Planted:
             return dict(db.execute(f"SELECT id, state FROM {JOBS}"))  # noqa: S608 - ours
 
 
+@pytest.mark.slow
 def test_hostile_rows_fail_alone_and_the_node_and_other_jobs_go_on(place):
     planted = Planted(place.folder / "callboard.db")
     with place.node("--queue", "emails:4") as node:
@@ -174,6 +175,7 @@ COMMANDS = (("status",), ("status", "--json"), ("jobs",), ("jobs", "--json"), ("
             ("failed", "list", "--json"), ("schedule", "list"), ("doctor",), ("events", "--last", "5"))
 
 
+@pytest.mark.slow
 def test_texts_that_are_not_utf8_fail_alone_and_every_command_works(place):
     path, spoiled = place.folder / "callboard.db", {f"spoiled-{column[6:]}": column for column in OF_JOBS}
     good = [f"good-{number}" for number in range(GOOD)]

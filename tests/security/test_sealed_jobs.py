@@ -61,6 +61,7 @@ def url(request, tmp_path):
     return f"{shared.url('redis')}?name=sealed-{uuid4().hex}"
 
 
+@pytest.mark.slow
 def test_the_store_sees_nothing_and_can_make_nothing(url, tmp_path, monkeypatch):
     (tmp_path / "sealing.py").write_text(APP)
     secret = f"told {secrets.token_hex(16)}"
@@ -93,6 +94,7 @@ def test_the_store_sees_nothing_and_can_make_nothing(url, tmp_path, monkeypatch)
     queue.store.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", ["", OTHER])
 def test_who_lacks_the_key_is_told_so_wherever_sealed_data_comes_up(key, tmp_path, monkeypatch):
     url, lacking = f"sqlite:///{tmp_path}/callboard.db", {VARIABLE: key} if key else {}
@@ -127,6 +129,7 @@ def test_who_lacks_the_key_is_told_so_wherever_sealed_data_comes_up(key, tmp_pat
         assert "xc1cb1" not in shown
 
 
+@pytest.mark.slow
 def test_what_jobs_print_and_raise_is_sealed_in_the_clusters_messages(url, tmp_path, monkeypatch):
     (tmp_path / "sealing.py").write_text(APP)
     monkeypatch.setenv(VARIABLE, KEY)
@@ -211,6 +214,7 @@ STEPS = {"a change": (OTHER, f"{OTHER},{KEY}", f"{KEY},{OTHER}", KEY),
          "a beginning in two steps": ("", f"{KEY},plain", KEY)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", STEPS.values(), ids=STEPS)
 def test_while_keys_change_node_by_node_each_job_runs_at_its_first_attempt(steps, url, tmp_path):
     """One of two nodes, and the programs, are a step ahead of the other node."""
@@ -270,6 +274,7 @@ class Program:
         self._thread.join()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [STEPS["a change"], STEPS["a beginning"]], ids=["a change", "a beginning"])
 def test_keys_change_as_documented_while_jobs_arrive_all_the_time(steps, url, tmp_path, record_property):
     (tmp_path / "sealing.py").write_text(APP)

@@ -21,7 +21,7 @@ from callboard.testing import simulate
 STEPS = int(os.environ.get("SIM_STEPS", "2000"))
 FIRST, _, END = os.environ.get("SIM_SEEDS", "100").rpartition(":")
 SEEDS = range(int(FIRST or 0), int(END))
-PART = 10
+PART = 5
 
 
 @cache
@@ -30,12 +30,14 @@ def happened_in(seed):
     return Counter(what for _, _, what, _ in simulate(seed, STEPS).world.story)
 
 
-@pytest.mark.parametrize("start", SEEDS[::PART])
+@pytest.mark.parametrize("start", [pytest.param(start, marks=[pytest.mark.slow] if start > SEEDS.start else [])
+                                   for start in SEEDS[::PART]])
 def test_every_promise_holds(start):
     for seed in range(start, min(start + PART, SEEDS.stop)):
         happened_in(seed)
 
 
+@pytest.mark.slow
 def test_the_faults_bite():
     """A run in which nothing went wrong shows nothing."""
     happened = sum(map(happened_in, range(15)), Counter())
@@ -50,6 +52,7 @@ def test_the_faults_bite():
     assert [what for what in needed if not happened[what]] == []
 
 
+@pytest.mark.slow
 def test_one_seed_is_one_story():
     """Also in another process, whose sets of strings have another order."""
     told = [subprocess.run([sys.executable, "-m", "callboard.testing.simulation", "--seeds", "3", "--steps", "1000",

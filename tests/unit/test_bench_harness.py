@@ -251,6 +251,7 @@ def test_the_server_that_jobs_call_answers_them(monkeypatch, tmp_path):
     assert [bool(at) for at in evidence.marks_of(path)] == [False, True]
 
 
+@pytest.mark.slow
 @pytest.mark.linux
 def test_callboard_alone_is_measured_on_both_stores():
     command = [sys.executable, str(PEERS.parent / "alone.py"), "--jobs", "200", "--pings", "3"]

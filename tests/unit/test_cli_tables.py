@@ -39,6 +39,7 @@ def test_names_are_cut_before_a_column_that_says_something_goes():
     assert fitted(HEAD, [row], 5, **HOW)[1][0] == "0123456789  night…  1", "an id is never cut"
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.text(max_size=40), st.integers(0, 10**9), st.text(max_size=200)), min_size=1, max_size=5),
        st.integers(40, 200))
 def test_a_table_is_never_wider_than_it_may_be(rows, columns):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -151,6 +152,7 @@ def test_the_first_jobs_of_a_queue_go_to_free_slots_and_none_of_them_ahead():
     assert [(part.session, part.jobs) for part in decided.assignments] == [(1, 2), (2, 2), (1, 13), (2, 13)]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.dictionaries(st.sampled_from(QUEUES), st.integers(1, 9), min_size=2), st.integers(0, 2**32))
 def test_shares_converge_to_the_weights_whatever_the_rounds(weights, seed):

@@ -24,6 +24,7 @@ PLAIN = st.recursive(
 HOSTILE = 20_000
 
 
+@pytest.mark.slow
 @given(PLAIN)
 def test_plain_data_comes_back_as_it_was(value):
     assert decode(encode(value)) == value

@@ -26,6 +26,7 @@ RUNS = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(RUNS, max_size=30))
 def test_the_newest_runs_come_back_as_they_were(runs):
     history = None

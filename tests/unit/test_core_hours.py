@@ -92,6 +92,7 @@ CHANGES = (("Europe/Berlin", "2026-03-29"), ("Europe/Berlin", "2026-10-25"), ("A
            ("Antarctica/Troll", "2026-10-25"), ("Pacific/Apia", "2011-12-30"), ("Asia/Kathmandu", "2026-06-01"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "day"), CHANGES)
 def test_it_is_open_when_the_latest_time_that_clocks_have_shown_is_in_a_window(name, day):
     rng, zone = random.Random(f"{name} {day}"), ZoneInfo(name)

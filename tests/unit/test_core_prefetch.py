@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -112,6 +113,7 @@ def share_of_work(slots, job_s, lag_s, *, ready=10**9):
     return worked / slots / (steps / 2), supply.ahead_s
 
 
+@pytest.mark.slow
 @given(st.sampled_from([1, 4, 10]), st.sampled_from([0.005, 0.01, 0.05, 0.2]), st.sampled_from([0.005, 0.05, 0.2]))
 def test_slots_hardly_wait_for_a_slow_store(slots, job_s, lag_s):
     share, ahead_s = share_of_work(slots, job_s, lag_s)

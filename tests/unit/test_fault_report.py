@@ -6,7 +6,7 @@ import sys
 
 import faultreport
 import pytest
-from faultreport import Outcome, is_whole, page, second_page
+from faultreport import Outcome, is_whole, page
 from kit import ROOT
 
 
@@ -19,20 +19,15 @@ def test_each_test_has_a_line_with_what_it_saw():
     assert "| fault stop: stop | 1 | **failed** |" in text
 
 
-def test_what_ran_again_is_told_apart():
-    text = second_page([Outcome("tests/faults/test_fault_stop.py::test_stop", "passed", 1.0, ["once"])], took_s=61.0)
-    assert "once more, with the machine to itself, 1 minutes: 1 passed." in text
-    assert "| fault stop: stop | 1 | once |" in text
-
-
 @pytest.mark.parametrize("status", list(pytest.ExitCode))
 def test_only_a_run_that_came_to_its_end_is_a_whole_one(status):
     assert is_whole(status) == (status.name in ("OK", "TESTS_FAILED"))
 
 
+@pytest.mark.slow
 def test_a_run_of_several_processes_writes_its_page(tmp_path):
     target = tmp_path / "report.md"
-    command = [sys.executable, "-m", "pytest", "-q", "-n", "2", "tests/unit/test_fault_report.py", "-k", "told_apart"]
+    command = [sys.executable, "-m", "pytest", "-q", "-n", "2", "tests/unit/test_fault_report.py", "-k", "has_a_line"]
     done = subprocess.run(command, cwd=ROOT, env={**os.environ, faultreport.VARIABLE: str(target)}, capture_output=True,
                           text=True, timeout=100, check=False)
     assert done.returncode == 0, done.stdout + done.stderr

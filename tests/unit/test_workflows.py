@@ -182,6 +182,7 @@ def test_what_can_not_be_is_refused_at_once(build, said):
         build()
 
 
+@pytest.mark.slow
 def test_a_push_of_it_takes_options_of_a_workflow(queue):
     flow = chain(fetch.bind(1))
     with pytest.raises(InvalidArgument, match="a workflow takes no timeout="):

@@ -117,6 +117,7 @@ def test_a_step_s_own_jobs_add_to_it(queue):
     assert sorted(queue.result(flow_id, 0)) == [1, 2, 3, 4, 5, 6, 7]
 
 
+@pytest.mark.slow
 def test_ten_thousand_are_added_at_once(queue):
     flow = Workflow().add("pages", []).add("find", find_all.bind(list(range(4_000)) * 2 + [1] * 2_000))
     flow_id = queue.push(flow)

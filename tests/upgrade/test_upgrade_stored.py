@@ -75,6 +75,7 @@ def lasting(line, answer, loose):
             "jobs": [answer["jobs"]["total_jobs"], answer["jobs"]["completed_jobs"]]}
 
 
+@pytest.mark.smoke("sqlite")
 @pytest.mark.usefixtures("url")
 def test_commands_tell_what_they_told_then(kind, release):
     told = dict(json.loads(told_file(kind, release).read_text()))
@@ -126,6 +127,7 @@ def ends(queue, job_ids):
     return {job.id: (job.state, job.attempts, job.losses) for job in map(queue.job, job_ids)}
 
 
+@pytest.mark.smoke("sqlite")
 def test_a_node_of_today_runs_what_waits_and_what_is_retried(client):
     for job_id in ("failed", "failed-order"):  # the second one fails again; left alone, it would be pruned after a year
         client.queue.failed.retry(job_id)

@@ -1,0 +1,53 @@
+"""The features, by the words that the names of their source files and of their tests contain."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from tiers.cases import Case
+
+FEATURES = {
+    "sqlite": ("sqlite", "/sql/", "_sql_"),
+    "postgresql": ("postgresql", "/sql/", "_sql_"),
+    "mariadb": ("mariadb", "/sql/", "_sql_"),
+    "redis": ("redis",),
+    "etcd": ("etcd",),
+    "consul": ("consul",),
+    "zookeeper": ("zookeeper",),
+    "encryption": ("sealed", "seals", "payloadkeys"),
+    "push": ("push", "packs", "unique", "debounce"),
+    "assigning": ("leading", "assign", "dispatch", "survey", "take", "shelv", "standing", "sim_"),
+    "election": ("elect", "leader", "terms", "candidates", "rival", "failover", "cluster"),
+    "sessions": ("session", "heartbeat", "suspicion", "losses", "kills", "stale", "poison", "_once"),
+    "executors": ("executor", "worker", "core/running", "verdict", "retry"),
+    "limits": ("limits", "gates", "keyed", "keywaits", "_key.", "hours", "successors", "shares", "shops"),
+    "durable": ("days", "steps", "stepmemory", "jobwaits", "sleep", "waking", "await", "remember", "childjobs"),
+    "workflows": ("flow", "rerun"),
+    "cron": ("cron", "schedul", "fault_time", "_due"),
+    "results": ("result",),
+    "monitoring": ("watching", "monitor", "metrics", "status", "health", "_why", "tracing", "events"),
+    "web": ("web", "board"),
+    "cli": ("/cli/", "_cli_", "control", "orders", "socket"),
+    "config": ("config", "address", "logins"),
+    "celery": ("celery",),
+    "django": ("django",),
+    "testing": ("testing", "sim_"),
+    "upgrade": ("migrat", "upgrade", "released", "schemas", "/lua/", "rolling_deploy"),
+    "systems": ("system", "portable", "spawn", "likemacos"),
+    "docs": ("docs", "README", "example"),
+}
+
+
+def features_of(paths: Iterable[str]) -> list[str]:
+    """Return the features that these files belong to."""
+    text = "\n".join(paths)
+    return [feature for feature, words in FEATURES.items() if any(word in text for word in words)]
+
+
+def is_about(case: Case, feature: str) -> bool:
+    """Return whether a case tests a feature: by its file's name, or by the store or backend that it runs on."""
+    file = case.file.removeprefix("tests")
+    return any(word in file or word in case.runs_on for word in FEATURES[feature])

@@ -1,0 +1,92 @@
+"""The options of pytest that choose tests. Without them, all that is named runs."""
+
+from __future__ import annotations
+
+import subprocess
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+from tiers import costs, extra, rules
+from tiers.cases import Case, case_of
+from tiers.features import FEATURES, is_about
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+COLLECTED: pytest.StashKey[list[Case]] = pytest.StashKey()
+"""All cases, before any was deselected."""
+_TOLD: pytest.StashKey[list[str]] = pytest.StashKey()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    add = parser.getgroup("tiers", "which of callboard's tests run").addoption
+    add("--tier", choices=("quick", "rest"), help="those of `make test`, or all others")
+    add("--feature", choices=list(FEATURES), metavar="NAME", help=f"those of a feature: {', '.join(FEATURES)}")
+    add("--slice", type=int, metavar="N", help=f"one of {extra.SLICES} parts, by N modulo {extra.SLICES}")
+    add("--changed-since", metavar="COMMIT", help="a bounded choice for what has changed since; adds to --slice")
+    add("--record-durations", action="store_true", help=f"write {costs.DURATIONS.name}; for use with --tier rest")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(costs.Costs(record=config.option.record_durations))
+    config.stash[_TOLD] = []
+    if config.option.changed_since:
+        _changed_paths(config.rootpath, config.option.changed_since)  # an unknown commit is refused before collecting
+
+
+@pytest.hookimpl(tryfirst=True)  # before -k and -m: they shall not change which case stands for a function
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    cases = config.stash[COLLECTED] = [case_of(item) for item in items]
+    chosen = {case.id for case in _choose(config, cases)}
+    if len(chosen) < len(items):
+        config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in chosen])
+        items[:] = [item for item in items if item.nodeid in chosen]
+    if hasattr(config, "workeroutput"):
+        config.workeroutput["tiers"] = config.stash[_TOLD]
+
+
+def _choose(config: pytest.Config, cases: list[Case]) -> list[Case]:
+    option, told = config.option, config.stash[_TOLD]
+    if option.tier:
+        quick = rules.quick(cases)
+        chosen = [case for case in cases if (case.id in quick) == (option.tier == "quick")]
+        told.append(f"--tier {option.tier}: {len(chosen)} of {len(cases)} cases")
+        cases = chosen
+    if option.feature:
+        cases = [case for case in cases if is_about(case, option.feature)]
+    if option.slice is None and not option.changed_since:
+        return cases
+    chosen = []
+    if option.slice is not None:
+        chosen = extra.slice_of(cases, option.slice)
+        told.append(f"--slice {option.slice % extra.SLICES} of 0 to {extra.SLICES - 1}: {len(chosen)} cases")
+    if option.changed_since:
+        sliced = set(chosen)
+        changed = extra.of_change([case for case in cases if case not in sliced],
+                                  _changed_paths(config.rootpath, option.changed_since), costs.recorded())
+        chosen += changed.chosen
+        told.append(f"--changed-since {option.changed_since}: {len(changed.chosen)} cases, and no time for "
+                    f"{changed.left_out} more; features: {', '.join(changed.features) or 'none'}")
+    return chosen
+
+
+def _changed_paths(root: Path, commit: str) -> list[str]:
+    done = subprocess.run(["git", "diff", "--name-only", "-z", "--end-of-options", commit, "--"], cwd=root,
+                          capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise pytest.UsageError(f"--changed-since {commit}: {done.stderr.strip()}")
+    return [path for path in done.stdout.split("\0") if path]
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_testnodedown(node: Any) -> None:
+    """Take over what a process of the run says of the choice, which all of them make alike (a hook of xdist)."""
+    if told := getattr(node, "workeroutput", {}).get("tiers"):
+        node.config.stash[_TOLD] = told
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    if told := terminalreporter.config.stash[_TOLD]:
+        terminalreporter.section("chosen")
+        terminalreporter.write_line("\n".join(told))
