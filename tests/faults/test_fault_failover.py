@@ -4,7 +4,7 @@ import faultjobs
 import pytest
 from faultclusters import PAIRS
 from faulthistory import bit, hold
-from faultkit import FULL, boot_s, tell, within
+from faultkit import FULL, READY_S, boot_s, tell, within
 from faultstores import SHORT, on_short_stores, with_mutants
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(600 if FULL else 120)]
@@ -104,7 +104,7 @@ def kill_and_push(nodes, node):
     bit(epoch == nodes.queue.store.fence().epoch, "another leader began while the jobs were assigned")
     hold(not held, "G7", f"{len(held)} of 100 jobs were assigned to a node that is dead")
     hold(done, "G7", "the other nodes did not run the jobs in time")
-    return suspected_s
+    return suspected_s, dead.session
 
 
 def bury(nodes):
@@ -112,8 +112,11 @@ def bury(nodes):
     nodes.start_all("n1", "n2", "n3")
     leader = nodes.leader()
     follower = next(node for node in nodes.nodes.values() if node is not leader)
-    took = [kill_and_push(nodes, follower), kill_and_push(nodes, leader)]
-    tell(f"a dead node gets nothing new {took[0]:.2f} s after its death, the dead leader after {took[1]:.2f} s "
+    follower_s, session = kill_and_push(nodes, follower)
+    # A new leader begins without doubts: it may give jobs to a follower that died just before, and is still a member.
+    hold(within(lambda: nodes.file.ended(session), READY_S), "G2", "the session of the dead node does not end")
+    leader_s, _ = kill_and_push(nodes, leader)
+    tell(f"a dead node gets nothing new {follower_s:.2f} s after its death, the dead leader after {leader_s:.2f} s "
          f"(lease ttl {LEASE_TTL_S:g} s, session ttl {DOUBTED_TTL_S:g} s)")
 
 
