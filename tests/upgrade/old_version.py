@@ -40,12 +40,17 @@ def packed(release: str) -> dict[str, bytes]:
         return {member.name: archive.extractfile(member).read() for member in archive}
 
 
-def unpack(folder: Path, release: str = FIRST) -> dict[str, str]:
-    """Lay it out in a folder; the variables of a process that is to import it."""
-    for name, content in packed(release).items():
+def lay_out(folder: Path, files: dict[str, bytes]) -> None:
+    """Write these files below a folder."""
+    for name, content in files.items():
         path = folder / name
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(content)
+
+
+def unpack(folder: Path, release: str = FIRST) -> dict[str, str]:
+    """Lay it out in a folder; the variables of a process that is to import it."""
+    lay_out(folder, packed(release))
     return {"PYTHONPATH": str(folder)}
 
 

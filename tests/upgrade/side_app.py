@@ -1,0 +1,50 @@
+"""The jobs of `test_upgrade_side_by_side.py`, for both versions. Each tells which version runs it.
+
+They note in reports.txt what they do, so that what is done twice, or never, is seen.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+import time
+from pathlib import Path
+
+import callboard
+
+
+def version() -> str:
+    """Old or new, by the files from which this process has loaded callboard's modules."""
+    files = [module.__file__ for name, module in tuple(sys.modules.items()) if name.partition(".")[0] == "callboard"]
+    old = {file.startswith(os.environ["OLD_SOURCE"]) for file in files}
+    assert len(old) == 1, f"two versions in one process: {files}"
+    return "old" if old.pop() else "new"
+
+
+def report(what: str) -> str:
+    line = f"{what} on {version()}"
+    with Path("reports.txt").open("a") as file:
+        file.write(f"{line}\n")
+    return line
+
+
+@callboard.job(max_attempts=1)
+def echo(name: str, given: object = None) -> list:
+    return [report(name), given]
+
+
+@callboard.job(max_attempts=1)
+def hold(name: str, gate: str) -> str:
+    """Keeps its key until there is a file of that name."""
+    report(f"+{name}")
+    while not Path(gate).exists():
+        time.sleep(0.05)
+    return report(f"-{name}")
+
+
+@callboard.job(max_attempts=1)
+def sleeper(name: str) -> list:
+    job = callboard.current_job()
+    before = [job.step(step, report, f"{name}/{step}") for step in ("reserve", "charge")]
+    answer = job.receive("go", timeout=86_400)
+    return [*before, answer, job.step("ship", report, f"{name}/ship")]
