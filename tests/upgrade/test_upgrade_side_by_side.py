@@ -170,6 +170,7 @@ class Work:
         self.take_turns(*turns)
 
 
+@pytest.mark.smoke
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("kind", ["postgresql", "redis"])
 def test_two_versions_share_all_work_while_the_leader_changes(cluster):
