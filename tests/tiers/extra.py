@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 SLICES = 8
 CHANGED_MAX_S = 600.0
-"""Of recorded durations. Four cases run at a time, so this is two and a half minutes."""
+"""Of recorded durations. Five cases run at a time, so this is two minutes."""
 UNKNOWN_S = 5.0
 """For a case of a file that has no recorded duration."""
 
