@@ -24,6 +24,11 @@ def ticks_of(made):
     return [dt.datetime.strptime(stamp[:16], "%Y%m%dT%H%M%SZ").replace(tzinfo=dt.UTC) for stamp in stamps]
 
 
+def leader_that_fired(made):
+    """Return the leader once its log has a tick: the store has it earlier, and a kill loses what is not written."""
+    return eventually(lambda: (leader := made.leader()).events("scheduler.fired") and leader, READY_S, "it logs a tick")
+
+
 def ticks_over_failovers(made, failovers):
     """A tick each second (the store's minutes are that long), the leader killed in between."""
     made.start_all("n1", "n2")
@@ -32,12 +37,13 @@ def ticks_over_failovers(made, failovers):
     scheduler.add(faultjobs.noop.bind(), "* * * * *", name="tick", missed="all")
     eventually(lambda: len(ticks_of(made)) >= 2, READY_S, "two ticks were fired")
     for number in range(failovers):
-        leader = made.leader()
+        leader = leader_that_fired(made)
         made.kill(leader)
         del made.nodes[leader.name]
         before = len(ticks_of(made))
         made.start_all(f"n{number + 3}")
         eventually(lambda before=before: len(ticks_of(made)) >= before + 2, READY_S, "ticks go on")
+    leader_that_fired(made)
     scheduler.stop()
     ticks = ticks_of(made)
     steps = {later - earlier for earlier, later in itertools.pairwise(ticks)}
