@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import selectors
 import shutil
 import socket
@@ -110,6 +111,33 @@ def test_what_a_cleaner_removed_comes_back(base, bells, monkeypatch):
     shutil.rmtree(base)
     assert heard.acquire(timeout=WAIT_S), "it may have been rung meanwhile"
     bells.ring("leader")
+    assert heard.acquire(timeout=WAIT_S)
+
+
+class LateSelector(selectors.SelectSelector):
+    """Can be held between listing its sockets and asking the system about them."""
+
+    hold, held, go_on = (threading.Event() for _ in range(3))
+
+    def _select(self, readers, writers, errors, timeout):
+        listed = list(readers)
+        if self.hold.is_set():
+            self.held.set()
+            assert self.go_on.wait(WAIT_S)
+        return select.select(listed, writers, errors, timeout)
+
+
+def test_a_bell_that_closes_does_not_silence_the_others(bells, monkeypatch):
+    monkeypatch.setattr(selectors, "DefaultSelector", LateSelector)
+    heard = threading.Semaphore(0)
+    closing = bells.listen("results", lambda: None)
+    bells.listen("leader", heard.release)
+    LateSelector.hold.set()
+    bells.ring("results")
+    assert LateSelector.held.wait(WAIT_S)
+    bells.ring("leader")
+    closing.close()
+    LateSelector.go_on.set()
     assert heard.acquire(timeout=WAIT_S)
 
 
