@@ -93,6 +93,16 @@ def test_the_death_of_a_node_that_was_stopping_costs_nothing(rig: Rig, how: str)
     check_a_planned_death_costs_nothing(rig, how)
 
 
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_node_with_one_pool_scaled_to_zero_was_not_stopping(rig: Rig, order: int):
+    rig.push("a")
+    session = rig.node()
+    rig.run_one(session)
+    rig.store.report(session, (*pools("q"), *pools("idle", capacity=0))[::order])
+    rig.end(session)
+    assert rig.record("a").losses == 1
+
+
 def test_what_the_store_had_not_heard_to_have_begun_is_not_even_in_doubt(rig: Rig):
     rig.push("a")
     session = rig.node()

@@ -1,6 +1,7 @@
 """The cluster on etcd: what others write into its keys, its bounds, and that everything has an end."""
 
 import threading
+import time
 from contextlib import closing
 
 import etcdkit
@@ -12,6 +13,7 @@ from kit import eventually
 from callboard.backends.cluster.etcd import backend as module
 from callboard.backends.cluster.etcd import open_etcd_cluster
 from callboard.backends.cluster.etcd import requests as ask
+from callboard.backends.cluster.etcd.client import etcdrpc
 from callboard.core.codec import BROADCAST_MAX_BYTES
 from callboard.core.errors import ClusterUnavailable
 
@@ -53,6 +55,21 @@ def test_nodes_that_cannot_be_ours_are_left_out(opened, caplog):
     assert "left out" in caplog.text
     cluster.register(node("good"), 60.0)
     assert cluster.nodes() == (node("good"),)
+
+
+def test_who_registers_again_has_its_whole_ttl_again(opened):
+    cluster = opened()
+    cluster.register(node("n1"), 60.0)
+    lease = raw(cluster, ask.get(cluster._nodes + b"boot-n1")).responses[0].response_range.kvs[0].lease
+    request = etcdrpc.LeaseTimeToLiveRequest(ID=lease)
+
+    def left_s():
+        return cluster._client._call(lambda server, **how: server.lease.LeaseTimeToLive(request, **how)).TTL
+
+    eventually(lambda: left_s() <= 57, WAIT_S, "some of it has passed")
+    began_s = time.monotonic()
+    cluster.register(node("n1"), 60.0)
+    assert left_s() + time.monotonic() - began_s >= 59  # etcd tells whole seconds
 
 
 def test_a_lock_without_an_end_holds_nobody_up_and_one_with_an_end_does(opened):

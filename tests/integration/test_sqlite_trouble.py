@@ -10,7 +10,7 @@ from sqlitekit import LOCKER, QUICK, WAIT_S, check_counters, job, lead, node, op
 
 from callboard.backends.store.sql import SqlStoreOptions
 from callboard.backends.store.sql.sqlite import database as sqlite
-from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
+from callboard.core.errors import PushOutcomeUnknown, QueueError, StoreUnavailable
 from callboard.core.records import JobState, ScheduleRow
 
 
@@ -203,6 +203,23 @@ def test_a_bad_value_undoes_the_whole_push(store):
 
 
 # Synced to the disk ---------------------------------------------------------------------------------------------------
+
+
+def test_a_push_is_synced_on_the_connection_that_replaces_a_failed_one(store, monkeypatch):
+    levels = []
+    commit = sqlite.Database._commit
+
+    def fail_first(self, connection):
+        levels.append(connection.execute("PRAGMA synchronous").fetchone()[0])
+        if len(levels) == 1:
+            raise sqlite3.OperationalError("disk I/O error")
+        commit(self, connection)
+
+    monkeypatch.setattr(sqlite.Database, "_commit", fail_first)
+    with pytest.raises(QueueError):
+        store.push([job("a")])
+    store.push([job("b")])
+    assert levels == [2, 2]  # FULL
 
 
 def test_what_is_acknowledged_for_good_is_synced(store, monkeypatch):

@@ -170,6 +170,15 @@ def test_a_refused_push_leaves_the_transaction_as_it_was(place):
     assert ready(place.store) == {"a", "b"}
 
 
+def test_a_lone_job_expires_as_in_any_push(place):
+    place.store.push([job("before")])  # the first job of a queue takes the long way
+    connection = place.driver()
+    place.store.push([job("a", expires_s=60.0)], connection=connection)
+    connection.commit()
+    connection.close()
+    assert 0 < place.store.job("a").expires_ms - place.store.store_now_ms() <= 60_000
+
+
 def test_ids_and_keys_are_as_in_any_push(place):
     place.store.push([job("a", unique="k")])
     connection = place.driver()
