@@ -29,7 +29,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(costs.Costs(record=config.option.record_durations))
+    record = config.option.record_durations and not hasattr(config, "workerinput")  # the first process has them all
+    config.pluginmanager.register(costs.Costs(record=record))
     config.stash[_TOLD] = []
     if config.option.changed_since:
         _changed_paths(config.rootpath, config.option.changed_since)  # an unknown commit is refused before collecting
