@@ -169,6 +169,13 @@ def test_a_reconnected_subscriber_gets_what_was_sent_meanwhile_once(opened):
 # Sessions
 
 
+@pytest.mark.smoke
+def test_the_lock_of_a_dead_holder_ends_within_its_ttl(opened):
+    cluster = opened()
+    assert cluster.acquire_lock("k", "h", 7.0) is not None
+    assert [session.granted_s for session in cluster._leases._sessions.values()] == [pytest.approx(5.0, abs=0.01)]
+
+
 def test_a_term_is_granted_for_as_long_as_its_session_lasts(opened):
     with servers.zookeeper(session_min_ms=3_000) as server:
         assert opened(server.url).campaign("A", 1.0).ttl_s == pytest.approx(3.0, abs=0.01)

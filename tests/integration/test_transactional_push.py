@@ -173,10 +173,13 @@ def test_a_refused_push_leaves_the_transaction_as_it_was(place):
 def test_a_lone_job_expires_as_in_any_push(place):
     place.store.push([job("before")])  # the first job of a queue takes the long way
     connection = place.driver()
-    place.store.push([job("a", expires_s=60.0)], connection=connection)
+    place.store.push([job("a", expires_s=0.001)], connection=connection)
     connection.commit()
     connection.close()
-    assert 0 < place.store.job("a").expires_ms - place.store.store_now_ms() <= 60_000
+    expires_ms = place.store.job("a").expires_ms
+    eventually(lambda: place.store.store_now_ms() > expires_ms, WAIT_S, "it has expired")
+    place.store.promote_due(place.store.begin_term(TermClaim("c", "b", 1, "o")), 10)
+    assert place.store.job("a").state is JobState.CANCELLED
 
 
 def test_ids_and_keys_are_as_in_any_push(place):
