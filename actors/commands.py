@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
@@ -50,6 +51,7 @@ from callboard.core.scheduling.schedule import pushed_jobs
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from callboard.core.notes.recalls import Sleep
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import Told
     from callboard.core.records import NewJob, PushReceipt, ScheduleRow, SessionId
@@ -65,13 +67,14 @@ _CANCEL_TEXT = {
 }
 
 
-def act_on(store: JobStore, message: Message, told: Told | None = None) -> Message:
+def act_on(store: JobStore, message: Message, told: Told | None = None, sleep: Sleep | None = None) -> Message:
     """Carry out a command, wherever this process is: orders become rows, where late joiners find them.
 
     Args:
         store: where.
         message: the command.
         told: hears how far a long order is; see `Told`.
+        sleep: pauses while nodes give up the jobs that a purge or a stop recalls. None: they are not waited for.
 
     Raises:
         QueueError: Raised when the command is out of its limits, or the store refuses it or can't be reached.
@@ -93,18 +96,16 @@ def act_on(store: JobStore, message: Message, told: Told | None = None) -> Messa
             store.set_paused(queue, paused=paused)
             return Done()
         case StopKey():
-            from callboard.core.notes.stops import order_stop  # noqa: PLC0415 - who only pushes needs none of it
-
-            return order_stop(store, message)
+            return _stop_key(store, message, sleep)
         case CancelJob(job_id):
             result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])
         case _:
-            return _act_long(store, message, told) if isinstance(message, LONG_ORDERS) else _set(store, message)
+            return _act_long(store, message, told, sleep) if isinstance(message, LONG_ORDERS) else _set(store, message)
 
 
 def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], None],
-         told: Told | None = None) -> Message:
+         told: Told | None = None, *, sleep: Sleep | None = None) -> Message:
     """As `act_on` for an order, which is kept among the changes then, with who gave it and what was before.
 
     `lost` hears why it could not be kept. That raises nothing, for the order holds.
@@ -118,7 +119,7 @@ def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], 
         raise
     except QueueError:  # what can't be read is what the order may have to replace
         before = None
-    answer = act_on(store, order, told)
+    answer = act_on(store, order, told, sleep)
     if isinstance(answer, Done):
         try:
             note_order(store, order, before, by, answer)
@@ -142,13 +143,29 @@ def _cancel(store: JobStore, job_id: str) -> CancelResult:
         return debounce.cancel(store, job_id)
 
 
-def _act_long(store: JobStore, message: Message, told: Told | None) -> Done:
+def _stop_key(store: JobStore, order: StopKey, sleep: Sleep | None) -> Done:
+    from callboard.core.notes.recalls import recall_stopped  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.notes.stops import order_stop  # noqa: PLC0415 - as above
+
+    done = order_stop(store, order)
+    if not order.stopped:
+        return done
+    warning = recall_stopped(store, order.key, sleep).warning
+    return Done(done.count, ". ".join(filter(None, (done.text, warning))))
+
+
+def _purge(store: JobStore, order: PurgeQueue | PurgeTenant, told: Told | None, sleep: Sleep | None) -> Done:
+    from callboard.core.notes.recalls import purge  # noqa: PLC0415 - as above
+
+    done = purge(store, order.queue, order.tenant if isinstance(order, PurgeTenant) else None, told, sleep)
+    return Done(done.purged, done.warning)
+
+
+def _act_long(store: JobStore, message: Message, told: Told | None, sleep: Sleep | None) -> Done:
     """Orders that may concern any number of jobs."""
     match message:
-        case PurgeQueue(queue):
-            return Done(debounce.purge(store, queue) + store.purge(queue, told))
-        case PurgeTenant(queue, tenant):
-            return Done(store.purge(queue, told, tenant=tenant))
+        case PurgeQueue() | PurgeTenant():
+            return _purge(store, message, told, sleep)
         case ForgetFailed(job_ids, queue, until_ms):
             return Done(store.forget_failed(job_ids, queue, until_ms=until_ms, told=told))
         case PruneFinished(until_ms):
@@ -216,6 +233,7 @@ class Commands:
         """Keep the parts."""
         self._parts = parts
         self._aside: IoThread | None = None
+        self._closed = threading.Event()
 
     def carry_out(
         self, message: Message, *, leading: bool, session: SessionId | None
@@ -234,7 +252,7 @@ class Commands:
 
         def call() -> None:
             try:
-                answer.set_result(self._answer(message))
+                answer.set_result(self._answer(message, self._closed.wait))
             except Exception as error:  # noqa: BLE001 - whoever asked hears of it
                 answer.set_exception(error)
 
@@ -243,13 +261,15 @@ class Commands:
 
     def close(self) -> None:
         """End the thread of long orders, once it is done."""
+        self._closed.set()
         if self._aside is not None:
             self._aside.close()
 
-    def _answer(self, message: Message) -> Message:
+    def _answer(self, message: Message, sleep: Sleep | None = None) -> Message:
         store, by = self._parts.store, f"a client of {self._parts.info.node}"  # a message names no sender
         try:
-            answer = obey(store, message, by, self._lost) if isinstance(message, ORDERS) else act_on(store, message)
+            answer = (obey(store, message, by, self._lost, sleep=sleep) if isinstance(message, ORDERS)
+                      else act_on(store, message))
         except QueueError as error:
             return Refused(type(error).__name__, error.message)
         if isinstance(message, RECONCILED):

@@ -42,8 +42,8 @@ if TYPE_CHECKING:
 
 _COUNTING: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs, RemoveSchedule)
 """Where their answer counts none, nothing has changed."""
-_NOT_KEPT: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant"))
-"""They may name people, and would outlast their jobs."""
+_NOT_KEPT: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace"))
+"""They may name people, and would outlast their jobs; the last one says how an order was given, not what it set."""
 _ABOUT: Final = ("queue", "key", "name", "node")
 
 
@@ -96,6 +96,8 @@ def _as_stored(order: Message) -> Message:
             return SetKeyLimit(key)
         case StopKey(key, False):
             return StopKey(key, stopped=False)
+        case StopKey():
+            return structs.replace(order, replace=False)
         case _:
             return order
 
@@ -104,7 +106,7 @@ def note_order(store: JobStore, order: Message, before: Message | None, by: str,
     """Keep an order that was carried out, unless it changed nothing. Raises as the store does."""
     order = _as_stored(order)
     late = isinstance(order, CancelJob) and done.count == CancelResult.TOO_LATE
-    if order == before or late or (isinstance(order, _COUNTING) and not done.count):
+    if order == before or late or (isinstance(order, (*_COUNTING, StopKey)) and not done.count):
         return
     fields = _fields(order)
     about = next((str(fields[name]) for name in _ABOUT if fields.get(name)), "")

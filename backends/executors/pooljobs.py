@@ -57,6 +57,7 @@ class PoolJobs:
         self.expectations = Expectations()
         self._line = Line()
         self._withheld: list[Token] = []
+        self._withdrawn: frozenset[Token] = frozenset()
 
     def accept(self, hands: Sequence[Hand]) -> None:
         """Take hands into the line."""
@@ -207,7 +208,7 @@ class PoolJobs:
 
     def accept_again(self, hands: Sequence[Hand], cancelled: Iterable[Token] = ()) -> None:
         """Put jobs that never started back to the head of the line; but these among them are cancelled."""
-        self._line.add_first(hands)
+        self._line.add_first(self._without_withdrawn(hands) if self._withdrawn else hands)
         for token in cancelled:
             self.cancel_waiting(token)
         if self.holding:
@@ -278,6 +279,20 @@ class PoolJobs:
     def recall(self, links: Iterable[ChildLink]) -> None:
         """What waits in the line comes back; but while a suspect is tried, the others wait for that, not for a slot."""
         self._not_started(self._line.recall() if any(link.kept.suspect for link in links) else self._line.clear())
+
+    def withdraw(self, tokens: frozenset[Token], links: Iterable[ChildLink]) -> None:
+        """End those of these jobs as NOT_STARTED that wait; the others that wait keep their order."""
+        self._withdrawn = tokens  # kept: where there is no barrier, a child returns its jobs later
+        self.accept_again([*(hand for link in links if not link.dead for hand in link.take_back()),
+                           *self._line.clear()])
+
+    def _without_withdrawn(self, hands: Sequence[Hand]) -> list[Hand]:
+        kept: list[Hand] = []
+        for hand in hands:
+            named = hand.tokens.among(self._withdrawn)
+            self.others += [RunEnd(token, EndKind.NOT_STARTED) for token in sorted(named)]
+            kept += hands_of(job for job in hand.each() if job.token not in self._withdrawn) if named else [hand]
+        return kept
 
     def drop(self) -> int:
         """Forget the line, and whose end is in doubt; how many."""

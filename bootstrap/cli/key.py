@@ -70,9 +70,11 @@ def list_keys(*, as_json: bool, **flags: Any) -> None:
 @click.option("--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after so long: 90s, 30m, 2h.")
 @click.option("--until", metavar="WHEN", help="Start again then: 2030-01-31T14:30+01:00; UTC without an offset.")
 @click.option("--reason", default="", metavar="TEXT", help="Why, for those who see it stopped.")
+@click.option("--replace", is_flag=True, help="Also replace a stop of this key that ends later, or has no end.")
 @store_options
 @json_option
-def stop(name: str, *, for_s: float | None, until: str | None, reason: str, as_json: bool, **flags: Any) -> None:
+def stop(name: str, *, for_s: float | None, until: str | None, reason: str, replace: bool, as_json: bool,
+         **flags: Any) -> None:
     """Start no more jobs of a key, in any queue. What runs goes on; the others wait, and the key keeps its numbers.
 
     \b
@@ -87,7 +89,7 @@ def stop(name: str, *, for_s: float | None, until: str | None, reason: str, as_j
         raise click.UsageError("--for and --until both say when it starts again: leave one out")
     end = for_s if until is None else _when(until)
     client = client_of(Config(flags))
-    client.stop_key(name, until=end, reason=reason)
+    client.stop_key(name, until=end, reason=reason, replace=replace)
     uses = key_uses(client.store)
     view, waiting = uses.view(name), uses.behind(name)
     told = "stopped no more" if view.stop is None else told_stop(view.stop, uses.waits.keys.now_ms)

@@ -59,8 +59,10 @@ def _back(to: Links, fields: Fields) -> str:
 
 
 def _stop(look: Look, fields: Fields) -> None:
-    reason = " ".join(fields.get("reason", "").split())
-    look.order(StopKey(field(fields, "key"), until_ms=_until_ms(look, fields), reason=reason))
+    """A stop is shortened only by someone whose page showed it."""
+    key, reason = field(fields, "key"), " ".join(fields.get("reason", "").split())
+    seen = fields.get(f"{_WAS}until") == stop_fields(look.client.stopped_keys().get(key)).get("until")
+    look.order(StopKey(key, until_ms=_until_ms(look, fields), reason=reason, replace=seen or "undoes" in fields))
 
 
 def _until_ms(look: Look, fields: Fields) -> int | None:

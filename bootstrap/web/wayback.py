@@ -11,7 +11,7 @@ from callboard.actors.ordered import in_force
 from callboard.core.cluster.commandcheck import check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
 from callboard.core.messages import ORDERS as MESSAGES
-from callboard.core.messages import DrainNode
+from callboard.core.messages import DrainNode, StopKey
 from callboard.core.messages.base import message_from
 from callboard.core.notes.changes import DEPLOY
 from callboard.core.notes.versions import versions_of
@@ -123,7 +123,7 @@ def _undo(look: Look, fields: Fields) -> None:
     if in_force(look.client.store, before) != given:
         raise QueueError(f"nothing was set back: {about[:200]} is no longer as that change left it. Its page, or the "
                          "newer lines of Changes, say how it is now")
-    look.order(before)
+    look.order(msgspec.structs.replace(before, replace=True) if isinstance(before, StopKey) else before)
 
 
 # Deploys

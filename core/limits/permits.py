@@ -42,11 +42,14 @@ class Start(Enum):
 
 
 def start_of(flags: int, *, once: bool) -> Start:
-    """By the flags of its note. What is at_most_once and comes again has never started: its leave is as good as new."""
+    """Return what a node does with a job whose note has these flags.
+
+    What is at_most_once and comes again has never started: its leave is as good as new, unless a stop has taken it.
+    """
     if flags == SUCCESSOR:
         return Start.FOLLOW
     if flags & USED:
-        return Start.NOW if once else Start.ASK
+        return Start.NOW if once and not flags & UNTOUCHED else Start.ASK
     return Start.TAKE if flags & PENDING and not once else Start.NOW
 
 

@@ -31,7 +31,7 @@ class Stops:
     def last(self, key: str) -> KeyStop | None:
         """Of a key's own and those of its families, the one that ends last, or did."""
         stops = [*self._own.get(key, ()), *(stop for stop in self._families if stop.covers(key))]
-        return max(stops, key=lambda stop: stop.until_ms or math.inf, default=None)
+        return max(stops, key=ends_ms, default=None)
 
     def of(self, key: str, now_ms: int) -> KeyStop | None:
         """The same, if it holds."""
@@ -45,6 +45,11 @@ class Stops:
     def any_over(self, now_ms: int) -> bool:
         """Whether one is kept whose time is over."""
         return not all(stop.holds(now_ms) for stop in self.all)
+
+
+def ends_ms(stop: KeyStop) -> float:
+    """Return when a stop ends; infinity if it holds until further notice."""
+    return stop.until_ms or math.inf
 
 
 def told_stop(stop: KeyStop, now_ms: int) -> str:

@@ -118,6 +118,8 @@ from callboard.core.messages.work import (
     PollDue,
     ProgressDue,
     PruneDue,
+    RecallsDue,
+    RecallsRead,
     ReportDue,
     Round,
     Rung,

@@ -182,6 +182,7 @@ class StopKey(Message, frozen=True):
         until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
         reason: for those who see it stopped.
         by: who stops it; `Client.order` fills that in.
+        replace: also replace a stop of this name that ends later. Otherwise that one stays, and the count is 0.
     """
 
     key: str
@@ -189,6 +190,7 @@ class StopKey(Message, frozen=True):
     until_ms: int | None = None
     reason: str = ""
     by: str = ""
+    replace: bool = False
 
 
 @message(119)

@@ -175,6 +175,28 @@ class StartsDue(Message, frozen=True):
     coalesced: ClassVar[bool] = True
 
 
+@message(124)
+class RecallsDue(Message, frozen=True):
+    """Notification to Worker: a purge or the stop of a key has recalled prefetched jobs."""
+
+    coalesced: ClassVar[bool] = True
+
+
+@message(125)
+class RecallsRead(Message, frozen=True):
+    """Worker's store thread to the Worker: the jobs that are recalled from this node.
+
+    Attributes:
+        tokens: all of them.
+        purged: those among them that are to be deleted.
+        error: why they could not be read.
+    """
+
+    tokens: tuple[Token, ...] = ()
+    purged: tuple[Token, ...] = ()
+    error: str = ""
+
+
 @message(77)
 class DueSoon(Message, frozen=True):
     """The store's bell to Dispatcher: a job was written that is soon due."""

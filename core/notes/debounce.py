@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.body import may_have_tags
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError, QueueFull
+from callboard.core.limits.lines import is_of_tenant
 from callboard.core.notes.cron import DEBOUNCED, WRITTEN, job_data, job_in
 from callboard.core.notes.guarded import decide_and_write, move_guard
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Put, These
@@ -171,17 +172,29 @@ def cancel(store: JobStore, job_id: str) -> CancelResult:
     return store.cancel(job_id)
 
 
-def purge(store: NoteStore, queue: str) -> int:
-    """Forget the debounced jobs of a queue; how many. It goes before the purge of rows, which they might become."""
-    return sum(_take_out(store, note.id, head.job_id, pushes=False)
-               for note in waiting_in(store, [queue]) if (head := _head(note)) is not None)
+def purge(store: NoteStore, queue: str, tenant: str | None = None) -> tuple[int, int]:
+    """Delete the debounced jobs of a queue, or of one tenant in it. Call it before purging rows, which they become.
+
+    Returns:
+        How many were deleted, and how many stay because their tenant can't be read.
+    """
+    purged = unreadable = 0
+    for note in waiting_in(store, [queue]):
+        if (head := _head(note)) is not None:
+            try:
+                purged += _take_out(store, note.id, head.job_id, pushes=False, tenant=tenant)
+            except CodecError:
+                unreadable += 1
+    return purged, unreadable
 
 
-def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool) -> bool:
-    """End a key's notes before their time, if they are still this job's; whether they were."""
+def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool, tenant: str | None = None) -> bool:
+    """End a key's notes before their time, if they are still this job's, and this tenant's; whether they were."""
     def decide(found: Found) -> tuple[Change | None, bool]:
         own, kept = found.notes
         if not own or [one.id for one in kept] != [job_id]:
+            return None, False
+        if tenant is not None and not is_of_tenant(_job(own[0], kept).gate, tenant):
             return None, False
         jobs = [replace(_job(own[0], kept), delay_s=_CANCEL_S, expires_s=None)] if pushes else []
         return _end(own[0], kept)._replace(jobs=jobs), True

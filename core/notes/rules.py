@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 MOVES: Final = frozenset({
     Event.BEGIN, Event.LET_IN, Event.STAND_BACK, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
-    Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME,
+    Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME, Event.PURGE,
 })
 """The events that a change may order: none of them needs a token."""
 _OF_GATES: Final = frozenset({Event.LET_IN, Event.STAND_BACK})

@@ -14,6 +14,7 @@ from callboard.core.codec import encode
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.lines import about_of
 from callboard.core.limits.permits import UNTOUCHED, USED, without_leave
+from callboard.core.limits.stops import ends_ms, told_stop
 from callboard.core.messages import Done, StopKey
 from callboard.core.notes.gates import (
     ANEW,
@@ -33,7 +34,7 @@ from callboard.core.notes.guarded import GUARD, ask_guard, decide_and_write, hol
 from callboard.core.notes.jobstates import IDS_MAX
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Put, These
 from callboard.core.records import KeyStop
-from callboard.core.text.printable import span
+from callboard.core.text.printable import printable, span
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -61,7 +62,7 @@ def stop_in_force(store: NoteStore, key: str) -> StopKey:
 
 
 def order_stop(store: NoteStore, order: StopKey) -> Done:
-    """Carry out an order that was checked. Its count is 0 where a key was to start that had no stop.
+    """Carry out an order that was checked. Its count is 0 if there was no stop to end, or a longer one stays.
 
     Raises:
         InvalidArgument: Raised when its end is past or too far, or too many keys are stopped.
@@ -95,7 +96,11 @@ def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
     if until_ms is not None and until_ms > now_ms + DELAY_MAX_S * 1000:
         raise InvalidArgument("a stop ends within ten years: without a time it holds until further notice")
     stop = KeyStop(order.key, until_ms, order.reason, order.by, now_ms)
-    stops = {**_holding(found.notes[1], now_ms), stop.key: stop}
+    stops = _holding(found.notes[1], now_ms)
+    if (had := stops.get(stop.key)) is not None and ends_ms(had) > ends_ms(stop) and not order.replace:
+        return None, Done(0, f"key {printable(had.key)} stays {told_stop(had, now_ms)}. A shorter stop does not end "
+                             "that one unless it says replace=True (--replace)")
+    stops[stop.key] = stop
     if len(stops) > STOPS_MAX:
         raise InvalidArgument(f"{STOPS_MAX:,} keys are stopped already: start some, or stop their family, as account:*")
     put = Put(STOP, stop.key, encode([stop.reason, stop.by, now_ms], what="a key's stop"), place=until_ms or 0)

@@ -62,6 +62,10 @@ class Executor(Protocol):
         """Give back, as NOT_STARTED, what waits for a slot outside of the children; not who waits for its turn."""
         ...
 
+    def withdraw(self, tokens: frozenset[Token]) -> None:
+        """End those of these jobs as NOT_STARTED that have not started, also within children; the others go on."""
+        ...
+
     def resize(self, slots: int) -> None:
         """Change the number of slots; growing is at once, shrinking lets what runs end. 0 is allowed."""
         ...

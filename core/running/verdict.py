@@ -109,9 +109,9 @@ def with_pause(outcome: Outcome, end: RunEnd, job: TakenJob) -> Outcome:
     return outcome
 
 
-def not_let_in(held: Held) -> Outcome:
+def not_let_in(job: TakenJob) -> Outcome:
     """The outcome of a job that has no leave to start: uncharged, it waits until the leader lets it in anew."""
-    return Outcome(held, OutcomeKind.SNOOZED, AGAIN_S)
+    return Outcome(job.held, OutcomeKind.PUT_OFF if job.at_most_once else OutcomeKind.SNOOZED, AGAIN_S)
 
 
 def not_opened(held: Held, job: TakenJob) -> Outcome:

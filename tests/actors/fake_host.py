@@ -105,6 +105,14 @@ class FakeExecutor:
             back, self.backlog = self.backlog, deque()
         self.events.on_ends((), [RunEnd(job.token, EndKind.NOT_STARTED) for job in back])
 
+    def withdraw(self, tokens):
+        with self.lock:
+            back = [job.token for job in self.backlog if job.token in tokens]
+            back += [token for token in tokens if self.kept.pop(token, None) is not None]
+            self.backlog = deque(job for job in self.backlog if job.token not in tokens)
+        self.events.on_ends((), [RunEnd(token, EndKind.NOT_STARTED) for token in back])
+        self._pump()
+
     def resize(self, slots):
         self.slots = slots
         self._pump()

@@ -14,9 +14,9 @@ def test_jobs_go_on_while_a_node_carries_out_a_long_order(bench):
     go, answered, answers = threading.Event(), threading.Event(), []
     purge = bench.store.purge
 
-    def slow(queue, told=None):
+    def slow(queue, told=None, **whose):
         assert go.wait(20)
-        return purge(queue, told)
+        return purge(queue, told, **whose)
 
     def answer(found):
         answers.append(found)

@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     from callboard.core.storing.retention import Retention
 
 BOOM = encode_error(ErrorRecord("ValueError", "boom"))
+KEEPING = [kind for kind in OutcomeKind if kind is not OutcomeKind.PURGED]
+"""Outcomes after which the job is still there."""
 WAIT_S = 20.0
 """Deadline of whatever a test waits for; far more than it takes."""
 

@@ -33,7 +33,7 @@ WAITING = (JobState.DELAYED, JobState.READY, JobState.ASSIGNED)
 HELD = (JobState.ASSIGNED, JobState.RUNNING)
 LIVE = (*WAITING, JobState.RUNNING)
 STRICT_S = 100 * 365 * 86_400.0
-UNSTARTED = (OutcomeKind.HANDED_BACK, OutcomeKind.NOT_KNOWN)
+UNSTARTED = (OutcomeKind.HANDED_BACK, OutcomeKind.NOT_KNOWN, OutcomeKind.PUT_OFF)
 AGAIN = (OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.LOST, *UNSTARTED)
 
 
@@ -294,7 +294,9 @@ class Model:
     def end_run(self, job: ModelJob, kind: OutcomeKind, delay_s: float = 0.0, result: bytes | None = None) -> str:
         """A run has ended so."""
         ran, what = job.state is JobState.RUNNING, "applied"
-        if kind is OutcomeKind.LOST and job.losses == 2:
+        if kind is OutcomeKind.PURGED:
+            self.forget([job])
+        elif kind is OutcomeKind.LOST and job.losses == 2:
             job.losses, what = 3, "quarantined"
             self.finish_as(job, JobState.FAILED)
         elif job.cancel_asked and kind in AGAIN:
@@ -315,7 +317,8 @@ class Model:
         job.losses += kind is OutcomeKind.LOST
         if kind is OutcomeKind.ASLEEP:
             job.losses = job.doubts = 0
-        later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.NOT_KNOWN}
+        later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.NOT_KNOWN,
+                         OutcomeKind.PUT_OFF}
         if kind is OutcomeKind.NOT_KNOWN:
             job.due_ms = 0
         elif later:

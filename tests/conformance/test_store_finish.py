@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from storekit import BOOM, Rig, held, job
+from storekit import BOOM, KEEPING, Rig, held, job
 
 from callboard.core.records import CancelResult, FinishReceipt, Held, JobState, Outcome, OutcomeKind, Token
 
@@ -17,10 +17,11 @@ LANDINGS = {
     OutcomeKind.CANCELLED: (JobState.CANCELLED, 0),
     OutcomeKind.NOT_KNOWN: (JobState.DELAYED, 0),
     OutcomeKind.ASLEEP: (JobState.READY, 0),
+    OutcomeKind.PUT_OFF: (JobState.READY, 0),
 }
 
 
-@pytest.mark.parametrize("kind", OutcomeKind)
+@pytest.mark.parametrize("kind", KEEPING)
 def test_where_each_outcome_leads(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()
@@ -56,7 +57,7 @@ def test_success_after_a_retry_counts_two_attempts(rig: Rig):
 # Twice ----------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("kind", OutcomeKind)
+@pytest.mark.parametrize("kind", KEEPING)
 def test_the_same_finish_twice_is_one_success(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()

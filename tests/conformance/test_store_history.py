@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from storekit import BOOM, Rig
+from storekit import BOOM, KEEPING, Rig
 
 from callboard.core.errorrecord import decode_error
 from callboard.core.lifecycle import Event
@@ -81,7 +81,7 @@ def test_a_run_taken_again_keeps_its_instants(rig: Rig):
     assert last_run(rig) == before
 
 
-@pytest.mark.parametrize("kind", OutcomeKind)
+@pytest.mark.parametrize("kind", KEEPING)
 def test_the_last_run_stays_when_it_has_ended(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session, taken = timed_run(rig)

@@ -7,7 +7,7 @@ import signal
 
 import pytest
 from kit import eventually
-from storekit import BOOM, Rig, held, ids
+from storekit import BOOM, KEEPING, Rig, held, ids
 
 from callboard.core.records import (
     Assignment,
@@ -144,7 +144,7 @@ def test_a_mark_of_what_never_was_is_refused(rig: Rig):
     assert rig.record("a").started_ms is None
 
 
-@pytest.mark.parametrize("kind", OutcomeKind)
+@pytest.mark.parametrize("kind", KEEPING)
 def test_a_mark_of_a_run_that_has_ended_is_refused(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()

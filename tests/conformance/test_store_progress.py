@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from storekit import BOOM, Rig, held
+from storekit import BOOM, KEEPING, Rig, held
 
 from callboard.core.job import JobContext
 from callboard.core.records import Held, JobState, OutcomeKind, Progress, ProgressView, SessionId, TakenJob, Token
@@ -98,7 +98,7 @@ def test_a_stale_report_is_dropped(rig: Rig):
     check_a_stale_report_is_dropped(rig)
 
 
-@pytest.mark.parametrize("kind", OutcomeKind)
+@pytest.mark.parametrize("kind", KEEPING)
 def test_it_stays_after_the_run_and_a_new_run_begins_without(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()
@@ -114,7 +114,7 @@ def test_it_stays_after_the_run_and_a_new_run_begins_without(rig: Rig, kind: Out
         assert rig.record("a").progress is None
 
 
-@pytest.mark.parametrize("kind", OutcomeKind)
+@pytest.mark.parametrize("kind", KEEPING)
 def test_what_a_job_last_said_may_come_with_its_end(rig: Rig, kind: OutcomeKind):
     rig.push("a", "b")
     session = rig.node()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from storekit import BOOM, Rig, held
+from storekit import BOOM, KEEPING, Rig, held
 
 from callboard.core.records import FinishReceipt, JobState, Outcome, OutcomeKind
 from callboard.core.storing.retention import Retention
@@ -90,7 +90,7 @@ def test_a_result_goes_with_its_row(rig: Rig):
     assert rig.store.await_end("a") is None
 
 
-@pytest.mark.parametrize("kind", [kind for kind in OutcomeKind if kind is not OutcomeKind.COMPLETED])
+@pytest.mark.parametrize("kind", [kind for kind in KEEPING if kind is not OutcomeKind.COMPLETED])
 def test_only_success_has_a_result(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()

@@ -30,10 +30,23 @@ def test_a_key_is_stopped_by_a_command_and_starts_again_by_itself_under_the_next
                 3, 0, 2, ["send_email"], this_user())
             assert "smtp is stopped until" in place.ok("key", "list")
         assert not (tmp_path / "sent.txt").exists()
-        client.stop_key("smtp", until=2.0)
+        client.stop_key("smtp", until=2.0, replace=True)
         with place.node("--executor", "thread", "--queue", "emails:2"):
             eventually(lambda: client.store.counts(["emails"])[0].completed == 3, 30, "all have run")
         assert (client.stopped_keys(), place.ok("limit", "--key", "smtp").strip()) == ({}, "smtp: 2 at once")
+
+
+def test_a_shorter_stop_ends_a_longer_one_only_if_it_says_so(tmp_path, caplog):
+    place = Place(tmp_path)
+    with place.client as client:
+        client.stop_key("bank", reason="wrong accounts")
+        client.stop_key("bank", until=600, reason="503")
+        assert "key bank stays stopped until further notice" in caplog.text
+        said = place.run("key", "stop", "bank", "--for", "1h")
+        assert "bank is stopped until further notice" in said.out
+        assert "--replace" in said.err
+        place.ok("key", "stop", "bank", "--for", "1h", "--replace")
+        assert client.stopped_keys()["bank"].until_ms is not None
 
 
 def test_what_is_wrong_or_doubtful_is_said(tmp_path):

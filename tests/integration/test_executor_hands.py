@@ -97,6 +97,17 @@ def test_the_job_that_runs_is_named_and_can_be_cancelled(rig, log):
 
 
 @pytest.mark.parametrize("barrier", [True, False])
+def test_only_jobs_that_have_not_started_are_withdrawn(rig, log, monkeypatch, barrier):
+    if not barrier:
+        monkeypatch.setattr(rig.host._barrier, "cross", lambda: False)
+    tokens = stands(rig, log)
+    rig.pool.withdraw(frozenset(tokens[9:15]))
+    Path(f"{log}.go").touch()
+    assert rig.kinds(tokens) == DONE * 11 + [EndKind.NOT_STARTED] * 4 + DONE * 6
+    assert sorted(ran(log)) == [*range(11), *range(15, 21)]
+
+
+@pytest.mark.parametrize("barrier", [True, False])
 def test_a_job_that_waits_in_the_child_is_cancelled_alone(rig, log, monkeypatch, barrier):
     if not barrier:
         monkeypatch.setattr(rig.host._barrier, "cross", lambda: False)

@@ -105,7 +105,8 @@ def test_every_outcome_of_a_run_leads_somewhere(kind):
         then = transition(JobState.RUNNING, step, event)
         assert then is not None, run
         assert then.to not in HELD, run
-        if once and step is Step.HANDLE and kind not in {OutcomeKind.HANDED_BACK, OutcomeKind.NOT_KNOWN}:
+        unstarted = kind in {OutcomeKind.HANDED_BACK, OutcomeKind.NOT_KNOWN, OutcomeKind.PUT_OFF}
+        if once and step is Step.HANDLE and not unstarted:
             assert then.to not in LIVE or then.step is Step.FAILED_HOOK, f"its handle() does not run again: {run}"
         if cancel_asked and step is Step.HANDLE and then.step is not Step.FAILED_HOOK:
             assert then.to not in LIVE, f"a job that is to be cancelled does not run again: {run}"

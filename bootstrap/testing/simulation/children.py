@@ -83,6 +83,9 @@ class Children:
     def recall(self) -> None:
         self._drop(self._backlog, EndKind.NOT_STARTED)
 
+    def withdraw(self, tokens: frozenset[Token]) -> None:
+        self._drop([token for token in sorted(tokens) if token not in self._running], EndKind.NOT_STARTED)
+
     def resize(self, slots: int) -> None:
         self._slots = slots
         self._process.do(self._fill)

@@ -1,0 +1,141 @@
+"""A purge and the stop of a key reach jobs that are prefetched, debounced, asleep or on their way back."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+from storekit import job
+from test_store_gates import Leader, limited
+
+from callboard.actors.commands import act_on, obey
+from callboard.core.messages import Done, PurgeQueue, PurgeTenant, StopKey
+from callboard.core.notes import debounce
+from callboard.core.notes.changes import read_changes
+from callboard.core.notes.cron import DEBOUNCED
+from callboard.core.notes.recalls import RECALL, recalls_for
+from callboard.core.notes.starts import take_leave
+from callboard.core.notes.stops import stopped
+from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.records import JobState, KeyLimit, OutcomeKind
+from callboard.core.running.verdict import not_let_in
+
+if TYPE_CHECKING:
+    from storekit import Rig
+
+
+def obeying(rig: Rig, session, held):
+    """In place of a pause: the node gives up what is recalled from it."""
+    def sleep(_pause_s: float) -> None:
+        recalled = recalls_for(rig.store, "n1")
+        for one in held:
+            if one.token in recalled:
+                rig.finish(session, one, OutcomeKind.PURGED if recalled[one.token] else OutcomeKind.HANDED_BACK)
+
+    return sleep
+
+
+def test_a_purge_deletes_prefetched_jobs_and_leaves_started_and_later_ones(rig: Rig):
+    rig.push("runs", "held", "ready")
+    session = rig.node()
+    runs, held = rig.get(session, 2)
+    rig.begin(session, runs)
+
+    def meanwhile(_jobs: int) -> None:
+        if rig.state("later") is None:
+            rig.clock.advance(1.0)
+            rig.push("later")
+
+    assert act_on(rig.store, PurgeQueue("q"), meanwhile, obeying(rig, session, [runs, held])) == Done(2)
+    assert [rig.state(one) for one in ("runs", "held", "later")] == [JobState.RUNNING, None, JobState.READY]
+    assert (rig.counts().running, rig.store.sessions()[0].held) == (1, 1)
+    assert rig.store.notes([InLine(RECALL, "n1")]).notes == ((),)
+    assert rig.push("held").new == 1, "its id is free"
+    assert rig.record("held").history == ()
+
+
+def test_a_purge_deletes_what_an_older_node_hands_back(rig: Rig):
+    rig.push("a")
+    held = rig.get_one(session := rig.node())
+    done = act_on(rig.store, PurgeQueue("q"), None, lambda _: rig.finish(session, held, OutcomeKind.HANDED_BACK))
+    assert (done, rig.state("a")) == (Done(1), None)
+
+
+def test_a_purge_says_what_a_silent_node_still_holds(rig: Rig):
+    rig.push("a")
+    held = rig.get_one(rig.node())
+    done = act_on(rig.store, PurgeQueue("q"), None, lambda _: None)
+    assert (done.count, done.text[:36]) == (0, "1 prefetched job(s) may still start:")
+    assert recalls_for(rig.store, "n1") == {held.token: True}, "it stays for a slow node"
+
+
+def test_a_purge_deletes_a_job_that_is_sent_back_behind_its_scan(rig: Rig, monkeypatch):
+    rig.store.push(limited("a"))
+    (leader := Leader(rig)).settle()
+    held, purge = rig.get_one(session := rig.node()), rig.store.purge
+
+    def overtaken(*arguments, **named):
+        jobs = purge(*arguments, **named)
+        rig.finish(session, held, OutcomeKind.SNOOZED, delay_s=5.0)
+        leader.settle()
+        return jobs
+
+    monkeypatch.setattr(rig.store, "purge", overtaken)
+    assert (act_on(rig.store, PurgeQueue("q")), rig.state("a")) == (Done(1), None)
+
+
+def test_the_purge_of_a_tenant_reaches_all_its_jobs_and_no_others(rig: Rig):
+    whose = {tenant: limited(*(f"{tenant}-{kind}" for kind in ("asleep", "held", "debounced")), keys=(), tenant=tenant)
+             for tenant in ("acme", "globex")}
+    session, leader = rig.node(), Leader(rig)
+    for tenant, (asleep, held, debounced) in whose.items():
+        rig.store.push([asleep, held])
+        debounce.push(rig.store, tenant, debounced, 30.0)
+    leader.settle()
+    taken = rig.get(session, 4)
+    for one in taken:
+        if one.id.endswith("asleep"):
+            rig.succeed(session, one, OutcomeKind.ASLEEP, delay_s=600.0)
+    leader.settle()
+    assert act_on(rig.store, PurgeTenant("q", "acme"), None, obeying(rig, session, taken)) == Done(3)
+    left = [one.id for jobs in whose.values() for one in jobs if debounce.record_of(rig.store, one.id, rig.store.job)]
+    assert left == ["globex-asleep", "globex-held", "globex-debounced"]
+
+
+def test_a_debounced_job_whose_tenant_cannot_be_read_is_kept_and_named(rig: Rig):
+    debounce.push(rig.store, "key", job("a"), 30.0)
+    rig.store.note([Change([Put(DEBOUNCED, "a", b"\x01", "key")])])
+    assert act_on(rig.store, PurgeTenant("q", "acme")).text.startswith("1 debounced job(s) were kept")
+    assert act_on(rig.store, PurgeQueue("q")) == Done(1)
+
+
+@pytest.mark.parametrize("once", [False, True])
+def test_a_stop_takes_back_a_job_that_waits_for_a_slot(rig: Rig, once):
+    rig.store.set_key("k", KeyLimit(2))
+    rig.store.push([*limited("a", at_most_once=once), *limited("other", keys=("x",))])
+    (leader := Leader(rig)).settle()
+    taken = rig.get(session := rig.node(), 2)
+    assert len(take_leave(rig.store, taken).free) == 2
+    assert act_on(rig.store, StopKey("k"), None, obeying(rig, session, taken)) == Done(1)
+    assert (rig.state("a"), rig.state("other")) == (JobState.READY, JobState.RUNNING)
+    again = rig.get_one(session)  # before the leader has heard of the stop
+    assert take_leave(rig.store, [again]).refused
+    rig.store.finish(session, [not_let_in(again)])
+    leader.settle()
+    assert (rig.state("a"), rig.record("a").attempts) == (JobState.WAITING, 0)
+    act_on(rig.store, StopKey("k", stopped=False))
+    leader.settle()
+    assert take_leave(rig.store, [rig.get_one(session)]).free
+
+
+@pytest.mark.parametrize("first_s", [None, 3_600])
+def test_a_shorter_stop_leaves_a_longer_one(rig: Rig, first_s):
+    now_ms = rig.store.store_now_ms()
+    first, short = StopKey("k", until_ms=first_s and now_ms + first_s * 1000), now_ms + 60_000
+    act_on(rig.store, first)
+    done = obey(rig.store, StopKey("k", until_ms=short), "script", pytest.fail)
+    assert (done.count, stopped(rig.store)["k"].until_ms) == (0, first.until_ms)
+    assert "replace=True" in done.text
+    assert not read_changes(rig.store, 0).changes
+    assert act_on(rig.store, StopKey("k", until_ms=short, replace=True)) == Done(1)
+    assert stopped(rig.store)["k"].until_ms == short
