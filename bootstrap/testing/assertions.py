@@ -13,6 +13,7 @@ from callboard.core.defining.definition import BoundJob, JobDefinition
 from callboard.core.defining.instances import fields_of
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
+from callboard.core.limits.lines import about_of
 from callboard.core.registry import arguments_of, registry
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of
@@ -37,6 +38,8 @@ class PushedJob:
         delay_s: seconds before it may start.
         max_attempts, timeout_s: None where neither the push nor the job's class says.
         expires_s: seconds from the push; None: never.
+        tenant: its tenant's name; None if it has none.
+        keys: those of its `limit`, sorted.
     """
 
     id: str
@@ -52,6 +55,8 @@ class PushedJob:
     tags: tuple[str, ...] = ()
     at_most_once: bool = False
     expires_s: float | None = None
+    tenant: str | None = None
+    keys: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         """One line for a person."""
@@ -68,6 +73,10 @@ class PushedJob:
             parts.append(f"tags {', '.join(self.tags)}")
         if self.at_most_once:
             parts.append("at most once")
+        if self.tenant is not None:
+            parts.append(f"tenant {self.tenant!r}")
+        if self.keys:
+            parts.append(f"limit {', '.join(self.keys)}")
         return ", ".join(parts)
 
 
@@ -170,8 +179,10 @@ def _all(queue: Queue) -> list[PushedJob]:
 def _pushed(job: NewJob) -> PushedJob:
     arguments, options = arguments_of(job.name, job.body), read_body(job.body).options
     headers, tags = options.get("headers", {}), options.get("tags", ())
+    about = about_of(job.gate or b"")
     return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, job.unique,
-                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s)
+                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s,
+                     None if about.tenant is None else about.tenant.name, about.keys)
 
 
 def _matching(everything: list[PushedJob], wanted: _Wanted | None) -> list[PushedJob]:

@@ -44,9 +44,10 @@ def memory_queue(clock: FakeClock | None = None, *, name: str = DEFAULT_QUEUE, m
 
 @contextmanager
 def as_default(queue: Queue) -> Generator[Queue]:
-    """Let this queue stand for the default one meanwhile: for `function.push`, `driver()` and `default_queue()`.
+    """Let this queue stand for the default one meanwhile: for `function.push`, `connect()` and `Client()`.
 
-    It counts for the whole process, and over `configure` and the environment; `connect(url)` is left alone.
+    It counts for the whole process, and over `configure` and the environment. `connect(url)` and `Client(url)` are left
+    alone.
     """
     before = stand_in(queue)
     try:
