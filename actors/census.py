@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.census import Names, crowds_of
 from callboard.core.limits.lines import about_of
+from callboard.core.limits.tenants import tenants_of
 from callboard.core.notes.census import put_census
 from callboard.core.notes.periods import put_keys
 from callboard.core.notes.values import Change
@@ -84,5 +85,6 @@ class Census:
             self._recounted_ms = now_ms
             gates.recount(self._store.lines([], lengths_of=FOR_GATE).lengths)
         if gates.lengths != self._written or now_ms - self._written_ms >= _AGAIN_MS:
-            self._store.note([Change([put_census(crowds_of(gates.lengths, self._names), now_ms)])], epoch)
+            counted = crowds_of(gates.lengths, self._names), tenants_of(gates.lengths, self._names)
+            self._store.note([Change([put_census(*counted, now_ms)])], epoch)
             self._written, self._written_ms = dict(gates.lengths), now_ms

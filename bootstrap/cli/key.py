@@ -17,6 +17,9 @@ from callboard.core.limits.stops import told_stop
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.limits.tenants import TenantWait
     from callboard.core.records import KeyStop
     from callboard.reads.keyuses import KeyView
 
@@ -38,31 +41,57 @@ def key(ctx: click.Context) -> None:
 
 
 @key.command("list", epilog=EXIT_CODES)
+@click.option("--tenants", is_flag=True, help="Only the tenants; with --json, these in place of the keys.")
 @store_options
 @json_option
-def list_keys(*, as_json: bool, **flags: Any) -> None:
-    """List keys and families: how many jobs wait and run, their numbers, and their stops.
+def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
+    """List keys and families: how many jobs wait and run, their numbers and stops; and how many wait of each tenant.
 
     \b
       callboard key list --json
+      callboard key list --tenants
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard.reads.keyuses import key_uses  # noqa: PLC0415 - as in options.client_of
 
     uses = key_uses(client_of(Config(flags)).store)
-    now_ms = uses.waits.keys.now_ms
+    whose = uses.waits.tenants or ()
     if as_json:
-        say_json([_plain(one) for one in uses.views])
-    elif not uses.views:
-        hint('no key is in use; a job has one by limit="stripe"')
+        say_json([_plain_tenant(one) for one in whose] if tenants else [_plain(one) for one in uses.views])
     else:
-        table(["KEY", "WAITING", "SINCE", "RUNNING", "LIMIT", "CALLED BY"], [
-            [one.name, f"{one.waiting:,}", ago(now_ms, one.since_ms) or "-", f"{one.running:,}", one.numbers,
-             ", ".join(one.callers) or "-"] for one in uses.views], cut={"CALLED BY": 20})
-        for one in uses.views:
-            if one.stop is not None:
-                say(f"{printable(one.name)} is {told_stop(one.stop, now_ms)}")
+        if not tenants:
+            _say_keys(uses.views, uses.waits.keys.now_ms)
+        if whose:
+            _say_tenants(whose, apart=bool(uses.views) and not tenants)
+        elif tenants and uses.waits.tenants is not None:
+            hint("no tenant has jobs that wait for a key or for their turn")
     for sentence in uses.left_out:
         hint(sentence)
+
+
+def _say_keys(views: Sequence[KeyView], now_ms: int) -> None:
+    if not views:
+        hint('no key is in use; a job has one by limit="stripe"')
+        return
+    table(["KEY", "WAITING", "SINCE", "RUNNING", "LIMIT", "CALLED BY"], [
+        [one.name, f"{one.waiting:,}", ago(now_ms, one.since_ms) or "-", f"{one.running:,}", one.numbers,
+         ", ".join(one.callers) or "-"] for one in views], cut={"CALLED BY": 20})
+    for one in views:
+        if one.stop is not None:
+            say(f"{printable(one.name)} is {told_stop(one.stop, now_ms)}")
+
+
+def _say_tenants(tenants: Sequence[TenantWait], *, apart: bool) -> None:
+    if apart:
+        say()
+    table(["TENANT", "WAITING", "FOR"], [
+        [one.name or "(all others)", f"{one.jobs:,}",
+         ", ".join(part.what + f" ({part.jobs:,})" * (len(one.parts) > 1) for part in one.parts) or "-"]
+        for one in tenants], cut={"FOR": 20})
+
+
+def _plain_tenant(one: TenantWait) -> dict[str, Any]:
+    return {"tenant": one.name or None, "waiting": one.jobs,
+            "for": [{"key": part.key or None, "queue": part.queue or None, "waiting": part.jobs} for part in one.parts]}
 
 
 @key.command("stop", epilog=EXIT_CODES)

@@ -168,6 +168,7 @@ def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
     others = next((one for one in waits.crowds if not one.name), None)
     told = (
         (waits.at_least, _UNCOUNTED),
+        (waits.tenants is None, "Tenants are not listed: the leader counts these jobs, and its version is older."),
         (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),
         (unlisted, f"{unlisted:,} more keys are used less, or not at all."),
         (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were let in: only so many count as running here."))

@@ -11,7 +11,8 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.limits.census import CROWDS_MAX, Names, crowds_of
 from callboard.core.limits.held import Keys
 from callboard.core.limits.lines import KEY, asked_ms_of
-from callboard.core.notes.census import ASK_CENSUS, census_in
+from callboard.core.limits.tenants import tenants_of
+from callboard.core.notes.census import ASK_CENSUS, census_in, tenants_in
 from callboard.core.notes.gates import LIMIT, SPENT, STOP, keys_in
 from callboard.core.notes.stops import STOPS_MAX
 from callboard.core.notes.values import InLine, These
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.limits.census import Crowd
+    from callboard.core.limits.tenants import TenantWait
     from callboard.core.notes.store import NoteStore
     from callboard.core.notes.values import Ask
     from callboard.core.ports import JobStore
@@ -50,6 +52,7 @@ class KeyWaits(NamedTuple):
         own: as it was asked for.
         counted_ms: when the leader counted them; None: they were counted now.
         at_least: there are more: they are too many to count, and no leader of this version has.
+        tenants: whose jobs wait, for a key or for their turn; None: the leader counts, and its version not these.
     """
 
     keys: Keys
@@ -59,6 +62,7 @@ class KeyWaits(NamedTuple):
     own: str
     counted_ms: int | None
     at_least: bool
+    tenants: tuple[TenantWait, ...] | None = ()
 
 
 def key_waits(store: JobStore, own: str = "") -> KeyWaits:
@@ -75,12 +79,14 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
     counts = [(note.place, crowds) for note in (found.notes[2] if many else ())
               if found.now_ms - note.place < CENSUS_OLD_MS and (crowds := census_in(note)) is not None]
     counted_ms, crowds = counts[0] if counts else (None, ())
+    tenants = tenants_in(found.notes[2][0]) if counts else ()
     if total and not counts:
         lengths = _some_lengths(store, named) if many else store.lines([], lengths_of=FOR_GATE).lengths
-        crowds = crowds_of(lengths, Names(named, own))
+        names = Names(named, own)
+        crowds, tenants = crowds_of(lengths, names), tenants_of(lengths, names)
     fronts = _fronts(store, crowds)
     return KeyWaits(Keys(named, found.now_ms), crowds, fronts, _since_ms(store, crowds, fronts), own, counted_ms,
-                    at_least=many and not counts)
+                    at_least=many and not counts, tenants=tenants)
 
 
 def read_keys(store: NoteStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.limits.lines import KEY, asked_ms_of, key_of_line
+from callboard.core.limits.tenants import narrowed
 from callboard.core.records import Front, JobState, KeyStop
 from callboard.reads.keyuses import bare_view, key_uses
 from callboard.reads.keywaits import key_waits, read_keys
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from callboard.core.limits.held import Keys
+    from callboard.core.limits.tenants import TenantWait
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, Waiter
     from callboard.reads.keyuses import KeyUses, KeyView
@@ -44,6 +46,7 @@ class OneKey(NamedTuple):
         callers: those of whom most wait first.
         at_least: more may wait than the view says.
         apart: of a family, its keys and families that are listed by themselves.
+        tenants: whose jobs wait for it.
     """
 
     view: KeyView
@@ -51,6 +54,7 @@ class OneKey(NamedTuple):
     callers: tuple[Callers, ...]
     at_least: bool
     apart: tuple[KeyView, ...]
+    tenants: tuple[TenantWait, ...]
 
 
 def one_key(store: JobStore, name: str) -> OneKey:
@@ -67,7 +71,8 @@ def one_key(store: JobStore, name: str) -> OneKey:
     holders = list(dict.fromkeys(job_id for key, ids in uses.held.items() if covers(key) for job_id in ids))[:READ_MAX]
     ids = [*(one.id for one in first), *holders]
     return OneKey(view, keys, _callers(store.records(ids) if ids else ()), at_least,
-                  tuple(one for one in uses.views if one.name != name and covers(one.name)))
+                  tuple(one for one in uses.views if one.name != name and covers(one.name)),
+                  narrowed(uses.waits.tenants or (), lambda part: bool(part.key) and covers(part.key)))
 
 
 def _in_its_line(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[Waiter],

@@ -13,7 +13,7 @@ from callboard.core.defining.definition import BoundJob, JobDefinition
 from callboard.core.defining.instances import fields_of
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
-from callboard.core.limits.lines import about_of
+from callboard.core.limits.lines import tenant_and_keys
 from callboard.core.registry import arguments_of, registry
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of
@@ -179,10 +179,8 @@ def _all(queue: Queue) -> list[PushedJob]:
 def _pushed(job: NewJob) -> PushedJob:
     arguments, options = arguments_of(job.name, job.body), read_body(job.body).options
     headers, tags = options.get("headers", {}), options.get("tags", ())
-    about = about_of(job.gate or b"")
     return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, job.unique,
-                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s,
-                     None if about.tenant is None else about.tenant.name, about.keys)
+                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s, *tenant_and_keys(job.gate))
 
 
 def _matching(everything: list[PushedJob], wanted: _Wanted | None) -> list[PushedJob]:

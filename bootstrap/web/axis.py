@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from callboard.core.notes.changes import Changed, Changes
     from callboard.web.look import Look
 
-PLACES: Final = 30
-"""Marks on one axis; changes that share a place share a mark."""
+GAP: Final = 7.5
+"""The least distance between two marks, in percent: a mark's width on the narrowest axis. Nearer changes share one."""
 ORDERS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORM: Final = "%Y-%m-%dT%H:%MZ"
@@ -71,17 +71,19 @@ def marks(look: Look, first_ms: int, last_ms: int, cause: Changed | None = None)
         cause: the change that is drawn red.
     """
     width_ms = max(1, last_ms - first_ms)
-    places: dict[int, list[Changed]] = {}
-    for one in changes_since(look, first_ms).changes:
-        if first_ms <= one.at_ms < last_ms + MINUTE_MS:
-            places.setdefault(min(PLACES - 1, (one.at_ms - first_ms) * PLACES // width_ms), []).append(one)
+    shown = [one for one in changes_since(look, first_ms).changes if first_ms <= one.at_ms < last_ms + MINUTE_MS]
+    places: dict[float, list[Changed]] = {}
+    for one in sorted(shown, key=lambda one: (one != cause, one.what != DEPLOY, one.what == LEADER, -one.at_ms)):
+        at = min(100.0, (one.at_ms - first_ms) / width_ms * 100)
+        distance, nearest = min(((abs(place - at), place) for place in places), default=(GAP, at))
+        places.setdefault(nearest if distance < GAP else at, []).append(one)  # the weightiest came first
     drawn: list[Markup] = []
-    for some in places.values():
-        one = max(reversed(some), key=lambda one: (one == cause, one.what == DEPLOY, one.what != LEADER))
+    for at, some in sorted(places.items()):
+        one = some[0]
         letter, kind = sign_of(one)
         more = f", and {len(some) - 1:,} more" if len(some) > 1 else ""
         said = f"{look.times.day(one.at_ms, look.now.now_ms)}: {words_of(one).text}{more}"
-        x = number(min(100.0, (one.at_ms - first_ms) / width_ms * 100))
+        x = number(at)
         drawn.append(_MARK.format(link_to(look, one.at_ms // MINUTE_MS), "cause" if one == cause else kind, said,
                                   x, x, letter))
     hidden = Markup() if drawn else Markup(' aria-hidden="true"')

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.watching.forecast import Backlog, headline
-from callboard.core.watching.waiting import Waits
+from callboard.core.watching.waiting import Waits, earliest
 from callboard.web.coming import empties, reasons_of, stop_told
 
 if TYPE_CHECKING:
@@ -36,7 +36,14 @@ def sentence(snapshot: Snapshot, empty_at: Callable[[float | None], str]) -> str
         if not excused and queue.waits.due and (queue.stopped or snapshot.now_ms - since_ms > BEHIND_MS):
             behind.append(Backlog(queue.queue, queue.waits.due, empty_at(empties(snapshot, queue)), queue.grows))
     closed = [queue for queue in status.queues if queue.closed and queue.waits.due and queue.queue not in held]
-    return headline(behind, len(status.queues), sorted(held)) + _closed(closed) + _apart(snapshot, empty_at)
+    first = headline(behind, len(status.queues), sorted(held), long_waits=bool(_longest_step(snapshot)))
+    return first + _closed(closed) + _apart(snapshot, empty_at)
+
+
+def _longest_step(snapshot: Snapshot) -> str:
+    """Return how long the oldest job has waited for other steps; empty if that is not long."""
+    since_ms = earliest(one.waits.step.since_ms for one in snapshot.status.queues)
+    return snapshot.age(since_ms) if since_ms is not None and snapshot.now_ms - since_ms > BEHIND_MS else ""
 
 
 def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
@@ -46,9 +53,10 @@ def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
     stop = next(filter(None, (stop_told(snapshot, one, at) for one in keyed)), "")
     failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
+    longest = f"; the longest has waited {age}" if (age := _longest_step(snapshot)) else ""
     said = ""
     for waits, what in (([one.waits.limit for one in keyed], Waits(keys=keys).limits + f"; {stop}" * bool(stop)),
-                        ([one.waits.step for one in queues], f"other steps{failed}")):
+                        ([one.waits.step for one in queues], f"other steps{failed}{longest}")):
         if jobs := sum(one.jobs for one in waits):
             more = " or more" * any(one.at_least for one in waits)
             said += f" {jobs:,}{more} job{'s' * (jobs != 1)} wait{'s' * (jobs == 1)} for {what}."

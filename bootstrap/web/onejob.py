@@ -11,6 +11,7 @@ from callboard.core.errors import CodecError, InvalidArgument, NotFound
 from callboard.core.leading.retrynow import waits_to_retry
 from callboard.core.leading.shelves import shelved
 from callboard.core.lifecycle import Event
+from callboard.core.limits.lines import tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.notes.debounce import record_of
 from callboard.core.records import JobState, Token
@@ -51,7 +52,9 @@ ENTRIES_MAX: Final = 200
 """Of its history, the last ones."""
 EDITING_S: Final = 3_600.0
 """A page with a form stays as it is."""
-TICKS: Final = 4
+_HOURS: Final = "%H:%M:%S", 4
+_DAYS: Final = "%d %b, %H:%M", 2
+"""The form of the times on its axis, and how many of them fit."""
 _DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
 """Where the next thing stands that is known to come, in percent of what is right of now."""
@@ -115,22 +118,23 @@ def page(look: Look) -> dict[str, Any]:
     record = look.shown(found)
     over = record.finished_ms is not None
     scale = Scale(record.pushed_ms, record.finished_ms if record.finished_ms is not None else look.now.now_ms)
-    step_ms = (scale.end_ms - scale.start_ms) / TICKS
     error = error_of(record)
-    form = "%d %b, %H:%M" if scale.end_ms - scale.start_ms > _DAY_MS else "%H:%M:%S"
+    form, ticks = _DAYS if scale.end_ms - scale.start_ms > _DAY_MS else _HOURS
+    step_ms = (scale.end_ms - scale.start_ms) / ticks
     history = look.reads.get(("history", job_id), lambda: read_history(look.client.store, found))
     earlier = len(history.entries) - ENTRIES_MAX
     return {
         "title": record.name, "job": look.line(record, limit=TITLE_MAX),
         "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
         "sentence": _sentence(look, record), "acts": _acts(look, record), "over": over,
-        "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(TICKS)],
+        "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(ticks)],
         "marks": marks(look, scale.start_ms, scale.end_ms),
         "pinned": look.times.at(scale.end_ms, form), "runs": _runs(look, record, scale), "error": error,
         "frames": own_lines(error.traceback), "facts": _facts(look, record),
         "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
         "left_out": [*([f"{earlier:,} earlier lines are left out"] if earlier > 0 else []), *history.left_out],
         "arguments": _arguments(look, record), **said_of(look, job_id), **_editing(look, found),
+        "job_keys": [(key, look.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
         "tags": [(tag, look.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
     }
 
@@ -261,6 +265,11 @@ def _facts(look: Look, record: JobRecord) -> list[tuple[str, str]]:
     facts = [("Pushed", f"{look.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
              ("Attempts", f"{record.attempts:,}{most}"), ("Nodes lost under it", f"{record.losses:,}"),
              ("Priority", f"{record.priority}")]
+    if (tenant := tenant_and_keys(record.gate)[0]) is not None:
+        facts.insert(0, ("Tenant", tenant))
+    if record.progress is not None:
+        share = "" if record.progress.fraction is None else f"{record.progress.fraction:.0%} "
+        facts.append(("Progress", f"{share}{record.progress.message}".strip()))
     if record.unique is not None:
         facts.append(("Unique key", record.unique))
     if record.expires_ms is not None:

@@ -7,8 +7,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from markupsafe import Markup
 
 from callboard.core.errors import NotFound
+from callboard.core.limits.census import Names
+from callboard.core.limits.tenants import narrowed
 from callboard.core.records import JobState
 from callboard.core.text.printable import span
+from callboard.reads.keywaits import key_waits
 from callboard.web import strips
 from callboard.web.access import Role
 from callboard.web.axis import orders_about
@@ -28,6 +31,7 @@ from callboard.web.queuelist import listed
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
+    from callboard.core.limits.tenants import TenantWait
     from callboard.core.records import JobRecord, QueueCounts
     from callboard.core.watching.attention import Stuck
     from callboard.core.watching.forecast import Pace
@@ -103,7 +107,7 @@ def page(look: Look) -> dict[str, Any]:
     minutes = None if reason else empties(snapshot, queue)
     return {
         "title": name, "queue": name, "names": _names(queues, name), "held": _held(look, queue),
-        "sentence": _sentence(look, queue, reason, minutes),
+        "sentence": _sentence(look, queue, reason, minutes), "tenants": _tenants(look, queue),
         "under": _under(look, line, pools) + _hours(queue) + _needs(look, queue),
         "rows": _rows(look, queue, line, fast, minutes, pools),
         "choices": _choices(look, queue, fast, [pool.slots for _, pool in pools]), "depth": details.counts.max_depth,
@@ -121,6 +125,15 @@ def _read(look: Look, name: str) -> Details:
     begun = [job.id for job in look.now.status.running if job.queue == name][:SHOWN]
     running = store.records(begun) if begun else ()
     return Details(counts, running, store.in_order(JobState.READY, name, SHOWN).jobs)
+
+
+def _tenants(look: Look, queue: QueueView) -> tuple[TenantWait, ...]:
+    """Return whose jobs wait for their turn in this queue, or for a key that its jobs wait for."""
+    if not queue.waits.limit.jobs:
+        return ()
+    waits = look.reads.get("key waits", lambda: key_waits(look.client.store))
+    keys = set(map(Names(waits.keys.rows.values()).of, queue.waits.keys))
+    return narrowed(waits.tenants or (), lambda part: part.queue == queue.queue or part.key in keys)
 
 
 def _names(queues: Sequence[QueueView], name: str) -> list[str]:
@@ -169,7 +182,7 @@ def _held(look: Look, queue: QueueView) -> list[Held]:
         ("of workflows", to.page("workflows"))]
     kinds: tuple[tuple[Wait, str, list[tuple[str, str]]], ...] = (
         (waits.slot, "a slot", []), (waits.limit, "room under" if keys else "their turn", keys),
-        (waits.step, "other steps" + ":" * bool(waits.failed_flow), flows))
+        (waits.step, "other steps" + ", some for" * bool(waits.failed_flow), flows))
     return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
                  look.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
 

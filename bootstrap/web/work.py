@@ -33,7 +33,7 @@ def page(look: Look) -> dict[str, Any]:
     clauses = [clause for clause in (types.headline, _clause(uses)) if clause]
     return {"one": None, "sentence": f"{', and '.join(clauses) or 'No job has run lately, and none waits for a key'}.",
             "period": period, "types": types, "lines": [line_of(look, view, uses.keys) for view in uses.views],
-            "left_out": uses.left_out, "toast": _toast(look, uses)}
+            "tenants": uses.waits.tenants, "left_out": uses.left_out, "toast": _toast(look, uses)}
 
 
 def _wait(jobs: int, *, at_least: bool = False) -> str:
@@ -85,6 +85,7 @@ def _of_key(look: Look, name: str) -> dict[str, Any]:
     return {
         "one": one, "title": name, "period": period_of(look), "lines": [line_of(look, view, keys)],
         "sentence": f"{_wait(view.waiting, at_least=one.at_least)} for {name}{stopped}.",
+        "tenants": one.tenants,
         "read": sum(callers.waiting for callers in one.callers), "worst": _worst(view, one.apart),
         "stop": keyorders.button(keyorders.STOP, "Change the stop" if own else f"Stop {name}", name,
                                  keyorders.stop_fields(own), "main"),

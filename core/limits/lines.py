@@ -35,6 +35,11 @@ def about_of(gate: bytes) -> About:
         return About("")
 
 
+def tenant_and_keys(gate: bytes | None) -> tuple[str | None, tuple[str, ...]]:
+    """Return the name of a job's tenant, or None, and its keys."""
+    return (None, ()) if gate is None else (_tenant_in(gate), about_of(gate).keys)
+
+
 def is_of_tenant(gate: bytes | None, tenant: str) -> bool:
     """Whether a job was pushed for the tenant of this name."""
     return gate is not None and _tenant_in(gate) == tenant
@@ -64,6 +69,12 @@ def key_of_line(line: str) -> str | None:
 def tenant_of_line(line: str) -> str | None:
     """The tenant that a line is for, if it is one's."""
     return line[len(TENANT):].partition(" ")[2] if line.startswith(TENANT) else None
+
+
+def tenant_under_key(line: str) -> str | None:
+    """Return the tenant whose wait list under a key this is, if it is one."""
+    key = key_of_line(line) if line.startswith(SHARE) else None
+    return None if key is None else line[len(SHARE):].partition(" ")[2][len(key):]
 
 
 def queue_of_line(line: str) -> str:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.limits.census import CROWDS_MAX, LINES_MAX, Crowd
+from callboard.core.limits.tenants import PARTS_MAX, TENANTS_MAX, TenantWait
 from callboard.core.notes.values import Put, These
 
 if TYPE_CHECKING:
@@ -21,10 +25,23 @@ _MAX_BYTES: Final = 1 << 20
 ASK_CENSUS: Final = These(CENSUS, (_NOW,))
 
 
-def put_census(crowds: Sequence[Crowd], now_ms: int) -> Put:
+def put_census(crowds: Sequence[Crowd], tenants: Sequence[TenantWait], now_ms: int) -> Put:
     """The note of who waits now."""
     rows = [[one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
-    return Put(CENSUS, _NOW, encode([rows], max_bytes=_MAX_BYTES, what="the count of who waits"), place=now_ms)
+    whose = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
+    return Put(CENSUS, _NOW, encode([rows, whose], max_bytes=_MAX_BYTES, what="the count of who waits"), place=now_ms)
+
+
+def tenants_in(note: Note) -> tuple[TenantWait, ...] | None:
+    """Return the counts by tenant; None if they can't be read, or the leader's version writes none."""
+    match _decoded(note):
+        case [_, rows, *_]:
+            with suppress(msgspec.ValidationError):
+                found = msgspec.convert(rows, tuple[TenantWait, ...])
+                return tuple(one._replace(parts=one.parts[:PARTS_MAX]) for one in found[: TENANTS_MAX + 1])
+        case _:
+            pass
+    return None
 
 
 def census_in(note: Note) -> tuple[Crowd, ...] | None:

@@ -153,7 +153,7 @@ def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | No
     except CodecError:
         return record  # whoever decodes its body hears why
     return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,
-                           at_most_once=job.at_most_once)
+                           at_most_once=job.at_most_once, gate=job.gate)
 
 
 def cancel(store: JobStore, job_id: str) -> CancelResult:

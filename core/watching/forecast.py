@@ -85,14 +85,18 @@ class Backlog(NamedTuple):
     grows: int = 0
 
 
-def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = ()) -> str:
+def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = (), *, long_waits: bool = False) -> str:
     """The board's first sentence about queues: which wait for a person, which keep up, until when others are behind.
 
     Args:
         behind: queues that are.
         queues: how many there are.
         held: those in which nothing goes on until a person does something.
+        long_waits: jobs have waited long for other steps, which is no backlog; but "keep up" would read as a denial.
     """
+    if not behind and long_waits:
+        return f"{_for_a_person(held)}{'; no other queue is behind' * (queues > len(held))}." if held else (
+            "No queue is behind.")
     if not behind:
         keeps = "All queues keep up." if queues else "There are no jobs yet."
         return f"{_for_a_person(held)}{'; all other queues keep up' * (queues > len(held))}." if held else keeps
@@ -101,7 +105,7 @@ def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = ()) -
     told = f"{worst.waiting:,} job{'s' * (worst.waiting != 1)} behind{until}"
     if len(behind) > 1:
         said = f"{len(behind)} queues are behind; {worst.queue} most, {told}."
-    elif held or queues == 1:
+    elif held or queues == 1 or long_waits:
         said = f"{worst.queue} is {told}."
     else:
         said = f"All queues keep up but {worst.queue}, which is {told}."

@@ -130,7 +130,7 @@ class JobRow:
             expires_ms=known_expiry_ms(self.expires_ms), assigned_ms=self.assigned_ms, taken_ms=self.taken_ms,
             started_ms=self.started_ms, result=None if over else self.result, result_until_ms=self.result_until_ms,
             progress=progress, history=decode_history(self.history), ref=self.ref, stored_name=job.name,
-            line=self.line, place=self.place,
+            line=self.line, place=self.place, gate=job.gate,
         )
 
 

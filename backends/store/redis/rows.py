@@ -139,7 +139,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
     job_id = shown_text(found[0])
     try:
         _, pack, apart, numbers, line, node, error, result, history, progress = found
-        number, _, _, queue, name, priority, _, pushed_ms, _, unique, _, packed, _, body, *_ = _unpack(pack)
+        number, _, _, queue, name, priority, _, pushed_ms, _, unique, gate, packed, _, body, *_ = _unpack(pack)
         (state, attempts, losses, doubts, due_ms, expires_ms, finished_ms, kept_ms, epoch, hand, place_in_hand,
          assigned_ms, taken_ms, started_ms, place, place_in_pack) = map(int, numbers)
         options, named = unpack_options(packed) or PackOptions(), shown_text(name)
@@ -154,7 +154,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             result=result or None, result_until_ms=kept_ms or None,
             progress=progress_in(progress[0], int(progress[1]), token) if progress else None,
             history=_history(history), ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
-            line=shown_text(line), place=place)
+            line=shown_text(line), place=place, gate=gate if isinstance(gate, bytes) else None)
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
         raise StoreError(f"the pack of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
                          "written it", job=job_id, cause=problem) from problem

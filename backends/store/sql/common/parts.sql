@@ -62,7 +62,7 @@ CASE WHEN h.hand IS NOT NULL THEN h.started_ms WHEN e.pack IS NULL THEN l.starte
 {part job}, CASE WHEN j.former IS NULL THEN p.bodies END, CASE WHEN coalesce(j.former, -1) < e.first THEN e.results END,
 e.results_first, e.results_till, e.results_until_ms,
 CASE WHEN (l.flags & 4) <> 0 THEN (SELECT n.data FROM {part progress}) END,
-CASE WHEN (l.flags & 4) <> 0 THEN (SELECT n.place FROM {part progress}) END
+CASE WHEN (l.flags & 4) <> 0 THEN (SELECT n.place FROM {part progress}) END, p.gate
 
 -- name: progress
 callboard_notes n WHERE n.id = CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END AND n.kind = 'progress'
