@@ -62,7 +62,7 @@ class Recalled(NamedTuple):
 
     @property
     def warning(self) -> str:
-        """What the command did not reach, and the remedy; empty if it reached everything."""
+        """A sentence on what the command did not reach, with the remedy; empty if it reached everything."""
         parts = (self.unconfirmed, _UNCONFIRMED), (self.unreadable, _UNREADABLE)
         return ". ".join(f"{jobs:,} {text}" for jobs, text in parts if jobs)
 

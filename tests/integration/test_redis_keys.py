@@ -146,6 +146,17 @@ def test_nothing_stays_of_jobs_that_are_gone(scene: Scene, *, at_once: bool):
     assert scene.keys() == {"told"}, "the leader has yet to hear the news"
 
 
+def test_nothing_stays_of_a_job_that_its_node_has_purged(scene: Scene):
+    scene.store.push([replace(job("a", unique="k", expires_s=50.0), body=LARGE)])
+    (first,) = scene.run()
+    scene.store.remember("a", first.token, b"step")
+    scene.end(first, OutcomeKind.RETRY, error=b"\x90")
+    scene.end(*scene.run(), OutcomeKind.PURGED)
+    scene.now_ms += 400 * 86_400_000
+    scene.store.prune(scene.epoch, 100)
+    assert scene.keys() == set()
+
+
 def test_the_end_of_a_purged_pack_leaves_the_new_job_of_its_id_alone(scene: Scene):
     scene.store.push([job("a")])
     scene.store.purge("q")
