@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.checks import did_you_mean, from_now, name_of, several
 from callboard.core.defining.definition import BoundJob
+from callboard.core.defining.snapshots import as_yielded
 from callboard.core.errors import InvalidArgument
 from callboard.core.job import Job
 from callboard.core.running.steps import step_name
@@ -218,7 +219,7 @@ class Workflow:
 def _several(jobs: object) -> tuple[bool, list[Any]]:
     """Whether it is a list of jobs, and the jobs; `bound_job` says what else is wrong."""
     if isinstance(jobs, Iterable) and not isinstance(jobs, (Job, BoundJob)):
-        return True, list(jobs)  # pyright: ignore[reportUnknownArgumentType]  # of whatever
+        return True, list(as_yielded(jobs))  # pyright: ignore[reportUnknownArgumentType]  # of whatever
     return False, [jobs]
 
 

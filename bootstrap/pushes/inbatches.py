@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.body import body_packer
 from callboard.core.defining.definition import BoundJob
+from callboard.core.defining.snapshots import as_yielded
 from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import NewJobs, NewPack
 from callboard.core.storing.cutting import cut_into_packs
@@ -71,7 +72,7 @@ def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tup
     That is everything, but of a generator AHEAD_MAX jobs at a time.
     """
     most = len(jobs) + 1 if isinstance(jobs, Sized) else AHEAD_MAX
-    coming, each = iter(jobs), Ids(ids)
+    coming, each = as_yielded(jobs), Ids(ids)
     some = list(islice(coming, most))
     yield some, each.take(len(some), last=len(some) < most)
     while len(some) == most:
@@ -114,7 +115,7 @@ class Batches:
             template: what makes the jobs of a definition.
             since: the store's clock, if delays count from now on; None: from when each is written.
         """
-        self._jobs = iter(jobs)
+        self._jobs = as_yielded(jobs)
         self._whole = isinstance(jobs, Sized)
         self._ids = Ids(ids)
         self._bound = bound
