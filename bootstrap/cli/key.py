@@ -97,7 +97,8 @@ def _plain_tenant(one: TenantWait) -> dict[str, Any]:
 @key.command("stop", epilog=EXIT_CODES)
 @click.argument("name", metavar="KEY")
 @click.option("--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after so long: 90s, 30m, 2h.")
-@click.option("--until", metavar="WHEN", help="Start again then: 2030-01-31T14:30+01:00; UTC without an offset.")
+@click.option("--until", metavar="WHEN", help="Start again then: 2030-01-31T14:30+01:00. Without an offset it is UTC, "
+              "with a warning.")
 @click.option("--reason", default="", metavar="TEXT", help="Why, for those who see it stopped.")
 @click.option("--replace", is_flag=True, help="Also replace a stop of this key that ends later, or has no end.")
 @store_options
@@ -134,7 +135,17 @@ def _when(text: str) -> datetime:
     except ValueError:
         raise click.BadParameter(f"{text!r} is no instant: write 2030-01-31T14:30+01:00, or use --for 30m",
                                  param_hint="--until") from None
-    return found if found.tzinfo else found.replace(tzinfo=UTC)
+    if found.tzinfo is not None:
+        return found
+    utc = found.replace(tzinfo=UTC)
+    try:
+        local = found.astimezone()
+    except (OverflowError, ValueError, OSError):  # a year that this system has no zone for; `stop_key` refuses it
+        return utc
+    remedy = (f"for this machine's time, run it again with --until {local.isoformat()}" if local != utc else
+              f"add an offset to choose one, as in {utc.isoformat()}")
+    hint(printable(f"warning: {text!r} has no time zone, and is read as UTC; {remedy}"))
+    return utc
 
 
 @key.command("start", epilog=EXIT_CODES)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from dataclasses import dataclass, fields, replace
 from datetime import datetime, timedelta
 from operator import attrgetter
@@ -20,7 +21,7 @@ from callboard.core.checks import (
     whole,
 )
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.limits.gatewords import Tenant, keys_of, tenant_of
+from callboard.core.limits.gatewords import HOW_TO_LIMIT, Tenant, keys_of, looks_like_rate, tenant_of
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.values import record
 from callboard.core.text.printable import quoted
@@ -51,7 +52,7 @@ class Unique:
         until: "done" (until the job has ended, however), or "started" (until a node has it: then the next may wait).
         period: instead of both, seconds or timedelta from the push on, also when the job has ended.
         debounce: instead of both, seconds or timedelta: of many pushes the last one runs, so long after it, and at most
-            ten times as long after the first. The key is held until then, and only against other such pushes.
+            ten times as long after the first. The key is held until then, against such pushes of the same job.
 
     Raises:
         InvalidArgument: Raised when a value is of the wrong type or out of range.
@@ -346,6 +347,28 @@ class JobSettings(TypedDict, total=False):
     tenant: str | Tenant | None
 
 
+class PushOptions(TypedDict, total=False):
+    """The options of `Queue.push`, for type checkers and editors."""
+
+    queue: str | None
+    delay: float | timedelta | None
+    eta: datetime | None
+    at: datetime | None
+    max_attempts: int | None
+    timeout: float | timedelta | None
+    retry_after: float | timedelta | Backoff | None
+    priority: int | None
+    unique: str | Unique | None
+    at_most_once: bool | None
+    expires: float | timedelta | None
+    result_ttl: float | timedelta | None
+    tags: Sequence[str] | None
+    limit: str | Sequence[str] | None
+    tenant: str | Tenant | None
+    headers: dict[str, str] | None
+    id: str | None
+
+
 def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push") -> JobOptions:
     """Check options as users give them.
 
@@ -356,14 +379,26 @@ def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPT
     found: dict[str, Any] = {}
     for name, value in given.items():
         if name not in allowed:
-            raise UnknownOption(f"{what} has no option {name!r}{did_you_mean(name, allowed)}; it has "
-                                f"{', '.join(allowed)}")
+            raise _unknown(what, name, allowed)
         option = OPTIONS[name]
         if value is not None and option.field:
             found[option.field] = option.check(value)
     if found.get("at_most_once"):
         once_or_more(found.get("max_attempts"))
+    for key in filter(looks_like_rate, found.get("limit") or ()):
+        warnings.warn(f"limit={key!r} is the name of a key, and sets no rate: {HOW_TO_LIMIT}", stacklevel=2)
     return JobOptions(**found)
+
+
+def _unknown(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
+    """Other queues take a rate or a concurrency as an option; "did you mean 'limit'" would make a key of the number."""
+    words = name.lower().split("_")
+    if "limit" in allowed and not {"rate", "ratelimit", "throttle", "concurrency", "concurrent"}.isdisjoint(words):
+        return UnknownOption(f"{what} has no option {name!r}: {HOW_TO_LIMIT}")
+    near = did_you_mean(name, allowed)
+    if "time" in words and "limit" in words and "timeout" in allowed:
+        near = " (did you mean 'timeout'?)"
+    return UnknownOption(f"{what} has no option {name!r}{near}; it has {', '.join(allowed)}")
 
 
 def check_options(holder: object, options: Iterable[Option]) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
@@ -19,6 +20,10 @@ KEY_MAX: Final = 100
 """Characters of a key, and of a tenant's name."""
 WEIGHT_MAX: Final = 1_000.0
 _ABOUT_MAX_BYTES: Final = 8_192
+HOW_TO_LIMIT: Final = ('give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
+                       "api --rate 2 --per 1 --running 10` or Client.limit_key")
+_RATE: Final = (r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
+                r"(?:ms|[smhd]|(?:sec|second|min|minute|hr|hour|day)s?)\s*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,11 +71,17 @@ def keys_of(value: object) -> tuple[str, ...] | None:
     """Keys, one or a list of strings, each once; None where there are none. Raises InvalidArgument."""
     many: Sequence[object] = [value] if isinstance(value, str) else cast("Sequence[object]", value)
     if not isinstance(many, (list, tuple)) or len(many) > KEYS_MAX:
-        raise InvalidArgument(f"limit must be a key, or a list of at most {KEYS_MAX}, not {quoted(value)}")
+        raise InvalidArgument(f"limit must be a key, or a list of at most {KEYS_MAX}, not {quoted(value)}: "
+                              f"{HOW_TO_LIMIT}")
     found = tuple(sorted({text(key, "a limit's key", KEY_MAX) for key in many}))
     if any("*" in key for key in found):
         raise InvalidArgument(f"a job's key has no *: that is for the family's numbers, not {quoted(value)}")
     return found or None
+
+
+def looks_like_rate(key: str) -> bool:
+    """Return whether a key reads as a rate, such as `2/s` or `100 per minute`."""
+    return key.lstrip()[:1].isdigit() and re.fullmatch(_RATE, key) is not None
 
 
 def tenant_of(value: object) -> Tenant:

@@ -41,6 +41,7 @@ CATCH_UP_MS: Final = 15 * 60_000
 """So long after a queue opens, what gathered in it alarms nobody; a quarter of the time that it is open at most."""
 
 _DAY: Final = 24 * 60
+_NOON: Final = 12 * 60
 _DAYS_AROUND: Final = 4
 """The last change and the next one are within so many days, though a window may be left out, or a whole day."""
 _TIME: Final = r"(\d{1,2})(?:[:.h]?(\d\d))?\s*(am|pm|h)?"
@@ -137,6 +138,34 @@ def parse(text: object, zone: object = DEFAULT_ZONE) -> Hours:
     windows = sorted({_window(part.strip()) for part in re.split(r"[,;]", text)})
     name = zone.strip()
     return _checked(windows, name if name == DEFAULT_ZONE else _zones().get(name.casefold().replace(" ", "_"), name))
+
+
+def ambiguities(text: str) -> list[str]:
+    """Return a warning for each window that is probably meant on a 12-hour clock: `9-5`, or `1-5` after `9-12`.
+
+    A leading zero, am, pm or h says which hour is meant. The text is one that `parse` accepts.
+    """
+    found: list[str] = []
+    before = _DAY
+    for part in map(str.strip, re.split(r"[,;]", text)):
+        typed = cast("re.Match[str]", _WINDOW.fullmatch(part))
+        read = opens, closes = _window(part)
+        meant = read
+        if _may_be_pm(typed[4], typed[6]):
+            if closes < opens < closes + _NOON and int(typed[1]) * 60 <= _NOON:
+                meant = opens, closes + _NOON
+            elif _may_be_pm(typed[1], typed[3]) and opens < closes and opens < before <= opens + _NOON:
+                meant = opens + _NOON, closes + _NOON
+        if meant != read:
+            as_read, as_meant = (Hours((one,), DEFAULT_ZONE).text for one in (read, meant))
+            found.append(f"the opening hours {quoted(part)} are read on a 24-hour clock, as {as_read}: write "
+                         f"{as_meant} if you mean the afternoon, or {as_read} to keep them without this warning")
+        before = meant[1]
+    return found
+
+
+def _may_be_pm(hour: str, suffix: str | None) -> bool:
+    return not suffix and not hour.startswith("0") and int(hour) * 60 < _NOON
 
 
 def _window(text: str) -> tuple[int, int]:

@@ -16,6 +16,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.notes.hours import (
     HOURS,
     Hours,
+    ambiguities,
     asked_for,
     opening_at,
     openings,
@@ -162,3 +163,12 @@ def test_hours_that_can_not_be_read_close_the_queue_and_excuse_nothing(store, da
     assert (found.closed, found.excused) == (True, False)
     assert "callboard limit a --open" in found.told("a")
     assert waiting_since({"a": 5}, {"a": found}) == {"a": 5}
+
+
+@pytest.mark.parametrize(("typed", "meant"), [
+    ("9-5", "09:00-17:00"), ("8:30 to 4:30", "08:30-16:30"), ("09:00-5:00", "09:00-17:00"), ("9am-5", "09:00-17:00"),
+    ("12-1", "12:00-13:00"), ("1pm-5", "13:00-17:00"), ("930-530", "09:30-17:30"), ("9-12,1-5", "13:00-17:00"),
+    *((typed, None) for typed in ("9-17", "09:00-05:00", "22-6", "14-6", "9pm-5", "9am-5am", "9-5h", "1-5", "1-5,9-12",
+                                  "9-12,01-05", "9-0", "12:30-12:15"))])
+def test_hours_that_are_probably_of_a_12_hour_clock_are_warned_of(typed, meant):
+    assert [f"write {meant} " in told for told in ambiguities(typed)] == ([True] if meant else [])

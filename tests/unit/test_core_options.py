@@ -18,6 +18,7 @@ from callboard.core.defining.options import (
     STORED,
     JobOptions,
     JobSettings,
+    PushOptions,
     due_in,
 )
 from callboard.core.errors import InvalidArgument, UnknownOption
@@ -40,6 +41,7 @@ def test_each_part_has_every_option():
     assert {option.field for option in STORED} <= {field.name for field in fields(NewJob)}
     assert not {option.body for option in CARRIED} & {"a"}
     assert set(JobSettings.__annotations__) == set(JOB_OPTIONS)
+    assert set(PushOptions.__annotations__) == {name for name, option in OPTIONS.items() if option.of_push}
     assert set(JOB_OPTIONS) - NOT_RESERVED <= RESERVED
     assert not NOT_RESERVED & RESERVED, "programs may have fields of these names"
 
