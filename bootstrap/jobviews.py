@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.body import Body, read_body
 from callboard.core.checks import did_you_mean, whole
 from callboard.core.codec import DEPTH_MAX, is_deep
+from callboard.core.defining.argumentkeys import stored_tag
 from callboard.core.errorrecord import decode_error
 from callboard.core.errors import CodecError, InvalidArgument, NotFound, Unsealed
 from callboard.core.notes import tags
@@ -100,6 +101,7 @@ def page_of(store: JobStore, *, state: str | None, queue: str | None, name: str 
 def find(store: JobStore, *, state: str | None, queue: str | None, name: str | None, tag: str | None, limit: int,
          before: str | None, scan: bool = False) -> tuple[list[JobRecord], str | None]:
     """The records behind a page, and where to go on."""
+    tag = tag and stored_tag(tag)
     wanted = _Wanted(_states(state), queue, name, tag)
     number = whole(limit, "limit", 1, LIMIT_MAX)
     if tag is not None and not scan and (_IN_INDEX.fullmatch(before or "") or _index_helps(store, wanted)):

@@ -156,7 +156,7 @@ def _is_where(job: JobRecord, query: Query) -> bool:
 def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
     """The index is for the first term that it has jobs of; and for one that is said to be a tag, if it has any."""
     states = {name: "" for name in STATES if query.state in {"", name}}
-    said = {term.pattern for term in query.terms if term.key == "tag"}
+    said = {query.as_tags[term] for term in query.terms if term.key == "tag"}
     for number, tag in enumerate(query.tags):
         if tags.in_use(store) if tag in said else tags.read(store, tag, tags.Mark(), 1)[0]:
             return {_INDEX: _index_text(number, tags.Mark()), **states}

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.defining.options import TAG_MAX
-from callboard.core.watching.search import Term, fits, terms_of
+from callboard.core.defining.argumentkeys import stored_tag
+from callboard.core.watching.search import Term, fits, pairs_of, terms_of
 from callboard.jobviews import view_of
 from callboard.web.jobtexts import value_text
 
@@ -28,12 +28,14 @@ class Query:
     Attributes:
         state: of the jobs; empty: any.
         terms: what else must be true of them.
+        as_tags: each term as the tag that a job would store, in small letters; a long one is shortened as at the push.
     """
 
     text: str
     state: str
     queue: str | None
     terms: tuple[Term, ...]
+    as_tags: Mapping[Term, str] = field(compare=False)
 
     @classmethod
     def of(cls, text: str) -> Query:
@@ -43,7 +45,8 @@ class Query:
         queue = next((word.partition(":")[2] for word in text.split() if word.startswith("queue:")), "")
         whole = queue and "*" not in queue and '"' not in queue
         rest = tuple(term for term in terms if term.key != "state" and not (whole and term.key == "queue"))
-        return cls(text.strip(), named.get("state", ""), queue if whole else None, rest)
+        as_tags = {term: _as_tag(*pair) for term, pair in zip(terms, pairs_of(text), strict=True)}
+        return cls(text.strip(), named.get("state", ""), queue if whole else None, rest, as_tags)
 
     @property
     def searches(self) -> bool:
@@ -54,7 +57,7 @@ class Query:
     def tags(self) -> list[str]:
         """Its terms as tags, those that are said to be first: `customer:4711` may be one, and so may any word."""
         terms = sorted(self.terms, key=lambda term: term.key != "tag")
-        return [tag for tag in map(_as_tag, terms) if 0 < len(tag) <= TAG_MAX and "*" not in tag][:_TAGS_MAX]
+        return [tag for term in terms if (tag := self.as_tags[term]) and "*" not in tag][:_TAGS_MAX]
 
     def matches(self, look: Look, job: JobRecord) -> bool:
         """Whether its terms are true of the job. Nobody finds one by what he does not see, or he could guess that."""
@@ -62,17 +65,17 @@ class Query:
             return True
         sees = look.person.sees
         texts = _texts(look.shown(job) if sees else job, sees=sees)
-        return all(_is_so(term, texts) for term in self.terms)
+        return all(_is_so(term, self.as_tags[term], texts) for term in self.terms)
 
 
-def _as_tag(term: Term) -> str:
-    return term.pattern if term.key in {"", "tag"} else f"{term.key.lower()}:{term.pattern}"
+def _as_tag(key: str, value: str) -> str:
+    tag = value if key in {"", "tag"} else f"{key}:{value}"
+    return (tag if "*" in tag else stored_tag(tag)).lower()
 
 
-def _is_so(term: Term, texts: Mapping[str, tuple[str, ...]]) -> bool:
-    if not term.key:
-        return fits(term, [text for one in texts.values() for text in one])
-    return fits(term, texts.get(term.key, ())) or fits(Term("tag", _as_tag(term)), texts["tag"])
+def _is_so(term: Term, tag: str, texts: Mapping[str, tuple[str, ...]]) -> bool:
+    among = texts.get(term.key, ()) if term.key else [text for one in texts.values() for text in one]
+    return fits(term, among) or fits(Term("tag", tag), texts["tag"])
 
 
 def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:

@@ -144,6 +144,11 @@ def _word(job: str, name: str, value: object, what: str = "key") -> str:
                           "an argument that is a text, a number or a time", job=job)
 
 
+def stored_tag(tag: str) -> str:
+    """Return a tag as a job stores it that makes it of its arguments: a long or unprintable one ends with a digest."""
+    return _fitted(tag, TAG_MAX, "")
+
+
 def _fitted(key: str, most: int, barred: str) -> str:
     """Arguments are anybody's data: what no key may be keeps its beginning, for families, and ends with a digest."""
     if len(key) <= most and key.isprintable() and not (barred and barred in key):

@@ -209,3 +209,21 @@ def test_jobs_of_an_earlier_version_are_found_in_a_small_store_and_by_a_scan(boa
     assert [job.id for job in queue.jobs(tag="customer:1", scan=True)] == [new, "old"]
     monkeypatch.setattr(jobviews, "LOOKED_AT_MAX", 3)
     assert [job.id for job in queue.jobs(tag="customer:1")] == [new, "old"]
+
+
+@callboard.job(name="search.crawl", tags=["Page:{address}"])
+def crawl(address: str) -> None:
+    del address
+
+
+@pytest.mark.parametrize("indexed", [False, True])
+def test_a_tag_that_was_shortened_is_found_as_it_is_spelled(board, monkeypatch, indexed):
+    monkeypatch.setattr(jobviews, "_index_helps", lambda *_: indexed)
+    queue, address = board.client.queue, "https://example.org/" + "Chapter/" * 12
+    job_id, _other = (queue.push(crawl.bind(address + end)) for end in "12")
+    queue.push_many(map(mail.bind, range(150 * indexed)))
+    for tag in (f"Page:{address}1", *queue.job(job_id).tags):
+        assert [job.id for job in queue.jobs(tag=tag)] == [job_id]
+        assert ids_on(board.page("jobs", q=tag)) == ids_on(board.page("jobs", q=f"tag:{tag}")) == [job_id]
+    broken = queue.push(crawl.bind("two\nlines"))
+    assert [job.id for job in queue.jobs(tag="Page:two\nlines")] == [broken]
