@@ -43,6 +43,7 @@ class Running(Actor):
         self._mark_error = ""
         self._reported_s = -PROGRESS_S
         self._reporting = False
+        self._cancelling: set[Token] = set()
         self._printed = PrintedLines(parts.store, parts.clock, self._output_lost)
 
     # Jobs that come with a ring
@@ -166,10 +167,13 @@ class Running(Actor):
 
     @handles(CancelJobs)
     def cancel_jobs(self, message: CancelJobs) -> None:
-        """Stop running jobs that an operator cancelled."""
+        """Stop running jobs that an operator cancelled. Heartbeats repeat open cancels: log each once."""
+        self._cancelling = {token for token in self._cancelling if token in self._held}
         for cancel in message.cancels:
             if cancel.token in self._held:
-                self.emit("worker.cancelling", job=cancel.id)
+                if cancel.token not in self._cancelling:
+                    self._cancelling.add(cancel.token)
+                    self.emit("worker.cancelling", job=cancel.id)
                 self._cancel(cancel.token)
 
     def _cancel(self, token: Token) -> None:

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import threading
+from types import SimpleNamespace
 
 from kit import eventually
 
-from callboard.core.messages import AskStatus, Freed, NodeStatus, Refused, Scale
-from callboard.core.records import CancelResult, Desired, JobState
+from callboard.actors.running import Running
+from callboard.core.messages import AskStatus, CancelJobs, Freed, NodeStatus, Refused, Scale
+from callboard.core.records import CancelResult, Desired, JobState, Token
 from callboard.core.running.runs import EndKind, RunEnd
 
 
@@ -84,6 +86,19 @@ def test_a_running_job_is_cancelled_on_request(bench):
     node.events.wait("job.cancelled")
     gate.set()
     assert bench.store.job("j0").state is JobState.CANCELLED
+
+
+def test_a_cancel_that_heartbeats_repeat_is_logged_once():
+    first, second = (SimpleNamespace(id=f"j{number}", token=Token(1, number)) for number in range(2))
+    logged = []
+    worker = SimpleNamespace(_held={first.token, second.token}, _cancelling=set(), _cancel=lambda _: None,
+                             emit=lambda _event, job: logged.append(job))
+    for cancels in ((first,), (first, second), (first, second)):
+        Running.cancel_jobs(worker, CancelJobs(cancels))
+    assert logged == ["j0", "j1"]
+    worker._held = {second.token}
+    Running.cancel_jobs(worker, CancelJobs((second,)))
+    assert worker._cancelling == {second.token}, "what has ended is forgotten"
 
 
 def test_status_tells_what_a_node_does(bench):
