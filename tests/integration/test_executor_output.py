@@ -72,6 +72,12 @@ def test_a_flood_is_cut_and_counted(rig):
     rig.told.wait(lambda told: dropped(told) + len(rig.output(token)) >= 5_000, "all lines, or their count")
     assert 200 <= len(rig.output(token)) < 5_000
     assert dropped(rig.told) + len(rig.output(token)) == 5_000
+    assert rig.output(token)[-200:] == [f"line {number}" for number in range(4_800, 5_000)]
+
+
+def test_the_end_of_a_burst_on_a_descriptor_is_told_when_its_second_is_over(rig):
+    rig.start("prints_raw", text="\n" * 1_000 + "true")  # as a shell's command, too
+    rig.told.wait(lambda _: "true" in rig.output(), "the last line")
 
 
 def test_what_programs_and_c_code_write_is_told_without_a_token(rig):

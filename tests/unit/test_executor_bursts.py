@@ -1,0 +1,40 @@
+"""Of a burst of output the first and the last lines are kept; forked processes draw random numbers of their own."""
+
+from __future__ import annotations
+
+import sys
+from types import SimpleNamespace
+
+import pytest
+
+from callboard.backends.executors import child, childio
+from callboard.core.running.linelimit import LineLimit
+
+
+def test_the_middle_of_a_burst_is_dropped_and_counted():
+    limit = LineLimit(2)
+    assert (limit.advance(1.0), limit.admit("abc"), limit.admit("defg")) == ((0, []), "ab", "")
+    assert (limit.advance(1.9), limit.pending) == ((0, ()), True)
+    assert (limit.advance(2.0), limit.pending) == ((3, ["f", "g"]), False)
+    assert limit.admit("h") == "", "the held lines have used up this second"
+    assert limit.flush() == (0, ["h"])
+
+
+def test_the_last_lines_of_a_burst_are_sent_while_the_job_goes_on(monkeypatch):
+    clock, timers, notes = SimpleNamespace(monotonic=lambda: 1.5), [], []
+    monkeypatch.setattr(childio, "time", clock)
+    monkeypatch.setattr(childio.Output, "_start_timer", lambda self: timers.append(self._tell_held))
+    output = childio.Output()
+    output.connect(SimpleNamespace(note=lambda _event, _token, fields: notes.append(fields)), 2, 100)
+    output.write("stdout", 1, b"a\nb\nc\nd\ne\nf\n")
+    clock.monotonic = lambda: 2.0
+    timers[0]()
+    assert [one.get("line", one.get("lines")) for one in notes] == ["a", "b", 2, "e", "f"]
+
+
+@pytest.mark.parametrize("name", ["numpy.random", "torch"])
+def test_a_child_seeds_the_generators_that_it_has_inherited(monkeypatch, name):
+    seeded = []
+    monkeypatch.setitem(sys.modules, name, SimpleNamespace(seed=lambda: seeded.append(name)))
+    child._reseed()
+    assert seeded == [name]
