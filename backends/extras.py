@@ -6,7 +6,25 @@ somebody else's package. The packages themselves are there, and the installed ca
 
 from __future__ import annotations
 
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
 from callboard.core.errors import UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+
+@contextmanager
+def importing_extra(what: str, extra: str) -> Generator[None]:
+    """Turn a package that the block's imports lack into the error of `not_installed`."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        package = (error.name or "").partition(".")[0]
+        if package in ("", "callboard"):
+            raise
+        raise not_installed(what, package, extra, error) from error
 
 
 def not_installed(what: str, package: str, extra: str, cause: BaseException | None = None) -> UsageError:

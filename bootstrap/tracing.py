@@ -14,13 +14,18 @@ import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry import metrics, propagate, trace
-from opentelemetry.trace import Link, SpanKind, Status, StatusCode
-
+from callboard.backends.extras import not_installed
 from callboard.core.defining.hooks import around_job, around_push, on_child_stop
 from callboard.core.errors import Asleep, RetryLater, Snooze
 from callboard.core.job import set_log_fields
 from callboard.version import VERSION
+
+try:
+    from opentelemetry import metrics, propagate, trace
+    from opentelemetry.trace import Link, SpanKind, Status, StatusCode
+except ModuleNotFoundError as missing:  # of the same class: programs catch it to do without tracing
+    raise ModuleNotFoundError(not_installed("callboard.tracing needs", "opentelemetry-api", "tracing").message,
+                              name=missing.name) from None
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Mapping

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from callboard.backends.extras import not_installed
+from callboard.backends.extras import importing_extra
 from callboard.cli.options import EXIT_CODES, Seconds, client_of, store_options
 from callboard.config.sources import Config
 from callboard.core.errors import UsageError
@@ -34,10 +34,6 @@ def top(*, every: float, **flags: Any) -> None:
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise UsageError("callboard top needs a terminal; in a script, use `callboard status --json`")
-    try:
+    with importing_extra("callboard top needs", "top"):
         from callboard.cli.toplive import Top  # noqa: PLC0415 - an extra
-    except ModuleNotFoundError as error:
-        if (error.name or "").startswith("callboard"):
-            raise
-        raise not_installed("callboard top needs", error.name or "", "top", error) from error
     Top(client_of(Config(flags)), every).run()

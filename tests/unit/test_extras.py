@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.metadata
 import re
+import sys
 from importlib.metadata import metadata
 from pathlib import Path
 from shlex import split
@@ -12,6 +13,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from callboard.backends import extras
+from callboard.cli.main import run
 
 ROOT = Path(__file__).parents[2]
 PLACES = ("actors", "backends", "bootstrap", "core", "docs", "examples", "README.md", "CONTRIBUTING.md")
@@ -57,3 +59,21 @@ def test_callboard_that_runs_from_its_source_names_the_package(monkeypatch):
     monkeypatch.setattr(importlib.metadata, "requires", nowhere)
     error = extras.not_installed("an address of Redis needs", "redis", "redis")
     assert error.message == "an address of Redis needs redis, which is not installed: pip install redis"
+
+
+@pytest.mark.parametrize("args", [["web"], ["node", "--app", "shop", "--web"]])
+def test_a_command_without_its_extra_says_in_one_line_what_to_install(args, monkeypatch, capsys, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setitem(sys.modules, "uvicorn", None)
+    for name in ("server", "standalone"):
+        monkeypatch.delitem(sys.modules, f"callboard.web.{name}", raising=False)
+    assert run(args) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "needs uvicorn, which is not installed: pip install" in line
+
+
+def test_tracing_without_its_extra_is_an_import_error_with_the_remedy(monkeypatch):
+    monkeypatch.setitem(sys.modules, "opentelemetry", None)
+    monkeypatch.delitem(sys.modules, "callboard.tracing", raising=False)
+    with pytest.raises(ModuleNotFoundError, match=r"pip install .*opentelemetry-api"):
+        importlib.import_module("callboard.tracing")
