@@ -77,12 +77,16 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """The job, with arguments that may be run. Raises NotFound, and CodecError where they can't be read."""
     from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
+    from callboard.core.notes import debounce  # noqa: PLC0415 - as in replay
     from callboard.core.storing.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
     from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
 
-    row = store.job(job_id)
+    row = debounce.find_job(store, job_id)
     if row is None:
         raise unknown(job_id)
+    if row.line == debounce.LINE:
+        raise NotFound(f"job {job_id} is still being debounced, so its arguments may change: replay it once it is due, "
+                       f"which `callboard why {job_id}` tells", job_id)
     if row.name == FLOW_NAME:
         raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: replay one of its steps, which "
                          f"`callboard job {job_id}` names")

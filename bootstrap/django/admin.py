@@ -15,6 +15,7 @@ from django.views.decorators.csrf import csrf_exempt
 
 import callboard
 from callboard.core.errors import QueueError
+from callboard.core.notes.debounce import find_job
 from callboard.django import conf
 from callboard.django.adminpages import StoreAdmin, need
 from callboard.django.entryadmin import CronEntryAdmin
@@ -79,7 +80,7 @@ class JobAdmin(StoreAdmin):
         del form_url
         need(allowed=self.has_view_permission(request))
         try:
-            record = callboard.driver().store.job(object_id)
+            record = find_job(callboard.driver().store, object_id)
         except QueueError as error:
             self.message_user(request, error.message, messages.ERROR)
             return HttpResponseRedirect(self.url("changelist"))

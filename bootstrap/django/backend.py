@@ -13,6 +13,7 @@ from django.utils import timezone
 import callboard
 from callboard.core.defining.options import parse_options
 from callboard.core.errors import UsageError
+from callboard.core.notes.debounce import find_job
 from callboard.django.taskapi import BaseTaskBackend, TaskResultDoesNotExist, base, signals
 from callboard.django.taskjobs import OPTIONS, Task, job_of, known_job
 from callboard.django.taskresults import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
@@ -94,7 +95,7 @@ class TaskBackend(BaseTaskBackend):
     def get_result(self, result_id: str) -> Any:
         """What the store knows of it. Raises TaskResultDoesNotExist."""
         store = callboard.driver().store
-        record = store.job(str(result_id))
+        record = find_job(store, str(result_id))
         known = None if record is None else known_job(record.name)
         if record is None or known is None:
             raise TaskResultDoesNotExist(result_id)

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 
 from callboard.core.codec import SEALED
 from callboard.core.errors import NotFound, UsageError
-from callboard.core.notes import events
+from callboard.core.notes import debounce, events
 from callboard.core.storing.ids import FLOW_NAME, flow_of
+from callboard.core.text.printable import span
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import plan_of
 
@@ -19,6 +20,11 @@ if TYPE_CHECKING:
 def send(store: JobStore, job_id: str, name: str, value: object, connection: object) -> bool:
     """See `Queue.send`."""
     job = _one_of(store, flow_of(job_id))
+    if job is not None and job.line == debounce.LINE:  # leaders drop the events of a job that has no row
+        left_ms = job.due_ms - store.store_now_ms()
+        due = f"in {span(left_ms)}" if left_ms > 0 else "now, and waits for a leader to enqueue it"
+        raise NotFound(f"the event {name!r} was not sent: job {job.id} is still being debounced, and takes events once "
+                       f"it is enqueued. It is due {due}; send the event after that", job.id)
     if job is not None and job.body.startswith(SEALED):  # the first answer holds: no later one would mend it
         raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
                          "has not the payload key that the job was pushed with, or has one and the job has none "
@@ -29,7 +35,7 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
 def _one_of(store: JobStore, box: str) -> JobRecord | None:
     """The job; of a workflow, whose own job is never sealed, one that has not ended."""
     try:
-        job = store.job(box)
+        job = debounce.find_job(store, box)
     except NotFound:  # a replay says so of what it has pushed itself
         return None
     row = store.flow(box) if job is not None and job.name == FLOW_NAME else None

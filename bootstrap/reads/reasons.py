@@ -11,6 +11,8 @@ from callboard.core.leading.shelves import shelved
 from callboard.core.limits.gates import BATCH
 from callboard.core.limits.gatewhy import InLine
 from callboard.core.limits.lines import about_of, key_of_line
+from callboard.core.limits.permits import SUCCESSOR
+from callboard.core.limits.successors import key_to_hand_over
 from callboard.core.notes.events import CHILD, For, awaited_at
 from callboard.core.notes.hours import openings
 from callboard.core.records import JobState, Shelves
@@ -44,7 +46,8 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
                           ends_ms=None if ends_s is None else ends_s * 1000,
                           plan=plan, line=_line_of(store, row),
                           hours=openings(store, [row.queue]).get(row.queue), asleep=sleeper_of(store, row),
-                          steps_asleep=tuple(steps_asleep), parent=_parent_of(store, row))
+                          steps_asleep=tuple(steps_asleep), parent=_parent_of(store, row),
+                          follows=_key_ahead_of(store, row))
     reason = why(row, around)
     if reason.code == "no_leader" and around.sessions:
         with suppress(QueueError):  # the backend is away: the nodes tell of that
@@ -60,6 +63,13 @@ def _parent_of(store: JobStore, row: JobRecord) -> str:
         return ""
     waiting = awaited_at(store, row.id, LOOKED_AT_MAX)  # its own jobs wait there, too, for its events
     return next((job_id for job_id, awaited in waiting.items() if awaited.what is For.JOB), "")
+
+
+def _key_ahead_of(store: JobStore, row: JobRecord) -> str:
+    """Return the key that a prefetched job waits for; empty for any other job."""
+    if row.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
+        return ""
+    return next((key_to_hand_over(one.about) or "" for one in store.holders([row.id]) if one.place == SUCCESSOR), "")
 
 
 def _line_of(store: JobStore, row: JobRecord) -> InLine | None:

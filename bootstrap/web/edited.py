@@ -15,6 +15,7 @@ from callboard.core.defining.options import HEADERS_MAX, JobOptions, patterns_in
 from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
 from callboard.core.lifecycle import FINISHED
 from callboard.core.notes.changes import Changed, record
+from callboard.core.notes.debounce import find_job
 from callboard.core.registry import registry
 from callboard.core.storing.ids import is_member
 from callboard.core.text.printable import json_text
@@ -129,7 +130,7 @@ def _new_id(fields: Mapping[str, str]) -> str:
 
 def _run(look: Look, fields: Mapping[str, str]) -> None:
     job_id, new_id = field(fields, "job"), _new_id(fields)
-    job = look.client.store.job(job_id)
+    job = find_job(look.client.store, job_id)
     if job is None:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
     if why := refusal(look, job):

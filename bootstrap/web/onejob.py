@@ -13,7 +13,7 @@ from callboard.core.leading.shelves import shelved
 from callboard.core.lifecycle import Event
 from callboard.core.limits.lines import tenant_and_keys
 from callboard.core.messages import RetryFailed
-from callboard.core.notes.debounce import record_of
+from callboard.core.notes.debounce import find_job
 from callboard.core.records import JobState, Token
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.text.printable import span
@@ -106,7 +106,7 @@ class Scale(NamedTuple):
 def job_of(look: Look, job_id: str) -> JobRecord | None:
     """A job by its id, also one that is debounced."""
     store = look.client.store
-    return look.reads.get(("job", job_id), lambda: store.job(job_id) or record_of(store, job_id, store.job))
+    return look.reads.get(("job", job_id), lambda: find_job(store, job_id))
 
 
 def page(look: Look) -> dict[str, Any]:

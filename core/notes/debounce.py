@@ -5,13 +5,18 @@
 | `debounce` | key | | when it is due | the job's id, name and queue, and when the first push was |
 | `debounced` | job | key | | the job as the last push gave it; sealed |
 
+A key counts within one job name. The first job to use a key has the notes above; while it does, another job's go by
+the key and a digest of its name. So programs that know only the plain key debounce the same job with us.
+
 Whoever writes or drops them expects the version of the first, and the act that drops them pushes the job. So a push is
 either part of that job or the first of the next, whoever leads.
 """
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
+from hashlib import sha256
 from itertools import compress
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -44,6 +49,7 @@ _AGAIN_MS: Final = 5_000
 """What can't be pushed is put off for so long, so that it holds up no others."""
 _CANCEL_S: Final = 60.0
 """The delay of a job that is pushed to be cancelled: no node gets it between the two acts."""
+_OF_NAME: Final = r" ~job [0-9a-f]{24}\Z"
 
 
 class Head(NamedTuple):
@@ -74,20 +80,31 @@ def due_ms(first_ms: int, now_ms: int, debounce_s: float) -> int:
 
 def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
     """Make this the key's job, durably; its id, which is that of the first push."""
+    second = f"{key} ~job {sha256(job.name.encode()).hexdigest()[:24]}"
+
     def decide(found: Found) -> tuple[Change, str]:
-        (own,) = found.notes
+        plain, named = found.notes
+        holder = _head(plain[0]) if plain else None
+        taken = holder is not None and holder.name != job.name
+        note_id, own = (second, named) if named or taken else (key, plain)
         before = _head(own[0]) if own else None
         head = Head(job.id, job.name, job.queue, found.now_ms)
         if before is not None:
             head = head._replace(job_id=before.job_id, first_ms=before.first_ms)
         at_ms = due_ms(head.first_ms, found.now_ms, debounce_s)
         data = encode([job_data(replace(job, id=head.job_id))], max_bytes=_MAX_BYTES, what="a job", flat=True)
-        writes = [Put(DEBOUNCE, key, encode(list(head)), place=at_ms), Put(DEBOUNCED, head.job_id, data, key)]
+        writes = [Put(DEBOUNCE, note_id, encode(list(head)), place=at_ms), Put(DEBOUNCED, head.job_id, data, note_id)]
         if not own or at_ms < own[0].place:  # else the leader looks in time, and finds the new instant then
             writes.append(move_guard(WRITTEN))
-        return Change(writes, [Expect(DEBOUNCE, key, own[0].version if own else ABSENT)]), head.job_id
+        expects = [Expect(DEBOUNCE, note_id, own[0].version if own else ABSENT)]
+        if note_id == key:
+            expects.append(Expect(DEBOUNCE, second, ABSENT))
+        elif not named:  # else a push of this job may take the plain key meanwhile
+            expects.append(Expect(DEBOUNCE, key, plain[0].version))
+        return Change(writes, expects), head.job_id
 
-    return decide_and_write(store, [These(DEBOUNCE, [key])], decide, f"the debounced job of {key!r}", durable=True)
+    return decide_and_write(store, [These(DEBOUNCE, [key]), These(DEBOUNCE, [second])], decide,
+                            f"the debounced job of {key!r}", durable=True)
 
 
 def release_due(store: JobStore, epoch: Epoch) -> Released:
@@ -138,6 +155,11 @@ def waiting_in(store: NoteStore, queues: Sequence[str] | None) -> list[Note]:
             if (head := _head(note)) is not None and (queues is None or head.queue in queues)]
 
 
+def find_job(store: JobStore, job_id: str) -> JobRecord | None:
+    """Return the job of an id, also while it is debounced."""
+    return store.job(job_id) or record_of(store, job_id, store.job)
+
+
 def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
     """A job that `row` did not find: as it is while it is debounced, else as `row` finds it by now."""
     (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
@@ -147,7 +169,8 @@ def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | No
         return row(job_id)
     at_ms = own.place
     record = JobRecord(job_id, head.name, head.queue, JobState.DELAYED, 0, 0, 0, None, head.first_ms, at_ms, None, None,
-                       None, kept[0].data, None, unique=own.id, stored_name=head.name, line=LINE, place=at_ms)
+                       None, kept[0].data, None, unique=re.sub(_OF_NAME, "", own.id), stored_name=head.name, line=LINE,
+                       place=at_ms)
     try:
         job = _job(own, kept)
     except CodecError:

@@ -55,6 +55,7 @@ class Surroundings:
         asleep: the job itself, where it sleeps or waits for an event or a job.
         steps_asleep: of a workflow, its jobs that do.
         parent: the id of the job that runs this workflow, and waits for it.
+        follows: the key that the job was sent ahead of, and does not hold yet; empty: none.
     """
 
     now_ms: int
@@ -70,6 +71,7 @@ class Surroundings:
     asleep: Sleeper | None = None
     steps_asleep: tuple[Sleeper, ...] = ()
     parent: str = ""
+    follows: str = ""
 
 
 class Reason(NamedTuple):
@@ -87,6 +89,7 @@ class Reason(NamedTuple):
 def why(job: JobRecord, around: Surroundings) -> Reason:
     """What the job waits for, or that it does not wait."""
     reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
+    reason = _prefetched(job, around, reason)
     besides = told_steps_asleep(around.steps_asleep, around.now_ms)
     besides += f". Job {around.parent} runs this workflow, and waits for its end" if around.parent else ""
     reason = reason._replace(sentence=reason.sentence + besides)
@@ -99,6 +102,16 @@ def why(job: JobRecord, around: Surroundings) -> Reason:
     told = (f"Stops of its nodes have cut it off {stops} times, and it began anew each time: give nodes a longer "
             "--stop-grace, or let it keep what it has when `current_job().stopping`")
     return reason._replace(sentence=f"{reason.sentence}. {told}")
+
+
+def _prefetched(job: JobRecord, around: Surroundings, reason: Reason) -> Reason:
+    """Name the key of a job that was sent ahead of it. The store hears of a handover late, so a start goes first."""
+    if not around.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
+        return reason
+    told = f"was sent ahead of key {around.follows}, and starts when a job that holds that key ends"
+    if reason.code == "taken":
+        return reason._replace(sentence=f"it waits on node {job.node} for its key: it {told}, or has started just now")
+    return reason if reason.code == "running" else reason._replace(sentence=f"{reason.sentence}. Besides, it {told}")
 
 
 def _cut_off(job: JobRecord) -> int:
@@ -133,14 +146,27 @@ def _delayed(job: JobRecord, around: Surroundings) -> Reason:
             return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
         if job.attempts:
             return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
-        how = (f"to be debounced (a further push with the key {job.unique} takes its place)"
-               if job.line == debounce.LINE else "with a delay")
-        return Reason("delayed", f"it was pushed {how}, and is due in {span(left_ms)}")
+        return Reason("delayed", f"it was pushed {_how_delayed(job)}, and is due in {span(left_ms)}"
+                                 f"{_unless_full(job, around.counts)}")
     if left_ms > -SOON_MS:
         return Reason("due", "it is due just now; the leader moves it to the ready ones within a second")
     return _no_leader(job, around) or Reason(
         "due", f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
                "it, or the leader is stuck; see `callboard status`")
+
+
+def _how_delayed(job: JobRecord) -> str:
+    if job.line != debounce.LINE:
+        return "with a delay"
+    return f"to be debounced (a further push of this job with the key {job.unique} takes its place)"
+
+
+def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
+    """The leader puts a debounced job off again and again while its queue is full: its due time alone misleads."""
+    if job.line != debounce.LINE or counts.max_depth is None or counts.delayed + counts.ready < counts.max_depth:
+        return ""
+    return (f"; but queue {job.queue} is full (--max-depth {counts.max_depth}), and it is put off until there is "
+            "room")
 
 
 def _asleep(one: Sleeper, around: Surroundings) -> Reason:

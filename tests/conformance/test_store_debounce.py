@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -18,6 +19,7 @@ from callboard.core.notes.cron import DEBOUNCED, WRITTEN
 from callboard.core.notes.guarded import ask_guard
 from callboard.core.notes.values import Change, Put, These
 from callboard.core.records import CancelResult, QueueLimits
+from callboard.reads.reasons import reason_of
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -27,6 +29,12 @@ if TYPE_CHECKING:
 def index(page: str, text: str) -> str:
     del page  # it is for the key
     return text
+
+
+@callboard.job(name="debounce.mail", unique=Unique("index:{page}", debounce=60))
+def mail(page: str, text: str) -> str:
+    del page
+    return f"mail {text}"
 
 
 class Debouncing(Days):
@@ -163,3 +171,39 @@ def test_with_a_payload_key_its_arguments_are_sealed(days: Days):
     job_id, store = days.queue.push(index.bind("a", "a secret")), days.rig.store
     ((kept,),) = getattr(store, "_inner", store).notes([These(DEBOUNCED, [job_id])]).notes
     assert (b"a secret" in kept.data) is not hasattr(store, "sealing")
+
+
+def test_another_job_with_the_same_key_is_debounced_by_itself(days: Days):
+    first, other = days.queue.push(index.bind("a", "1")), days.queue.push(mail.bind("a", "1"))
+    assert (days.queue.push(index.bind("a", "2")), days.queue.push(mail.bind("a", "2"))) == (first, other)
+    assert debounce.find_job(days.rig.store, other).unique == "index:a"
+    assert (days.work(31), days.result(first)) == (1, "2")
+    assert days.queue.push(mail.bind("a", "3")) == other, "also when the first job has left the key"
+    assert (days.work(61), days.result(other), left(days.rig)) == (1, "mail 3", 0)
+
+
+def test_a_job_is_not_debounced_twice_when_another_leaves_the_key_meanwhile(days: Days):
+    days.queue.push(index.bind("a", ""))
+    days.rig.clock.advance(31)
+    ids = []
+
+    def meanwhile():
+        days.lead()
+        ids.append(days.queue.push(mail.bind("a", "first")))
+
+    assert [callboard.Queue(Overtaken(days.rig.store, meanwhile), "memory://", "q").push(mail.bind("a", "last"))] == ids
+
+
+def test_send_and_why_say_what_a_debounced_job_waits_for(days: Days):
+    rig, job_id = days.rig, days.queue.push(index.bind("a", ""), queue="full")
+    with pytest.raises(callboard.NotFound, match=r"still being debounced.* due in \d+"):
+        days.queue.send(job_id, "go")
+    client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
+    assert "is full" not in reason_of(client, debounce.find_job(rig.store, job_id)).sentence
+    rig.store.set_limits("full", QueueLimits(1, None))
+    rig.push("there", queue="full")
+    assert "queue full is full" in reason_of(client, debounce.find_job(rig.store, job_id)).sentence
+    rig.store.cancel("there")
+    rig.clock.advance(31)
+    debounce.release_due(rig.store, rig.epoch)
+    assert days.queue.send(job_id, "go")

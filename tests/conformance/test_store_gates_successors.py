@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from importlib import import_module
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -17,6 +20,7 @@ from callboard.core.limits.permits import AGAIN_S, SUCCESSOR, USED
 from callboard.core.notes.starts import hand_over, take_leave
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind, TakenJob
 from callboard.reads.keyuses import key_uses
+from callboard.reads.reasons import reason_of
 
 S = JobState
 NAMES = "abcdefghij"
@@ -217,3 +221,22 @@ def test_who_can_be_no_successor_is_not_overtaken_for_ever(rig: Rig, other: NewJ
         for one in ids(run for run in busy.runs.values() if run.id not in before):
             (running if busy.leave(one) == "starts" else waiting).append(one)
     assert max(set(busy.runs) - {"x"}) <= "j11"
+
+
+def test_why_names_the_key_that_a_successor_waits_for(rig: Rig):
+    Busy(rig)
+    client = SimpleNamespace(store=rig.store, living=rig.store.sessions)
+    holder, successor = (reason_of(client, rig.store.job(job_id)) for job_id in "ce")
+    assert "sent ahead of key k, and starts when a job that holds that key ends" in successor.sentence
+    assert "key k" not in holder.sentence
+
+
+def test_the_fault_tests_take_no_job_of_a_key_for_finished(rig: Rig, monkeypatch):
+    monkeypatch.syspath_prepend(Path(__file__).parents[1] / "faults")
+    monkeypatch.setattr("callboard.connect", lambda _: SimpleNamespace(store=rig.store))
+    view = import_module("faultview").StoreView("")
+    rig.store.push(patient("x", keys=("other",)))
+    assert view.unfinished() == 1, "before the leader has seen it"
+    rig.store.cancel("x")
+    Busy(rig)
+    assert view.unfinished() == 8, "two hold the key, two are successors, and four wait for it"

@@ -26,7 +26,7 @@ class StoreView:
                 for state in KEPT for job in self._jobs(state)}
 
     def unfinished(self):
-        """Jobs that have not ended."""
+        """Jobs that have not ended. Stores count those that wait for keys, tenants or steps as delayed."""
         return sum(count.delayed + count.ready + count.assigned + count.running for count in self._store.counts())
 
     def states(self):

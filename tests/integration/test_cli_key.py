@@ -65,3 +65,29 @@ def test_what_is_wrong_or_doubtful_is_said(tmp_path):
             with pytest.raises(InvalidArgument):
                 client.stop_key(key, **how)
         assert list(client.stopped_keys()) == ["account:*"]
+
+
+def test_input_with_two_readings_is_warned_of_in_one_line(tmp_path):
+    place = Place(tmp_path)
+    with place.client as client:
+        client.limit_key("bank", running=1)
+        year = datetime.now(UTC).year + 1
+        said = place.run("key", "stop", "bank", "--until", f"{year}-01-31T14:30")
+        assert (said.code, said.err.count("\n"), "has no time zone, and is read as UTC" in said.err) == (0, 1, True)
+        assert client.stopped_keys()["bank"].until_ms == datetime(year, 1, 31, 14, 30, tzinfo=UTC).timestamp() * 1000
+        assert not place.run("key", "stop", "bank", "--until", f"{year}-01-31T14:30Z").err
+        assert place.run("limit", "calls", "--open", "9-5").err.startswith("warning: the opening hours '9-5'")
+        with pytest.warns(UserWarning, match="09:00-17:00"):
+            client.limit_hours("calls", "9-5")
+        assert client.hours("calls").open == "09:00-05:00"
+        said = place.run("push", "send_email", "--app", "shop", "--arg", "to=a", "--limit", "2/s")
+        assert (said.code, said.err.splitlines()[-1].startswith("warning: limit='2/s'")) == (0, True)
+
+
+def test_commands_that_refuse_a_debounced_job_do_not_deny_that_it_exists(tmp_path):
+    place = Place(tmp_path)
+    job_id = place.ok("push", "send_email", "--app", "shop", "--arg", "to=a", "--unique", "k", "--debounce",
+                      "1h").strip()
+    assert "still being debounced" in place.run("send", job_id, "go").err
+    assert "still being debounced" in place.run("replay", job_id, "--app", "shop").err
+    assert "it is delayed" in place.run("failed", "show", job_id).err
