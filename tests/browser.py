@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -18,6 +17,7 @@ from urllib.error import HTTPError
 
 import commandhost
 from kit import eventually, require
+from servers.process import free_port
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -185,10 +185,14 @@ def browsers(folder: Path) -> Iterator[Any]:
     chromium.write_text(f'#!/bin/sh\nexec {sys.executable} {LAUNCH} $PPID {user} {binary} "$@"\n')
     chromium.chmod(0o755)
     launch = [sys.executable, str(LAUNCH), str(os.getpid()), *user.split()]
-    driver = subprocess.Popen([*launch, program, "--port=0"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
+    port = free_port()  # by itself it takes one that is free for IPv6, and ends if IPv4 has it in use
+    driver = subprocess.Popen([*launch, program, f"--port={port}"], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
                               text=True, env={**os.environ, "HOME": str(folder)}, start_new_session=True)
     try:
-        port = next(found[1] for line in driver.stdout if (found := re.search(r"successfully on port (\d+)", line)))
+        said = [line := driver.stdout.readline()]
+        while "successfully on port" not in line:
+            assert line, f"chromedriver has ended: {''.join(said)}"
+            said.append(line := driver.stdout.readline())
 
         def browser(**how: Any) -> Browser:
             made.append(Browser(f"http://127.0.0.1:{port}", folder / f"browser-{len(made)}", **how))
