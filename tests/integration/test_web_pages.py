@@ -155,7 +155,10 @@ def reads_of(url, viewers, monkeypatch):
 
 @pytest.mark.slow
 def test_fifty_viewers_make_no_more_reads_than_one(url, monkeypatch):
-    fill(callboard.connect(url).store)
+    store = callboard.connect(url).store
+    fill(store)
+    now_ms = store.store_now_ms()
+    monkeypatch.setattr(store, "_now_ms", lambda: now_ms)  # reads are shared by the minute that they are about
     one = reads_of(url, 1, monkeypatch)
     assert reads_of(url, 50, monkeypatch) == one
     assert one["minutes"] == 1, "the last minutes, for the forecasts too"
