@@ -234,6 +234,6 @@ def test_sleepers_are_no_backlog_and_nothing_is_behind(days: Shown):
     days.work()
     days.work(DAY_S)
     assert checker.check_now() == []
-    assert "behind" not in heading(days.page(""))
+    assert "behind" not in heading(days.page("")).removeprefix("No queue is behind.")
     days.queue.push_many([ask.bind() for _ in range(2)])
     assert [(alert.kind, alert.count) for _, alert in checker.check_now()] == [("backlog", 2)]
