@@ -9,7 +9,7 @@ import psycopg
 
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
 from callboard.backends.store.sql.postgresql.errors import said, translate
-from callboard.backends.store.sql.postgresql.schema import TAKE_TURN, connect_plainly, versions_at
+from callboard.backends.store.sql.postgresql.schema import LONG_TIMEOUTS, TAKE_TURN, connect_plainly, versions_at
 from callboard.backends.store.sql.postgresql.text import ours
 from callboard.backends.store.sql.statements import PREFIX
 
@@ -43,8 +43,7 @@ class PostgresqlLink:
         """A transaction that works in the tables' schema."""
         try:
             with self._connection.transaction():
-                if writes:
-                    self._connection.execute(TAKE_TURN)
+                self._connection.execute(TAKE_TURN if writes else LONG_TIMEOUTS)
                 if self.schema:
                     self._connection.execute(ours(f"SET LOCAL search_path TO {self.schema}"))
                 yield

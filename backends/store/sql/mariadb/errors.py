@@ -14,6 +14,7 @@ _NO_PASSWORD: Final = 1698
 _KILLED: Final = 1927
 _SHUTDOWN: Final = 1053
 _AFTER_GONE: Final = 4031  # MySQL's and newer MariaDB's word for a connection that idled too long
+_READ_ONLY: Final = (ER.OPTION_PREVENTS_STATEMENT, 1792, 1836)  # by read_only, transaction_read_only, innodb_read_only
 _GONE: Final = frozenset({
     0, CR.CR_CONN_HOST_ERROR, CR.CR_CONNECTION_ERROR, CR.CR_SERVER_GONE_ERROR, CR.CR_SERVER_LOST,
     CR.CR_SERVER_LOST_EXTENDED, CR.CR_UNKNOWN_HOST, CR.CR_COMMANDS_OUT_OF_SYNC, _KILLED, _SHUTDOWN, _AFTER_GONE,
@@ -36,7 +37,7 @@ _MEANS: Final = {
     ER.RECORD_FILE_FULL: "a table or its tablespace is full, nothing was written; make room",
     ER.ERROR_ON_WRITE: "the server can't write to its disk",
     ER.GET_ERRNO: "the server's storage engine failed",
-    ER.OPTION_PREVENTS_STATEMENT: "the server is read-only (a replica?); name the one that takes writes",
+    **dict.fromkeys(_READ_ONLY, "the server is read-only (a replica?); name the one that takes writes"),
     ER.OUTOFMEMORY: "the server has no memory left",
     ER.OUT_OF_RESOURCES: "the server has no memory left",
     ER.UNKNOWN_COM_ERROR: "the server is a member of a Galera cluster, and cut off from most of the others; it serves "
@@ -74,7 +75,7 @@ def is_refused(error: BaseException) -> bool:
 
 def is_elsewhere(error: BaseException) -> bool:
     """This server takes no writes, or is cut off. A new connection may lead to the one that serves now."""
-    return code_of(error) in {ER.OPTION_PREVENTS_STATEMENT, ER.UNKNOWN_COM_ERROR}
+    return code_of(error) in {*_READ_ONLY, ER.UNKNOWN_COM_ERROR}
 
 
 def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 - an error each

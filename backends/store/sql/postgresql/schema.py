@@ -25,8 +25,12 @@ if TYPE_CHECKING:
 
 Connect: TypeAlias = "Callable[[], AbstractContextManager[psycopg.Connection[Any]]]"
 """Gives a connection, in no transaction."""
+LONG_TIMEOUTS: Final = (
+    "SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0"
+)
+"""Work on whole tables outlasts the timeouts that a database sets for its application."""
 TAKE_TURN: Final = (
-    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = 0; "
+    f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {LONG_TIMEOUTS}; "
     "SELECT pg_advisory_xact_lock(7241990613255041)"  # any number that nobody else uses
 )
 """What a transaction begins with that changes tables: who comes second waits, and sees what the first one did."""
