@@ -293,7 +293,7 @@ def check_a_leader_that_begins_to_wait_within_a_push_is_rung(rig: Rig) -> None:
 
     rig.node()
     with before_commit(rig.store, look):
-        assert rig.push("a").rang is True
+        assert rig.store.push([job("a"), job("b")]).rang is True  # one alone may be written and committed at once
     assert heard(rig, ear)
 
 

@@ -2,24 +2,32 @@
 
 from __future__ import annotations
 
+import os
+import select
+import socket
 import sqlite3
 import threading
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, nullcontext
 
 import mariadbkit
 import psycopg
 import pytest
+from kit import eventually
 from servers import shared
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_postgresql, open_sqlite
 from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnection
-from callboard.core.errors import InvalidArgument, QueueFull, SchemaTooNew, StoreUnavailable
+from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
+from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
 from callboard.core.leading.due import DUE_TOPIC
-from callboard.core.records import JobState, NewJob, QueueLimits
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim
 
 WAIT_S = 20.0
 BOUND = 6
+KEYED = pack_about(About("q", keys=("k",)))
 
 
 def job(job_id, **options):
@@ -62,23 +70,77 @@ def sent(monkeypatch):
     return found
 
 
-@pytest.mark.parametrize("options", [{}, {"priority": 3}, {"delay_s": 60.0}, {"max_attempts": 7}], ids=str)
+def written(caller, job_id):
+    """Return a job's rows and news, with times counted from its push."""
+    return caller.execute(
+        "SELECT nullif(due_ms, 0) - pushed_ms, place - pushed_ms, expires_ms - pushed_ms, line, first, till, "
+        "to_jsonb(p) - '{id,pack,due_ms,pushed_ms,expires_ms}'::text[], ARRAY(SELECT DISTINCT n.id || n.state "
+        "FROM callboard_news n WHERE n.data = convert_to('1 ' || place || ' ' || line, 'UTF8')) "
+        "FROM callboard_packs p JOIN callboard_waits USING (pack) WHERE id = %s", [job_id]).fetchall()
+
+
+@pytest.mark.parametrize("options", [
+    {}, {"priority": 3}, {"delay_s": 60.0}, {"max_attempts": 7}, {"gate": KEYED}, {"gate": KEYED, "delay_s": 60.0},
+    {"gate": pack_about(About("q", tenant=Tenant("\u00e4 b")))}], ids="-".join)
 def test_postgresql_takes_one_statement_and_writes_the_same(store, caller, sent, options):
-    assert store.push([job("short", **options)], connection=caller).new == 1
+    assert store.push([job("within", **options)], connection=caller).new == 1
     assert sent == ["SAVEPOINT", "WITH", "RELEASE"]
-    store.push([job("long", **options), job("longer", **options)], connection=caller)
+    assert store.push([job("own", **options)]).new == 1
+    assert sent[3:6] == ["BEGIN", "WITH", "COMMIT"]
+    store.push([job("long", **options), job("first")], connection=caller)
     caller.commit()
-    short, long = (caller.execute(
-        "SELECT due_ms - pushed_ms, place - pushed_ms, to_jsonb(p) - '{id,pack,due_ms,pushed_ms}'::text[], line, "
-        "first, till FROM callboard_packs p JOIN callboard_waits USING (pack) WHERE id = %s", [job_id]).fetchall()
-        for job_id in ("short", "long"))
-    assert short == long != []
+    assert written(caller, "within") == written(caller, "own") == written(caller, "long") != []
     (counts,) = store.counts(["q"])
-    assert (counts.ready, counts.delayed) == ((1, 3) if "delay_s" in options else (4, 0))
+    assert (counts.ready, counts.delayed) == ((1, 3) if {"delay_s", "gate"} & set(options) else (4, 0))
 
 
-@pytest.mark.parametrize(("topic", "delay_s"), [("leader", 0.0), (DUE_TOPIC, 5.0)])
-def test_postgresql_rings_at_the_commit(url, store, caller, topic, delay_s):
+def test_postgresql_keeps_the_expiry_of_a_single_job(store, caller):
+    store.push([job("within", expires_s=5.0)], connection=caller)
+    store.push([job("own", expires_s=5.0)])
+    assert [written(caller, job_id)[0][2] for job_id in ("within", "own")] == [5_000, 5_000]
+
+
+def test_postgresql_rings_a_leader_that_begins_to_wait_within_the_statement(url, store):
+    store.purge("q")
+    epoch = store.begin_term(TermClaim("cluster", "store", 1, "boot"))
+    with ThreadPoolExecutor(1) as thread, psycopg.connect(url) as other:
+        store.push([job("a")], connection=other)  # the second push of this id waits for it
+        push = thread.submit(store.push, [job("a")])
+        blocked = "SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))"
+        eventually(lambda: other.execute(blocked).fetchone(), WAIT_S, "the push waits")
+        assert store.assign(epoch, Plan()).idle
+        other.rollback()
+        assert push.result(WAIT_S).rang
+
+
+@pytest.mark.parametrize("then", ["answers", "is away"])
+def test_postgresql_pushes_once_more_where_the_answer_is_lost(url, store, monkeypatch, then):
+    commit = PostgresqlConnection.commit
+
+    def unanswered(connection):
+        monkeypatch.undo()
+        connection.meanwhile = lambda: lose(connection)
+        commit(connection)
+
+    def lose(connection):
+        eventually(lambda: store.job_states(["a"]), WAIT_S, "the job is written")
+        with socket.socket(fileno=os.dup(connection.raw.pgconn.socket)) as wire:
+            wire.shutdown(socket.SHUT_WR)
+            while select.select([wire], [], [], WAIT_S) and wire.recv(65_536):
+                pass
+        if then == "is away":
+            pusher._database.pool.close()
+
+    with closing(open_postgresql(url)) as pusher:
+        monkeypatch.setattr(PostgresqlConnection, "commit", unanswered)
+        with pytest.raises(PushOutcomeUnknown) if then == "is away" else nullcontext():
+            assert pusher.push([job("a")]).ids == ("a",)
+    assert sorted(one.id for one in store.jobs(JobState.READY, "q", 9)) == ["a", "first"]
+
+
+@pytest.mark.parametrize(("topic", "options"), [
+    ("leader", {}), (DUE_TOPIC, {"delay_s": 5.0}), ("flows", {"gate": KEYED})])
+def test_postgresql_rings_at_the_commit(url, store, caller, topic, options):
     rung, after = threading.Event(), threading.Event()
     store.listen(topic, rung.set)
     store.listen("after", after.set)
@@ -86,7 +148,7 @@ def test_postgresql_rings_at_the_commit(url, store, caller, topic, delay_s):
         other.ring("after")
         assert after.wait(WAIT_S)
     rung.clear()
-    store.push([job("a", delay_s=delay_s)], connection=caller)
+    store.push([job("a", **options)], connection=caller)
     caller.commit()
     assert rung.wait(WAIT_S)
 

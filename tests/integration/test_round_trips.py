@@ -22,6 +22,7 @@ from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.core.errorrecord import encode_error
 from callboard.core.leading.shelves import shelf_line
+from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -139,10 +140,17 @@ def counted(proxied) -> Iterator[Counted]:
 
 
 def test_jobs_are_pushed(counted):
-    counted.push(1)
+    counted.push(2)  # its statements are prepared
     counted.store._bound._far["q"] = float("inf")  # it was counted a moment ago, however slow this machine is
     for count in (1, 50):
         assert counted.count(lambda count=count: counted.push(count)) <= 3
+
+
+@pytest.mark.parametrize("proxied", ["postgresql"], indirect=True)
+def test_a_single_job_takes_one(counted):
+    counted.push(1)
+    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_about(About("q", keys=("k",)))}):
+        assert counted.count(lambda settings=settings: counted.push(1, **settings)) == 1
 
 
 def test_a_lone_job_is_given_away_by_its_push(counted):

@@ -24,12 +24,13 @@ ORDERS = {"standing.heard", "standing.clear", "standing.leave", "standing.lock",
 SAID = {"standing.tell"}
 READ = {"standing.given", "standing.last_hand"}
 TURNS = {"node.turns"}
+LONE = {"producer.push_lone", "producer.wake_lone"}
 LACKS = {
     "sqlite": {"bells.wake", "bells.missed", "bells.ring", "store.add_caller_counts", *POLLED, *WATCHED, *FOLDED,
-               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ, *TURNS, "producer.push_lone"},
+               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ, *TURNS, *LONE},
     "postgresql": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *POLLED, *FOLDED, *READ},
     "mariadb": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *WATCHED, *KEPT_UP, *COMPLETED, *SAID,
-                *TURNS, "producer.push_lone"},
+                *TURNS, *LONE},
 }
 """Statements that only others need."""
 

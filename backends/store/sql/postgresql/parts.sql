@@ -13,6 +13,10 @@ queue, aging_ms, max_depth,
     CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
 FROM callboard_queues q
 
+-- The row of counters that one of our connections writes to; see store.add_counts.
+-- name: own_shard
+pg_backend_pid() % 32
+
 -- The row of counters that a caller's own transaction writes to; see store.add_caller_counts.
 -- name: caller_shard
 -(pg_backend_pid() + (1 << 22) * (

@@ -27,7 +27,7 @@ UPDATE callboard_bell SET waiting = ?1::integer WHERE one = 1 AND waiting <> ?1:
 -- Counters are in many rows, so that those who push into one queue do not wait for each other's commit.
 -- name: add_counts
 INSERT INTO callboard_counts (queue, shard, delayed, ready, assigned, running, failed, finished, completed, cancelled)
-SELECT t.queue, pg_backend_pid() % 32, t.delayed, t.ready, t.assigned, t.running, t.failed, t.finished, t.completed,
+SELECT t.queue, {part own_shard}, t.delayed, t.ready, t.assigned, t.running, t.failed, t.finished, t.completed,
     t.cancelled
 FROM unnest(?1::text[], ?2::bigint[], ?3::bigint[], ?4::bigint[], ?5::bigint[], ?6::bigint[], ?7::bigint[],
     ?8::bigint[], ?9::bigint[])
