@@ -61,7 +61,7 @@ SCRAPED_S = 300.0
 RUNNING_MAX = 1_000
 """Running jobs in one NodeStatus."""
 _CANCEL_TEXT = {
-    CancelResult.CANCELLED: "cancelled: it will not start",
+    CancelResult.CANCELLED: "cancelled: it will not run from now on",
     CancelResult.REQUESTED: "it runs: its node has been told to stop it",
     CancelResult.TOO_LATE: "too late: it had ended",
 }

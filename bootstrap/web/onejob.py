@@ -15,6 +15,7 @@ from callboard.core.limits.lines import tenant_and_keys
 from callboard.core.messages import RetryFailed
 from callboard.core.notes.debounce import find_job
 from callboard.core.records import JobState, Token
+from callboard.core.storing.history import has_slept
 from callboard.core.storing.ids import flow_of, is_member
 from callboard.core.text.printable import span
 from callboard.core.watching.asleep import is_asleep, wakes_ms
@@ -237,7 +238,9 @@ def _last(look: Look, record: JobRecord, number: int, before_ms: int, scale: Sca
     """The run that goes on, or that completed the job."""
     begun_ms = record.started_ms or record.taken_ms or record.assigned_ms or scale.end_ms
     runs = record.state is JobState.RUNNING
-    done_ms = ends_ms(begun_ms, scale.end_ms, record.progress.fraction if record.progress else None) if runs else None
+    # After a sleep the fraction is the work of several runs, and says nothing about this one's pace.
+    fraction = record.progress.fraction if record.progress and not has_slept(record.history) else None
+    done_ms = ends_ms(begun_ms, scale.end_ms, fraction) if runs else None
     note = record.progress.message if record.progress and record.progress.message else record.state.name.lower()
     stretches = [strips.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"),
                  strips.Stretch(scale.at(begun_ms), 100, "runs" if runs else "ran")]

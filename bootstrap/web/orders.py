@@ -303,7 +303,7 @@ ORDERS: Final[dict[str, Order]] = {
     "cancel-flow": Order(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
     "send": Order(Role.OPERATE, _answer, _send, _to_asker),
     "retry": Order(Role.OPERATE, _of_jobs("retry", "Retry", "Retry {}?", "main"), retry, _to_jobs),
-    "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits never starts, what runs is "
+    "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
                                                                "stopped.", "fail", typed=True), cancel, _to_jobs),
     "forget": Order(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
                                           typed=True), forget, _to_jobs),

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import Change, Put, These
-from callboard.core.records import ProgressView
+from callboard.core.records import ProgressView, Token
+from callboard.core.storing.history import has_slept
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.records import Progress, SessionId, Token
+    from callboard.core.records import JobRecord, Progress, RunRecord, SessionId
 
 PROGRESS: Final = "progress"
 """What a run last said of its progress; its id is the job's, its place when the store heard it."""
@@ -37,12 +39,25 @@ OF_USERS: Final = (EVENT, DATA, CAUSES)
 class RunNotes(NoteStore, Protocol):
     """Notes that are written only while a run is under way."""
 
+    def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
+        """The store's own: `OperatorStore.records`."""
+        ...
+
     def report_progress(self, session: SessionId, reports: Sequence[Progress]) -> None:
         """Keep what running jobs say of their progress, the newest of each; of another token or state: drop it."""
         del session  # a token is of one session
-        if reports:
-            self.note([Change([put_progress(held.id, held.token, fraction, message)], run=(held.id, held.token))
-                       for held, fraction, message in reports])
+        for first in range(0, len(reports), PAGE_MAX):
+            part = reports[first : first + PAGE_MAX]
+            earlier = self._earlier_progress(part)
+            self.note([Change([put_progress(held.id, held.token, fraction, message, earlier.get(held.id))],
+                              run=(held.id, held.token)) for held, fraction, message in part])
+
+    def _earlier_progress(self, reports: Sequence[Progress]) -> dict[str, bytes]:
+        """Return the stored progress of the jobs that have slept, where an earlier run reported it."""
+        tokens = {one.held.id: one.held.token for one in reports}
+        (notes,) = self.notes([These(PROGRESS, tuple(tokens))]).notes
+        found = {note.id: note.data for note in notes if progress_in(note.data, 0, tokens[note.id]) is None}
+        return {job.id: found[job.id] for job in self.records(list(found)) if has_slept(job.history)} if found else {}
 
     def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
         """Keep what a running job has done so far (`core/running/steps.py`), in place of what was kept. Durable.
@@ -70,19 +85,34 @@ def put_steps(job_id: str, data: bytes, page: int = 0) -> Put:
     return Put(STEP, page_id(job_id, page), data, job_id, from_now=True)
 
 
-def put_progress(job_id: str, token: Token, fraction: float | None, message: str) -> Put:
-    """The note of what a run says now. A finish writes it, too, where its outcome has some."""
+def put_progress(job_id: str, token: Token, fraction: float | None, message: str, stored: bytes | None = None) -> Put:
+    """Return the note of what a run reports. A finish writes it, too, where its outcome has a report.
+
+    `stored` is the note's data so far, given only for a job that `has_slept`. Such a job repeats its reports from the
+    top, so an earlier run's fraction and token stay until this run reaches that fraction.
+    """
+    if stored is not None and (report := _report_in(stored)) is not None:
+        reporter, reached, text = report
+        if reporter != token and reached is not None and (fraction is None or fraction < reached):
+            token, fraction, message = reporter, reached, message if fraction is None else text
     return Put(PROGRESS, job_id, encode([*token, fraction, message], what="a job's progress"), job_id, from_now=True)
 
 
-def progress_in(data: bytes, place: int, token: Token | None) -> ProgressView | None:
-    """What that note says of a job whose last token this is; None: it is of an earlier run."""
+def progress_in(data: bytes, place: int, token: Token | None, runs: Sequence[RunRecord] = ()) -> ProgressView | None:
+    """Return the progress of a job with this last token and history. An earlier run's counts only if it has slept."""
+    if (report := _report_in(data)) is None:
+        return ProgressView(None, "its progress can't be read: another program has written it", place)
+    reporter, fraction, message = report
+    return ProgressView(fraction, message, place) if reporter == token or has_slept(runs) else None
+
+
+def _report_in(data: bytes) -> tuple[Token, float | None, str] | None:
     try:
         found: Any = decode(data)
     except CodecError:
-        found = None
+        return None
     match found:
         case [int() as epoch, int() as seq, float() | int() | None as fraction, str() as message, *_]:
-            return ProgressView(fraction, message, place) if (epoch, seq) == token else None
+            return Token(epoch, seq), fraction, message
         case _:
-            return ProgressView(None, "its progress can't be read: another program has written it", place)
+            return None

@@ -7,9 +7,13 @@ from typing import Final
 from callboard.core.errorrecord import encode_error
 from callboard.core.lifecycle import Event
 from callboard.core.records import ErrorRecord, OutcomeKind
+from callboard.core.storing.history import may_have_run, runs_in
 
 EXPIRED: Final = encode_error(ErrorRecord("Expired", "no node had got it when its time was up (`expires`)"))
 """Why a job was cancelled that expired."""
+BEGUN_EXPIRED: Final = encode_error(ErrorRecord(
+    "Expired", "its time was up (`expires`) while it waited to run again; a part of its work may be done"))
+"""The same of a job that slept, or waited for another attempt."""
 FLOW_EXPIRED: Final = encode_error(ErrorRecord("Expired", "its steps were not all done by its deadline (`expires`)"))
 """The same of a workflow."""
 CLOSED: Final = "it closed its session with the job still running"
@@ -20,6 +24,13 @@ _LOST: Final = encode_error(ErrorRecord("NodeLost", "the process that ran the jo
 _SNOOZED_ONCE: Final = encode_error(ErrorRecord(
     "Snooze", "it asked to be run again later, but it starts at most once (`at_most_once`)"))
 _FINAL: Final = frozenset({Event.QUARANTINE, Event.LOSE_ONCE, Event.LOSE_ONCE_TO_HOOK, Event.FAIL, Event.FAIL_TO_HOOK})
+
+
+def expiry_error(history: bytes | None, *, flow: bool) -> bytes:
+    """Return the error of a job, or a workflow, that expires with this history."""
+    if flow:
+        return FLOW_EXPIRED
+    return BEGUN_EXPIRED if may_have_run(runs_in(history)) else EXPIRED
 
 
 def node_lost(node: str, reason: str) -> bytes:

@@ -5,11 +5,15 @@ The last run of a job that completed is told by the job's own row; this is about
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
+from callboard.core.lifecycle import Event
 from callboard.core.records import RunRecord, Token
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 HISTORY_MAX: Final = 20
 """Runs that are kept of one job; the oldest go first."""
@@ -17,8 +21,11 @@ HISTORY_MAX_BYTES: Final = 64 << 10
 """Limit of a job's history, in bytes; the oldest go first. One run with a long traceback takes 16 KiB and more."""
 RUN_MAX_BYTES: Final = 40 << 10
 """Limit of one run; an error that would exceed it is left out."""
+INTERRUPTIONS: Final = (Event.HAND_BACK.value, Event.SHELVE.value, Event.LOSE.value, Event.DOUBT.value)
+"""Ends of a run that are not the job's own doing."""
 
 _TEXT_MAX: Final = 255
+_SLEEP: Final = Event.SLEEP.value.encode()
 
 
 def encode_run(run: RunRecord) -> bytes:
@@ -64,6 +71,33 @@ def decode_history(history: bytes | None) -> tuple[RunRecord, ...]:
         CodecError: Raised when the bytes are no history within the limits.
     """
     return tuple(decode_run(data) for data in _split(history))
+
+
+def runs_in(history: bytes | None) -> tuple[RunRecord, ...]:
+    """Return the runs, oldest first; none if they can't be read, since the job goes on without them."""
+    try:
+        return decode_history(history)
+    except CodecError:
+        return ()
+
+
+def is_woken(history: bytes | None) -> bool:
+    """Return whether the job's next run continues after a sleep. An interrupted run in between does not count."""
+    if not history or _SLEEP not in history:  # spares plain jobs the decoding
+        return False
+    return [run.end for run in runs_in(history) if run.end not in INTERRUPTIONS][-1:] == [Event.SLEEP.value]
+
+
+def has_slept(runs: Sequence[RunRecord]) -> bool:
+    """Return whether the job has slept since its push, or since an operator last retried it."""
+    ends = [run.end for run in runs if run.end in {Event.SLEEP.value, Event.OPERATOR_RETRY.value}]
+    return ends[-1:] == [Event.SLEEP.value]
+
+
+def may_have_run(runs: Sequence[RunRecord]) -> bool:
+    """Return whether the job's code may have started. A short run has no start mark, so its end decides."""
+    return any(run.end != Event.SHELVE.value and (run.end != Event.HAND_BACK.value or run.started_ms or run.error)
+               for run in runs)
 
 
 def _split(history: bytes | None) -> list[bytes]:

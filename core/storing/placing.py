@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.lifecycle import Event, isolated
 from callboard.core.limits.lines import first_line
 from callboard.core.records import JobState
+from callboard.core.storing.history import is_woken
 from callboard.core.storing.ids import FLOW_NAME, is_member
 from callboard.core.storing.lines import ALONE, FLOW, GATE_LATER, LATER, STEP
-from callboard.core.storing.rank import rank
+from callboard.core.storing.rank import rank, woken_rank
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob
@@ -34,6 +35,7 @@ class Placed(NamedTuple):
     pushed_ms: int
     due_ms: int
     losses: int
+    history: bytes | None = None
 
 
 def waits_for_others(job: NewJob) -> bool:
@@ -83,7 +85,10 @@ def pushed_spot(job: NewJob, now_ms: int, aging_s: float) -> Spot:
 
 def ready_spot(job: Placed, aging_s: float) -> Spot:
     """Where a job stands that is ready."""
-    return Spot(ALONE + job.queue if isolated(job.losses) else job.queue, rank(job.priority, job.due_ms, aging_s))
+    line = ALONE + job.queue if isolated(job.losses) else job.queue
+    if is_woken(job.history):
+        return Spot(line, woken_rank(job.priority, job.due_ms, job.pushed_ms, aging_s))
+    return Spot(line, rank(job.priority, job.due_ms, aging_s))
 
 
 def spot_after(

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.leading.shelves import shelved
 from callboard.core.records import JobState
+from callboard.core.storing.enderrors import BEGUN_EXPIRED, EXPIRED
 from callboard.core.watching.asleep import is_asleep, wakes_ms
 
 if TYPE_CHECKING:
@@ -47,7 +48,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
     if not _told(job.history, job.token):  # the run that goes on, or that completed the job
         yield from _way(job.node or "", job.token, job.assigned_ms, job.taken_ms, job.started_ms)
     if job.finished_ms is not None:
-        error = None if _told(job.history, job.token) else job.error
+        error = None if _told(job.history, job.token) and job.error not in {EXPIRED, BEGUN_EXPIRED} else job.error
         yield Moment(job.finished_ms, job.state.name.lower(), job.node or "", job.token, error)
     elif is_asleep(job):
         if (at_ms := wakes_ms(job)) is not None:

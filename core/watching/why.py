@@ -302,7 +302,7 @@ def _crowded(job: JobRecord, around: Surroundings, nodes: list[SessionView]) -> 
         ahead = around.counts.ready - 1
         if ahead > 0:
             return Reason("queued", f"it is one of {ahead + 1:,} ready jobs of queue {queue}, and nodes have room: "
-                                    "they go by priority, then by age")
+                                    "they go by priority, then by age; jobs that have woken up lead their priority")
         return _soon(job)
     if alone and len(alone) == len(nodes):
         return Reason("node_isolating", f"each node that serves queue {queue} runs a job that must run alone "

@@ -58,10 +58,14 @@ class ModelJob:
     taken_ms: int | None = None
     started_ms: int | None = None
     progress: str | None = None
+    reported: bool = False  # by its last run
     result: bytes | None = None
     result_until_ms: int | None = None
     history: list[tuple[Token | None, int | None, int]] = field(default_factory=list)
     cancel_asked: bool = False
+    pushed_ms: int = 0
+    slept: bool = False
+    woken: bool = False
     done: OutcomeKind | None = None
     touched: bool = False  # since `done`, by an operator or because its time was up
 
@@ -79,7 +83,8 @@ class ModelJob:
         over = self.result_until_ms is not None and now_ms >= self.result_until_ms
         return (self.state, self.attempts, self.losses, self.token, self.due_ms,
                 self.doubts, self.expires_ms, self.node, self.assigned_ms, self.taken_ms, self.started_ms,
-                self.progress, None if over else self.result, self.result_until_ms, self.history[-20:], self.new.body)
+                self.progress if self.reported or self.slept else None,
+                None if over else self.result, self.result_until_ms, self.history[-20:], self.new.body)
 
 
 def seen_of(job: JobRecord) -> tuple[object, ...]:
@@ -161,15 +166,18 @@ class Model:
         job.touched = True
         self.finish_as(job, JobState.CANCELLED)
 
-    def due(self, job: ModelJob, delay_s: float = 0.0) -> None:
+    def due(self, job: ModelJob, delay_s: float = 0.0, *, woken: bool = False) -> None:
         """A job is due so much later, and has its place by that."""
         job.due_ms = self.now_ms + round(delay_s * 1000)
-        job.rank = self.rank(job.new, job.due_ms)
+        job.woken = woken
+        job.rank = self.rank(job.new, job.due_ms, job.pushed_ms if woken else None)
 
-    def rank(self, job: NewJob, due_ms: int) -> int:
+    def rank(self, job: NewJob, due_ms: int, woken_pushed_ms: int | None = None) -> int:
         """A job's place in its queue."""
         aging_s = self.limits.get(job.queue, QueueLimits()).aging_s
-        return due_ms - job.priority * round((STRICT_S if aging_s is None else aging_s) * 1000)
+        aging_ms = round((STRICT_S if aging_s is None else aging_s) * 1000)
+        since_ms = due_ms if woken_pushed_ms is None else min(woken_pushed_ms, due_ms - aging_ms // 2)
+        return since_ms - job.priority * aging_ms
 
     # Acts -----------------------------------------------------------------------------------------------------------
 
@@ -201,6 +209,7 @@ class Model:
         self.pushed += 1
         self.jobs[one.id] = ModelJob(one, self.pushed, due_ms, self.rank(one, due_ms),
                                      JobState.DELAYED if one.delay_s > 0 else JobState.READY, expires_ms)
+        self.jobs[one.id].pushed_ms = self.now_ms
         self.hold(one)
 
     def promote(self, limit: int, moved: Callable[[str], bool]) -> int:
@@ -249,8 +258,9 @@ class Model:
         self.last_seq = token.seq
         job.state, job.session, job.token, job.done, job.touched = JobState.ASSIGNED, session, token, None, False
         job.node, job.assigned_ms = self.sessions[session], self.now_ms
-        job.taken_ms = job.started_ms = job.progress = None
-        job.rank = self.rank(job.new, job.due_ms)  # for when it comes back
+        job.taken_ms = job.started_ms = None
+        job.reported = False
+        job.rank = self.rank(job.new, job.due_ms, job.pushed_ms if job.woken else None)  # for when it comes back
         if run:
             self.take(job)
 
@@ -316,13 +326,13 @@ class Model:
         job.attempts += kind is OutcomeKind.RETRY
         job.losses += kind is OutcomeKind.LOST
         if kind is OutcomeKind.ASLEEP:
-            job.losses = job.doubts = 0
+            job.losses, job.doubts, job.slept = 0, 0, True
         later = kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED, OutcomeKind.ASLEEP, OutcomeKind.NOT_KNOWN,
                          OutcomeKind.PUT_OFF}
         if kind is OutcomeKind.NOT_KNOWN:
             job.due_ms = 0
         elif later:
-            self.due(job, delay_s)
+            self.due(job, delay_s, woken=kind is OutcomeKind.ASLEEP)
         job.leave(JobState.DELAYED if later and (delay_s > 0 or not job.due_ms) else JobState.READY)
 
     def settle(self, job: ModelJob, kind: OutcomeKind, result: bytes | None = None) -> None:
@@ -395,7 +405,7 @@ class Model:
         """An operator's retry."""
         job.touched = True
         job.state, job.step, job.attempts, job.losses, job.doubts = JobState.READY, Step.HANDLE, 0, 0, 0
-        job.expires_ms = None
+        job.expires_ms, job.slept = None, False
         job.history.append((job.token, None, self.now_ms))
         self.due(job)
         if job.new.unique_until is UniqueUntil.DONE:

@@ -302,7 +302,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
             self.store.report_progress(session, [Progress(run, 0.5, text)])
             one = self.model.jobs.get(run.id)
             if one is not None and (one.state, one.token) == (JobState.RUNNING, run.token):
-                one.progress = text
+                one.progress, one.reported = text, True
 
     def finish(self, draw: Draw) -> None:
         if self.runs:

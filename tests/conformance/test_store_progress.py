@@ -99,7 +99,7 @@ def test_a_stale_report_is_dropped(rig: Rig):
 
 
 @pytest.mark.parametrize("kind", KEEPING)
-def test_it_stays_after_the_run_and_a_new_run_begins_without(rig: Rig, kind: OutcomeKind):
+def test_it_stays_after_the_run_and_a_new_run_begins_without_unless_it_slept(rig: Rig, kind: OutcomeKind):
     rig.push("a")
     session = rig.node()
     taken = rig.run_one(session)
@@ -111,7 +111,7 @@ def test_it_stays_after_the_run_and_a_new_run_begins_without(rig: Rig, kind: Out
     assert seen.progress.message == "half"
     if seen.state is JobState.READY:
         rig.assign(session)
-        assert rig.record("a").progress is None
+        assert rig.record("a").progress == (seen.progress if kind is OutcomeKind.ASLEEP else None)
 
 
 @pytest.mark.parametrize("kind", KEEPING)

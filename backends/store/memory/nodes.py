@@ -8,7 +8,7 @@ from callboard.backends.store import refusals
 from callboard.core.leading.shelves import pack_known
 from callboard.core.leading.standing import given_topic
 from callboard.core.lifecycle import HELD, Event, event_of
-from callboard.core.notes.runs import put_progress
+from callboard.core.notes.runs import PROGRESS, put_progress
 from callboard.core.notes.slots import DESIRED, EVERY_NODE, orders_of
 from callboard.core.notes.values import These
 from callboard.core.records import (
@@ -27,6 +27,7 @@ from callboard.core.records import (
 from callboard.core.running.prefetch import Handful
 from callboard.core.storing.enderrors import CLOSED, error_at_end
 from callboard.core.storing.hands import hands_of
+from callboard.core.storing.history import has_slept, runs_in
 from callboard.core.storing.placing import Spot
 
 from .base import MemoryBase
@@ -193,7 +194,8 @@ def _apply(table: Table, row: JobRow, outcome: Outcome, now_ms: int) -> Event:
                      cancel_asked=row.cancel_asked, once=row.job.at_most_once)
     error = error_at_end(event, outcome.kind, outcome.error)
     if outcome.progress is not None:
-        table.notes.write(put_progress(row.job.id, outcome.held.token, *outcome.progress), now_ms)
+        note = table.notes.of_kind(PROGRESS).get(row.job.id) if has_slept(runs_in(row.history)) else None
+        table.notes.write(put_progress(row.job.id, outcome.held.token, *outcome.progress, note and note.data), now_ms)
     table.move(row, event, now_ms, delay_s=outcome.delay_s, error=error, result=outcome.result,
                ordered=Spot(outcome.shelf, 0))
     row.done = outcome.kind

@@ -144,6 +144,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
          assigned_ms, taken_ms, started_ms, place, place_in_pack) = map(int, numbers)
         options, named = unpack_options(packed) or PackOptions(), shown_text(name)
         token = token_of(epoch, hand, place_in_hand) if epoch else None
+        runs = _history(history)
         return JobRecord(
             id=job_id, name=named, queue=shown_text(queue), state=JobState(state), priority=int(priority),
             attempts=attempts, losses=losses, max_attempts=options.max_attempts, pushed_ms=int(pushed_ms),
@@ -152,8 +153,8 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             doubts=doubts, at_most_once=options.at_most_once, expires_ms=known_expiry_ms(expires_ms or None),
             assigned_ms=assigned_ms or None, taken_ms=taken_ms or None, started_ms=started_ms or None,
             result=result or None, result_until_ms=kept_ms or None,
-            progress=progress_in(progress[0], int(progress[1]), token) if progress else None,
-            history=_history(history), ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
+            progress=progress_in(progress[0], int(progress[1]), token, runs) if progress else None,
+            history=runs, ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
             line=shown_text(line), place=place, gate=gate if isinstance(gate, bytes) else None)
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
         raise StoreError(f"the pack of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import seconds
 from callboard.core.storing.lines import ALONE
-from callboard.core.storing.rank import AGING_STRICT_S, rank
+from callboard.core.storing.placing import Placed, ready_spot
+from callboard.core.storing.rank import AGING_STRICT_S
 
 from .columns import storable
 from .tx import Part
@@ -45,8 +46,9 @@ class AgingPart(Part):
         while True:
             with self._act() as tx:
                 rows = tx.run("aging.ready_after", pack, last, queue, ALONE + queue, _BATCH_ROWS, till).fetchall()
-                tx.many("changes.move", [(line, storable(rank(priority, due_ms, tx.aging_s(queue))), *run)
-                                         for *run, line, priority, due_ms in rows])
+                tx.many("changes.move", [
+                    (row[3], storable(ready_spot(Placed(queue, *row[4:]), tx.aging_s(queue)).place), *row[:3])
+                    for row in rows])
             ranked += int(sum(row[2] - row[1] for row in rows))
             if len(rows) < _BATCH_ROWS:
                 return ranked

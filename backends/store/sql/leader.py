@@ -55,6 +55,8 @@ class Due(NamedTuple):
     aging_ms: int | None
     line: str
     expires_ms: int | None
+    pushed_ms: int
+    history: bytes | None
 
 
 class LeaderPart(Part):
@@ -182,8 +184,9 @@ def _promote(tx: Tx, due: Sequence[tuple[Due, int]]) -> None:
     fronts: list[tuple[str, int, int, int, int]] = []
     expiring: list[tuple[int, int, int]] = []
     cuts = Cuts(tx)
-    for (pack, first, till, queue, priority, due_ms, losses, aging_ms, _, expires_ms), jobs in due:
-        line, place = ready_spot(Placed(queue, priority, 0, due_ms, losses), tx.know_aging(queue, aging_ms))
+    for (pack, first, till, queue, priority, due_ms, losses, aging_ms, _, expires_ms, pushed_ms, history), jobs in due:
+        job = Placed(queue, priority, pushed_ms, due_ms, losses, history)
+        line, place = ready_spot(job, tx.know_aging(queue, aging_ms))
         if jobs == till - first:
             moves.append((line, storable(place), pack, first, till))
         else:

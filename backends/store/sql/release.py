@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.lifecycle import Event, Holding, release_event, stops
 from callboard.core.records import JobState, Released, Step
-from callboard.core.storing.enderrors import EXPIRED, node_lost, node_stopped
+from callboard.core.storing.enderrors import node_lost, node_stopped
 
 from .changes import Changes
 from .cuts import Table
@@ -42,7 +42,7 @@ def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
             tx.do("damaged.drop_expiry", note_id, version)
         elif row.ref not in left_out and (row.state is JobState.READY or not only_ready):
             for one in row.each(limit - expired):
-                changes.apply(one, Event.EXPIRE, error=EXPIRED)
+                changes.apply(one, Event.EXPIRE)
                 expired += 1
     changes.flush()
     return expired

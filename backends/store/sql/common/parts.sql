@@ -101,10 +101,11 @@ pack {among SELECT p.pack FROM callboard_packs p WHERE p.id {texts ?1}}
 p.pack, w.first, w.till, p.jobs, {part body_bytes}, p.unique_key, CASE WHEN p.unique_key IS NOT NULL THEN p.id END,
 CASE WHEN p.unique_key IS NOT NULL THEN p.options END, p.expires_ms IS NOT NULL, p.gate IS NOT NULL
 
--- A `Due`: what gives a run that is due in w its place among the ready ones.
+-- A `Due`: what gives a run that is due in w its place among the ready ones. Only a sleeper (outcome 8) needs its history.
 -- name: due
 SELECT w.pack, w.first, w.till, p.queue, p.priority, w.place, coalesce(l.losses, 0),
-    (SELECT aging_ms FROM callboard_queues q WHERE q.queue = p.queue), w.line, p.expires_ms
+    (SELECT aging_ms FROM callboard_queues q WHERE q.queue = p.queue), w.line, p.expires_ms, p.pushed_ms,
+    CASE WHEN l.outcome = 8 THEN l.history END
 
 -- name: due_joins
 {beside callboard_packs p pack = w.pack}
