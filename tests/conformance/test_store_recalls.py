@@ -139,3 +139,19 @@ def test_a_shorter_stop_leaves_a_longer_one(rig: Rig, first_s):
     assert not read_changes(rig.store, 0).changes
     assert act_on(rig.store, StopKey("k", until_ms=short, replace=True)) == Done(1)
     assert stopped(rig.store)["k"].until_ms == short
+
+
+@pytest.mark.parametrize("tenant", [None, "acme"])
+def test_a_purge_deletes_a_job_that_a_node_returns_while_it_scans(rig: Rig, tenant):
+    rig.store.push(limited("a", "b", keys=(), tenant="acme"))
+    session = rig.node()
+    Leader(rig).settle()
+    held = rig.get_one(session)
+
+    def meanwhile(jobs: int) -> None:
+        if jobs and rig.state("a") is JobState.RUNNING:
+            rig.succeed(session, held, OutcomeKind.PUT_OFF, delay_s=5.0)
+            rig.store.push(limited("later", keys=(), tenant="acme"))
+
+    assert rig.store.purge("q", meanwhile, tenant=tenant) == 2
+    assert (rig.state("a"), rig.state("later")) == (None, JobState.WAITING)

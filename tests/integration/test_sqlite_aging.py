@@ -4,6 +4,7 @@ import pytest
 from sqlitekit import SqlStoreOptions, job, lead, node, opened, run
 
 from callboard.core.errors import InvalidArgument
+from callboard.core.records import Outcome, OutcomeKind
 
 
 class Clock:
@@ -63,6 +64,16 @@ def test_a_new_setting_ranks_what_waits_anew(store, clock, monkeypatch):
     store.promote_due(lead(store), 10)
     assert order(store, 10) == ["first", "high-0", "high-1", "high-2", "high-3", "delayed"]
     assert store.set_aging("q", None) == 0
+
+
+def test_a_new_setting_leaves_a_woken_job_in_front(store, clock):
+    store.push([job("woken"), job("backlog")])
+    epoch, session = lead(store), node(store)
+    (taken,) = run(store, epoch, session, 1)
+    clock.now += 600
+    store.finish(session, [Outcome(taken.held, OutcomeKind.ASLEEP)])
+    assert store.set_aging("q", 60) == 2
+    assert [one.id for one in run(store, epoch, session, 2)] == ["woken", "backlog"]
 
 
 def test_the_stores_setting_holds_where_a_queue_has_none(tmp_path, clock):

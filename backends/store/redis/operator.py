@@ -92,7 +92,12 @@ class OperatorPart(NotePart):
 
     def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
         """More than 2,000 go in several acts."""
-        went, last, more = 0, 0, True
+        went, last = self._purge_until(0, queue, tenant, told)
+        return went and went + self._purge_until(last, queue, tenant, told)[0]  # what nodes returned behind the scan
+
+    def _purge_until(self, last: int, queue: str, tenant: str | None, told: Told | None) -> tuple[int, int]:
+        """Scan the queue once for the packs up to `last` (0: the newest). Return the jobs purged, and that pack."""
+        went, more = 0, True
         mark: list[object] = [1, "", "0"]
         while more:
             if tenant is None:
@@ -102,7 +107,7 @@ class OperatorPart(NotePart):
             went += gone
             if told is not None:
                 told(gone)
-        return went
+        return went, last
 
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
         """Change the settings that are given; pausing withdraws what is assigned, uncharged."""

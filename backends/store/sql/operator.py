@@ -139,6 +139,11 @@ class OperatorPart(Part):
         """In transactions of 2,000 runs each. A job that was seen goes wherever it is by then, unless it runs."""
         with self._look() as tx:
             (last,) = tx.run("operator.last_pack").fetchone()
+        purged = self._purge_until(last, queue, tenant, told)
+        return purged and purged + self._purge_until(last, queue, tenant, told)  # what nodes returned behind the scan
+
+    def _purge_until(self, last: int, queue: str, tenant: str | None, told: Told | None) -> int:
+        """Scan the queue once, and purge the jobs of the packs up to `last`."""
         purged = 0
         for found in self._unbegun(queue):
             runs = [run for run in found if run[0] <= last]
