@@ -84,6 +84,17 @@ def test_the_same_finish_after_an_operators_order_is_the_success_that_it_was(rig
     assert (rig.record("a"), rig.store.counts()) == before
 
 
+@pytest.mark.parametrize("kind", [OutcomeKind.RETRY, OutcomeKind.FAILED])
+def test_a_repeated_finish_of_a_deleted_job_is_stale(rig: Rig, kind: OutcomeKind):
+    rig.push("a")
+    session = rig.node()
+    taken = rig.run_one(session)
+    rig.succeed(session, taken, kind, delay_s=5.0, error=BOOM)
+    rig.store.purge("q")
+    rig.store.forget_failed(["a"])
+    check_stale(rig, session, held(taken))
+
+
 def test_twice_in_one_batch_is_one_success(rig: Rig):
     rig.push("a")
     session = rig.node()
