@@ -94,7 +94,7 @@ class _Address(_Named):
 
     def _at(self, name: str) -> tuple[Any, str]:
         """The file system, which fsspec keeps for each process and thread, and the path in it."""
-        system, folder = import_module("fsspec").url_to_fs(self._address)
+        system, folder = import_module("fsspec.core").url_to_fs(self._address)
         return system, f"{folder.rstrip('/')}/{_file(name)}"
 
     def write(self, name: str, data: bytes) -> None:
@@ -107,7 +107,8 @@ class _Address(_Named):
     def read(self, name: str, max_bytes: int) -> bytes | None:
         with _told("read"), suppress(FileNotFoundError):
             system, path = self._at(name)
-            return bytes(system.cat_file(path, 0, min(max_bytes, system.size(path))))
+            # By keyword: the second parameter of s3fs is version_id.
+            return bytes(system.cat_file(path, start=0, end=min(max_bytes, system.size(path))))
         return None
 
     def remove(self, name: str) -> None:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import base64
 import hashlib
 import zipfile
-from importlib.metadata import distribution
+from importlib.metadata import distributions
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.errors import UsageError
 from callboard.version import VERSION
 
 if TYPE_CHECKING:
@@ -22,10 +23,11 @@ _PACKAGE: Final = Path(__file__).parent.parent
 
 
 def write_wheel(path: Path) -> None:
-    """Pack it. Raises FileExistsError where there is a file of that name."""
+    """Write the wheel. Raises FileExistsError if the file exists, UsageError if callboard's metadata is missing."""
+    files = list(_files())
     record: list[str] = []
     with path.open("xb") as file, zipfile.ZipFile(file, "w", zipfile.ZIP_DEFLATED) as archive:
-        for name, data in _files():
+        for name, data in files:
             _add(archive, name, data)
             digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()
             record.append(f"{name},sha256={digest},{len(data)}")
@@ -44,7 +46,11 @@ def _files() -> Iterator[tuple[str, bytes]]:
     for path in sorted(_PACKAGE.rglob("*")):
         if path.is_file() and "__pycache__" not in path.parts:
             yield f"callboard/{path.relative_to(_PACKAGE).as_posix()}", path.read_bytes()
-    for file in distribution("callboard").files or ():
+    # A build leaves an egg-info in the checkout, which can come first on sys.path.
+    installed = next((one for one in distributions(name="callboard") if one.read_text("METADATA") and one.files), None)
+    if installed is None:
+        raise UsageError("can't make a wheel: this callboard has no dist-info folder; install it with pip or uv")
+    for file in installed.files or ():
         if file.parts[0].endswith(".dist-info") and file.name not in _OF_INSTALLATION:
             yield "/".join((_INFO, *file.parts[1:])), Path(str(file.locate())).read_bytes()
     yield f"{_INFO}/WHEEL", _WHEEL.encode()

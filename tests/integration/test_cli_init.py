@@ -159,7 +159,10 @@ def test_the_image_s_node_runs_as_any_user_on_a_read_only_root(place):
 
 
 @pytest.mark.slow
-def test_the_wheel_is_whole(tmp_path):
+def test_the_wheel_is_whole(tmp_path, monkeypatch):
+    (leftover := tmp_path / "callboard.egg-info").mkdir()  # as `pip install .` leaves it in a checkout
+    (leftover / "PKG-INFO").write_text("Name: callboard\nVersion: 0\n")
+    monkeypatch.syspath_prepend(tmp_path)
     write_wheel(tmp_path / "callboard-0-py3-none-any.whl")
     with zipfile.ZipFile(tmp_path / "callboard-0-py3-none-any.whl") as archive:
         assert archive.testzip() is None

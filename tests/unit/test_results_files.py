@@ -6,6 +6,7 @@ import math
 from types import SimpleNamespace
 
 import pytest
+from fsspec.implementations.memory import MemoryFileSystem
 
 import callboard
 from callboard import testing
@@ -108,3 +109,16 @@ def test_the_leader_goes_on_soon_while_there_are_more():
     assert remove(LOOK_S) < 1
     assert remove(0) == math.inf
     assert queue.store.notes([], lengths_of=LARGE).lengths == {}
+
+
+def test_a_range_is_passed_by_keyword(tmp_path, monkeypatch):
+    original = MemoryFileSystem.cat_file
+
+    def cat_file(self, path, version_id=None, start=None, end=None):  # the signature that s3fs has
+        assert version_id is None
+        return original(self, path, start, end)
+
+    monkeypatch.setattr(MemoryFileSystem, "cat_file", cat_file)
+    files = result_files(f"memory://{tmp_path}")
+    files.write(NAME, b"data")
+    assert files.read(NAME, 3) == b"dat"
