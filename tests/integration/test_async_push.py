@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 from contextlib import asynccontextmanager
 
+import asyncpg
 import pytest
 from servers import shared
 from sqlalchemy import create_engine, text
@@ -12,6 +14,8 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 import callboard
+from callboard.backends.store.sql.from_loop import within
+from callboard.backends.storethreads import threads_of
 from callboard.core.errors import InvalidArgument, QueueFull
 
 WAIT_S = 20.0
@@ -195,3 +199,55 @@ def test_what_does_not_fit_is_refused_and_says_what_does(tmp_path):
     asyncio.run(main())
     assert queue.stats().total_jobs == 0
     queue.close()
+
+
+def test_a_push_that_is_cancelled_again_and_again_ends_before_it_raises(place):
+    """An anyio cancel scope, as in Starlette, cancels each await within it."""
+    begun, release, ended = threading.Event(), threading.Event(), threading.Event()
+
+    def push(_connection):
+        begun.set()
+        assert release.wait(WAIT_S)
+        ended.set()
+
+    async def main():
+        async with place.engine() as engine, engine.connect() as connection:
+            task = asyncio.create_task(within(connection, push, threads_of(place.queue.store)))
+            assert await asyncio.to_thread(begun.wait, WAIT_S)
+            for _ in range(10):
+                task.cancel()
+                await asyncio.sleep(0)
+            raised_early = task.done()
+            release.set()
+            with pytest.raises(asyncio.CancelledError):
+                await task
+            assert (raised_early, ended.is_set()) == (False, True)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("place", ["asyncpg"], indirect=True)
+@pytest.mark.parametrize("cache_size", [0, 100])
+def test_asyncpg_is_left_no_named_statement(place, cache_size):
+    """Behind PgBouncer its name would clash with that of the next process."""
+    async def main():
+        db = await asyncpg.connect(place.url.replace("+asyncpg", ""), statement_cache_size=cache_size)
+        try:
+            async with db.transaction():
+                await place.queue.apush(note.bind("a"), unique="k", tags=["t"], connection=db)
+                await place.queue.apush_many([note.bind("b"), note.bind("c")], connection=db)
+                # Without arguments this is a simple query, before which asyncpg closes no statements.
+                return await db.execute("SELECT FROM pg_prepared_statements WHERE statement LIKE '%callboard%'")
+        finally:
+            await db.close()
+
+    assert asyncio.run(main()) == "SELECT 0"
+    assert place.names() == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("place", ["psycopg", "aiomysql"], indirect=True)
+def test_a_session_on_another_driver_is_refused_by_that_drivers_name(place):
+    engine = create_engine("sqlite://")
+    with Session(engine) as session, pytest.raises(InvalidArgument, match=r"sqlite3\.Connection.*psycopg 3"):
+        place.queue.push(note.bind("x"), connection=session)
+    engine.dispose()

@@ -78,8 +78,17 @@ def driver_connection(given: object, is_ours: Callable[[object], bool]) -> Any:
         if callable(in_transaction := getattr(inner, "in_transaction", None)) and not in_transaction():
             inner.begin()
         held = getattr(inner, "driver_connection", None) or getattr(inner, "connection", None)
-        inner = held() if callable(held) and not is_ours(held) else held  # a sqlite3.Connection can be called
-        if inner is None:
+        held = held() if callable(held) and not hasattr(held, "cursor") else held  # sqlite3's is callable, too
+        if held is None:
             break
-    raise InvalidArgument(f"{type(given).__module__}.{type(given).__qualname__} is no connection to the job store's "
-                          "database: give SQLAlchemy's Session or Connection, Django's connection, or the driver's")
+        inner = held
+    if inner is not given or hasattr(inner, "cursor"):
+        raise InvalidArgument(
+            f"{_class_of(inner)} is no connection to the job store's database that a push can join: use sqlite3 for "
+            "SQLite, psycopg 3 for PostgreSQL (in SQLAlchemy: postgresql+psycopg://), PyMySQL for MariaDB")
+    raise InvalidArgument(f"{_class_of(given)} is no connection to the job store's database: give SQLAlchemy's Session "
+                          "or Connection, Django's connection, or the driver's")
+
+
+def _class_of(value: object) -> str:
+    return f"{type(value).__module__}.{type(value).__qualname__}"

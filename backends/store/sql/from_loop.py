@@ -7,6 +7,7 @@ and has the loop run each statement: the loop is never held up, and no driver is
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -45,7 +46,9 @@ async def within(given: object, act: Callable[[LoopConnection], T], threads: Sto
         return await asyncio.shield(pushing)
     except asyncio.CancelledError:
         loop.cancel()
-        await asyncio.wait([pushing])  # the caller rolls back next: nobody else may be at its connection then
+        while not pushing.done():  # the caller rolls back next: nobody else may be at its connection then
+            with suppress(asyncio.CancelledError):  # anyio cancels each further await; the first is raised below
+                await asyncio.wait([pushing])
         if not pushing.cancelled():
             pushing.exception()  # seen: it is of no interest any more
         raise

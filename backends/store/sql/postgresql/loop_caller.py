@@ -78,7 +78,7 @@ async def _by_psycopg(raw: psycopg.AsyncConnection[Any], statement: str, values:
 
 async def _by_asyncpg(raw: Any, statement: str, values: Sequence[object]) -> Rows:
     try:
-        prepared = await raw.prepare(statement)
+        prepared = await raw.prepare(statement, name="")  # a named one would stay in a session that PgBouncer shares
         rows = await prepared.fetch(*(value.values if isinstance(value, Array) else value for value in values))
         count = str(prepared.get_statusmsg()).rpartition(" ")[2]  # INSERT 0 5
         return Rows([tuple(row) for row in rows], int(count) if count.isdecimal() else -1)
