@@ -14,6 +14,7 @@ from callboard.core.errors import (
     SessionEnded,
     StaleEpoch,
     StoreError,
+    StoreUnavailable,
     TermRefused,
 )
 from callboard.core.records import JobState, PoolView, QueueLimits
@@ -157,3 +158,7 @@ def may_not_create(name: str, cause: BaseException) -> StoreError:
     """The database has no tables, and its user no right to make them."""
     return StoreError(f"job store {name}: its tables are missing, and this user may not make them; run `callboard "
                       "migrate` as a user who may", cause=cause)
+
+
+class StoreClosed(StoreUnavailable):
+    """Raised when the program has closed the store itself, so that waiting for it can't help."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.celery import states
@@ -14,7 +15,7 @@ from callboard.core.storing.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import plan_of
 from callboard.core.workflows.stages import ahead
-from callboard.reads.results import LOOK_S, deadline_of, wait_end
+from callboard.reads.results import LOOK_S, deadline_of, wait_end, with_retries
 from callboard.reads.results import look as record_of
 
 if TYPE_CHECKING:
@@ -99,14 +100,14 @@ def await_end(queue: Queue, task_id: str, timeout: float | None, *, promised: bo
     while True:
         until_s = min(deadline_s, time.monotonic() + LOOK_S) if is_member(job_id) else deadline_s
         try:
-            return wait_end(queue.store, job_id, until_s, timeout)
+            return wait_end(queue.store, job_id, deadline_s, timeout, until_s)
         except ResultTimeout:
-            if (cause := _held_up_by(queue, job_id)) is not None:
-                return record_of(queue.store, cause)
+            if (cause := with_retries(partial(_held_up_by, queue, job_id), deadline_s)) is not None:
+                return with_retries(partial(record_of, queue.store, cause), deadline_s)
             if until_s >= deadline_s:
                 raise
         except NotFound:
-            if (found := job_of(queue, task_id)) != job_id:
+            if (found := with_retries(partial(job_of, queue, task_id), deadline_s)) != job_id:
                 job_id = found
             elif time.monotonic() >= deadline_s or (timeout is None and not promised):
                 raise

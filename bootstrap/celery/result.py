@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.celery import states
@@ -26,7 +27,7 @@ from callboard.control.orders import Orders, broadcasts_to
 from callboard.core.errors import CodecError, JobFailed, NotFound, ResultLost, ResultTimeout
 from callboard.core.messages import CancelJob, ForgetFailed
 from callboard.core.storing.ids import flow_of
-from callboard.reads.results import returned_by
+from callboard.reads.results import deadline_of, returned_by, with_retries
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -124,8 +125,10 @@ class AsyncResult:
             return None
         check_may_wait(disabled=disable_sync_subtasks)
         queue = default_queue()
+        deadline_s = deadline_of(None if timeout is None else max(timeout, 0))
         try:
-            value = original(returned_by(queue.store, await_end(queue, self.id, timeout, promised=self.promised)))
+            record = await_end(queue, self.id, timeout, promised=self.promised)
+            value = original(with_retries(partial(returned_by, queue.store, record), deadline_s))
         except (ResultTimeout, NotFound) as error:
             raise TaskTimeout(str(error)) from error
         except ResultLost as error:
@@ -397,6 +400,10 @@ class EagerResult(AsyncResult):
         return f"<EagerResult: {self.id}>"
 
 
+def _native_meta(result: AsyncResult) -> dict[str, Any]:
+    return {"task_id": result.id, "status": result.state, "result": result.result, "traceback": result.traceback}
+
+
 class ResultSet:
     """Several results."""
 
@@ -433,9 +440,9 @@ class ResultSet:
         deadline_s = float("inf") if timeout is None else time.monotonic() + timeout
         left = self._tasks()
         while left:
-            ended = [one for one in left if one.ready()]
+            ended = [one for one in left if with_retries(one.ready, deadline_s)]
             for one in ended:
-                yield one.id, {"task_id": one.id, "status": one.state, "result": one.result, "traceback": one.traceback}
+                yield one.id, with_retries(partial(_native_meta, one), deadline_s)
             left = [one for one in left if one not in ended]
             if left and time.monotonic() >= deadline_s:
                 raise TaskTimeout(f"task {left[0].id} has not ended within the {timeout} s for all of them")

@@ -6,12 +6,14 @@ import asyncio
 import threading
 import time
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from callboard.backends.storethreads import threads_of
+from callboard.core.errors import StoreUnavailable
 from callboard.core.lifecycle import LIVE
 from callboard.reads.results import (
     LOOK_S,
+    Outage,
     deadline_of,
     ended_of,
     look,
@@ -28,29 +30,32 @@ if TYPE_CHECKING:
     from callboard.core.ports import Bell, JobStore
     from callboard.core.records import JobRecord
 
+T = TypeVar("T")
+
 
 async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None) -> Any:  # noqa: ASYNC109 - as in wait_result, for callers of both
     """As wait_result, for asyncio: the loop goes on meanwhile, and no thread waits."""
-    record = await _await_end(store, job_id, deadline_of(timeout), timeout)
-    return await threads_of(store).run(partial(returned_by, store, record))
+    deadline_s = deadline_of(timeout)
+    record = await _await_end(store, job_id, deadline_s, timeout)
+    return await _with_retries(store, deadline_s, partial(returned_by, store, record))
 
 
 async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
                         return_exceptions: bool = False) -> list[Any]:
     """As wait_results, in the same way."""
-    deadline_s, run = deadline_of(timeout), threads_of(store).run
+    deadline_s = deadline_of(timeout)
     results: list[Any] = []
     for part in parts_of(job_ids):
-        while isinstance(found := await run(partial(ended_of, store, part)), str):
+        while isinstance(found := await _with_retries(store, deadline_s, partial(ended_of, store, part)), str):
             await _await_end(store, found, deadline_s, timeout)
-        results += await run(partial(returned_by_each, store, found, return_exceptions=return_exceptions))
+        results += await _with_retries(
+            store, deadline_s, partial(returned_by_each, store, found, return_exceptions=return_exceptions))
     return results
 
 
 async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object) -> JobRecord:  # noqa: ASYNC109 - as above
     """As wait_end."""
     loop, rung = asyncio.get_running_loop(), asyncio.Event()
-    run = threads_of(store).run
     bells: list[Bell] = []
     over = threading.Event()
 
@@ -60,11 +65,11 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
             bells[0].close()
 
     try:
-        await run(listen)
-        while (record := await run(partial(look, store, job_id))).state in LIVE:
+        await threads_of(store).run(listen)
+        while (record := await _with_retries(store, deadline_s, partial(look, store, job_id))).state in LIVE:
             left_s = deadline_s - time.monotonic()
             if left_s <= 0:
-                raise await run(partial(too_late, store, record, timeout))
+                raise await threads_of(store).run(partial(too_late, store, record, timeout))
             try:
                 await asyncio.wait_for(rung.wait(), min(LOOK_S, left_s))
             except TimeoutError:
@@ -76,6 +81,15 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
         for bell in bells:
             bell.close()  # at once, for it asks no server, and a thread might never come to it after a cancellation
     return record
+
+
+async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:
+    outage = Outage(deadline_s)
+    while True:
+        try:
+            return await threads_of(store).run(read)
+        except StoreUnavailable as error:
+            await asyncio.sleep(outage.pause_s(error))
 
 
 def _into(loop: asyncio.AbstractEventLoop, rung: asyncio.Event) -> Callable[[], None]:

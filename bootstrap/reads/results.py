@@ -5,18 +5,27 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from callboard.core.checks import seconds
 from callboard.core.errorrecord import decode_error
-from callboard.core.errors import CodecError, JobFailed, NotFound, QueueError, ResultLost, ResultTimeout
+from callboard.core.errors import (
+    CodecError,
+    JobFailed,
+    NotFound,
+    QueueError,
+    ResultLost,
+    ResultTimeout,
+    StoreUnavailable,
+)
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.text.printable import printable_lines
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
     from datetime import timedelta
 
     from callboard.core.ports import JobStore
@@ -28,6 +37,43 @@ if TYPE_CHECKING:
 _PART: Final = 100  # jobs in one read: each may carry a megabyte
 LOOK_S: Final = 1.0
 """Between two looks that no bell asked for: bells are hints, and may be lost."""
+RETRY_S: Final = 0.25
+OUTAGE_MAX_S: Final = 60.0
+"""A longer outage ends even a wait without a timeout: its cause may be a wrong password."""
+T = TypeVar("T")
+
+
+class Outage:
+    """The retries of one read while the store is unavailable."""
+
+    def __init__(self, deadline_s: float) -> None:
+        """Allow retries until this instant of time.monotonic, for OUTAGE_MAX_S at most."""
+        self._end_s = min(deadline_s, time.monotonic() + OUTAGE_MAX_S)
+        self._logged = False
+
+    def pause_s(self, error: StoreUnavailable) -> float:
+        """Return the pause before the next try, or raise the error if there is none."""
+        import logging  # noqa: PLC0415 - who only pushes needs none of it
+
+        from callboard.backends.store.refusals import StoreClosed  # noqa: PLC0415 - likewise
+
+        left_s = self._end_s - time.monotonic()
+        if left_s <= 0 or isinstance(error, StoreClosed):
+            raise error
+        if not self._logged:
+            self._logged = True
+            logging.getLogger("callboard").warning("still waiting for a result, for up to %.0f s: %s", left_s, error)
+        return min(RETRY_S, left_s)
+
+
+def with_retries(read: Callable[[], T], deadline_s: float) -> T:
+    """Return what `read` returns, repeating it during a short outage of the store."""
+    outage = Outage(deadline_s)
+    while True:
+        try:
+            return read()
+        except StoreUnavailable as error:
+            time.sleep(outage.pause_s(error))
 
 
 def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None) -> Any:
@@ -44,17 +90,25 @@ def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None)
         ResultLost: Raised when it completed and its result is not kept, or not any more.
         ResultTimeout: Raised when it has not ended in time.
     """
-    record = wait_end(store, job_id, deadline_of(timeout), timeout)
-    return returned_by(store, record)
+    deadline_s = deadline_of(timeout)
+    record = wait_end(store, job_id, deadline_s, timeout)
+    return with_retries(partial(returned_by, store, record), deadline_s)
 
 
-def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object) -> JobRecord:
-    """The job, once it has ended. Raises NotFound, and ResultTimeout at the deadline, with `timeout` in its words."""
+def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
+             until_s: float = float("inf")) -> JobRecord:
+    """Return the job once it has ended.
+
+    Raises:
+        NotFound: The store has no such job.
+        ResultTimeout: It has not ended by the deadline, or by `until_s`. The message names `timeout`.
+        StoreUnavailable: An outage lasted until the deadline, or for OUTAGE_MAX_S.
+    """
     rung = threading.Event()
     bell = store.listen(f"job-{job_id}", rung.set)  # before the look, so that no end falls between the two
     try:
-        while (record := look(store, job_id)).state in LIVE:
-            left_s = deadline_s - time.monotonic()
+        while (record := with_retries(partial(look, store, job_id), deadline_s)).state in LIVE:
+            left_s = min(deadline_s, until_s) - time.monotonic()
             if left_s <= 0:
                 raise too_late(store, record, timeout)
             rung.wait(min(LOOK_S, left_s))
@@ -70,9 +124,10 @@ def wait_results(store: JobStore, job_ids: Iterable[str], timeout: float | timed
     deadline_s = deadline_of(timeout)
     results: list[Any] = []
     for part in parts_of(job_ids):
-        while isinstance(found := ended_of(store, part), str):
+        while isinstance(found := with_retries(partial(ended_of, store, part), deadline_s), str):
             wait_end(store, found, deadline_s, timeout)
-        results += returned_by_each(store, found, return_exceptions=return_exceptions)
+        results += with_retries(partial(returned_by_each, store, found, return_exceptions=return_exceptions),
+                                deadline_s)
     return results
 
 
@@ -104,7 +159,7 @@ def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) 
         try:
             results.append(returned_by(store, look(store, job_id) if record is None else record, now_ms))
         except QueueError as error:
-            if not return_exceptions:
+            if not return_exceptions or isinstance(error, StoreUnavailable):
                 raise
             results.append(error)
     return results

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
 import pytest
@@ -13,6 +13,8 @@ from kit import eventually
 from rediskit import POOL, SOON, WAIT_S, client, job, opened
 
 from callboard.backends.store.redis import RedisStoreOptions
+from callboard.backends.store.redis.address import parse_address
+from callboard.backends.store.redis.client import RedisClient, Sent, pack
 from callboard.core.errors import (
     PushOutcomeUnknown,
     StoreUnavailable,
@@ -125,3 +127,11 @@ def test_a_forked_child_has_connections_of_its_own(server: RedisServer):
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
         assert store.counts(["q"])[0].ready == 52
         assert store.job("child").state is JobState.READY
+
+
+def test_a_call_can_have_a_timeout_of_its_own(server: RedisServer):
+    """`make lowest` runs this with a redis-py whose read_response takes none."""
+    with closing(RedisClient(parse_address(server.url), connect_s=WAIT_S, answer_s=3_600, most=1)) as redis:
+        with pytest.raises(Sent, match="no answer came"):
+            redis.call(pack(b"BLPOP", b"nothing", b"0"), 0.01)
+        assert redis.call(pack(b"ECHO", b"next"), WAIT_S) == b"next"

@@ -7,7 +7,8 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from callboard.backends.bells import Bells
-from callboard.core.errors import QueueFull, StoreUnavailable
+from callboard.backends.store.refusals import StoreClosed
+from callboard.core.errors import QueueFull
 from callboard.core.leading.standing import may_be_given
 from callboard.core.records import PushReceipt, Released, SessionView
 from callboard.core.storing.ids import flow_of
@@ -44,7 +45,7 @@ class MemoryBase:
 
     def _open(self) -> Table:
         if self._closed:
-            raise StoreUnavailable("this memory store was closed; open another")
+            raise StoreClosed("this memory store was closed; open another")
         return self._table
 
     def _write(self, table: Table, jobs: Sequence[NewJob], now_ms: int, *, orders: bool = False) -> PushReceipt:

@@ -8,6 +8,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
 
 from callboard.backends.forks import renew_in_children
+from callboard.backends.store.refusals import StoreClosed
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
@@ -144,7 +145,7 @@ class Pool(Generic[C]):
 
     def _refuse_if_closed(self) -> None:
         if self._closed:
-            raise StoreUnavailable(f"job store {self._name}: it was closed")
+            raise StoreClosed(f"job store {self._name}: it was closed")
 
     def _wait(self, turn: _Turn[C]) -> C | None:
         try:
