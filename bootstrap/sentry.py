@@ -13,8 +13,7 @@ import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.defining.hooks import around_job, hooks, on_child_stop
-from callboard.core.errors import Asleep, RetryLater, Snooze
+from callboard.core.defining.hooks import around_job, failures_in, hooks, on_child_stop
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:
@@ -44,11 +43,10 @@ def _around(job: JobContext) -> Generator[None]:
     with scope_of(job.name):
         try:
             yield
-        except (Snooze, RetryLater, Asleep):
-            raise
-        except Exception as error:
-            about = {"id": job.job_id, "queue": job.queue, "attempt": job.attempt}
-            report(error, "callboard", {"job": job.name}, about)
+        except BaseException as error:
+            if any(isinstance(failure, Exception) for failure in failures_in(error)):
+                about = {"id": job.job_id, "queue": job.queue, "attempt": job.attempt}
+                report(error, "callboard", {"job": job.name}, about)
             raise
 
 

@@ -15,8 +15,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.extras import not_installed
-from callboard.core.defining.hooks import around_job, around_push, on_child_stop
-from callboard.core.errors import Asleep, RetryLater, Snooze
+from callboard.core.defining.hooks import around_job, around_push, failures_in, on_child_stop
 from callboard.core.job import set_log_fields
 from callboard.version import VERSION
 
@@ -96,10 +95,9 @@ class _Instruments:
             set_log_fields({"trace_id": trace.format_trace_id(span.get_span_context().trace_id)})
             try:
                 yield
-            except (Snooze, RetryLater, Asleep):
-                raise
             except BaseException as error:
-                _blame(span, error)
+                if failures_in(error):
+                    _blame(span, error)
                 raise
             finally:
                 set_log_fields({})
@@ -140,7 +138,8 @@ def _measured(histogram: Histogram, about: Mapping[str, Any]) -> Generator[None]
     try:
         yield
     except BaseException as error:
-        failed = {"error.type": type(error).__qualname__}
+        if failures_in(error):
+            failed = {"error.type": type(error).__qualname__}
         raise
     finally:
         histogram.record(time.perf_counter() - begun_s, {**about, **failed})

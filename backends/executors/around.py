@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import AsyncExitStack, ExitStack
 from contextvars import copy_context
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 from callboard.backends.executors.runjob import in_a_line
-from callboard.core.defining.hooks import name_of_hook
-from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze, TimeLimitExceeded
+from callboard.core.defining.hooks import failures_in, name_of_hook
+from callboard.core.errors import InvalidArgument, TimeLimitExceeded
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -16,9 +16,6 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from callboard.backends.executors.runjob import Run
-
-_ANSWERS: Final = (Snooze, RetryLater, Asleep, TimeLimitExceeded)
-"""What a hook raises on purpose, or its job's time limit in it: no failure of the hook."""
 
 
 class Wait(Protocol):
@@ -141,7 +138,8 @@ class _Manager:
             raise
 
     def _blame(self, raised: BaseException, error_of_job: BaseException | None = None) -> None:
-        if raised is error_of_job or isinstance(raised, _ANSWERS):
+        # A snooze that the hook raises on purpose is not its failure, nor is its job's time limit.
+        if raised is error_of_job or all(isinstance(one, TimeLimitExceeded) for one in failures_in(raised)):
             return
         name = name_of_hook(self._function)
         raised.add_note(f"raised by the around_job hook {name}")

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from inspect import isasyncgenfunction, iscoroutinefunction, isgeneratorfunction
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from callboard.core.errors import InvalidArgument
+from callboard.core.errors import Asleep, InvalidArgument, RetryLater, Snooze
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -145,3 +145,10 @@ def _checked(function: Hook, decorator: str) -> Hook:
         raise InvalidArgument(f"@{decorator} takes a function, and has no settings: write it without parentheses, "
                               f"above the function; it was given {function!r}"[:300])
     return function
+
+
+def failures_in(error: BaseException) -> list[BaseException]:
+    """Return the errors that a hook should report: all but snoozes, requested retries and sleeps, also in groups."""
+    if isinstance(error, BaseExceptionGroup):
+        return [failure for part in error.exceptions for failure in failures_in(part)]
+    return [] if isinstance(error, Snooze | RetryLater | Asleep) else [error]

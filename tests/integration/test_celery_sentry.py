@@ -107,3 +107,18 @@ def test_receivers_of_celerys_signals_get_an_einfo_of_the_class_that_they_know(a
     monkeypatch.setitem(sys.modules, "billiard.einfo", SimpleNamespace(ExceptionInfo=lambda info: ("theirs", info[0])))
     app.task(name="traced.told")(lambda: 1 / 0).apply()
     assert heard == [("theirs", ZeroDivisionError)]
+
+
+@pytest.mark.usefixtures("app")
+@pytest.mark.parametrize(("other", "reports"),
+                         [(callboard.Snooze(9), 0), (callboard.RetryLater(9), 0), (KeyError(), 1)])
+def test_a_group_is_reported_only_if_it_holds_a_failure(events, other, reports):
+    sentry.instrument()
+
+    @callboard.job(name="traced.group")
+    def job():
+        raise ExceptionGroup("outer", [callboard.Snooze(9), ExceptionGroup("inner", [other])])
+
+    job.push()
+    testing.drain(callboard.connect())
+    assert len(events) == reports

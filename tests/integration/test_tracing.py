@@ -144,7 +144,7 @@ def test_an_async_hook_is_refused():
         callboard.around_push(later)
 
 
-BATCHES = """
+INSTRUMENTED = """
 import callboard
 from callboard import testing, tracing
 from opentelemetry import metrics, trace
@@ -159,7 +159,8 @@ provider.add_span_processor(SimpleSpanProcessor(spans))
 trace.set_tracer_provider(provider)
 metrics.set_meter_provider(MeterProvider([reader]))
 tracing.instrument()
-
+"""
+BATCHES = INSTRUMENTED + """
 @callboard.job
 def greet(): ...
 
@@ -176,3 +177,24 @@ print([point.count for point in pushes.data.data_points],
 def test_the_size_of_a_batch_is_in_its_span_and_makes_no_series():
     done = subprocess.run([sys.executable, "-c", BATCHES], capture_output=True, text=True, timeout=100, check=False)
     assert done.stdout == "[3] [None, 2, 3]\n", done.stderr
+
+
+SNOOZES = INSTRUMENTED + """
+@callboard.job
+def poll(case: int):
+    snooze = callboard.Snooze(60)
+    raise [snooze, ExceptionGroup("", [snooze]), ExceptionGroup("", [snooze, KeyError()])][case]
+
+queue = testing.memory_queue()
+queue.push_many(map(poll.bind, range(3)))
+testing.drain(queue)
+_, runs = reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
+print([(point.attributes.get("error.type"), point.count) for point in runs.data.data_points],
+      [span.status.is_ok for span in spans.get_finished_spans()[1:]])
+"""
+
+
+@pytest.mark.slow
+def test_a_snooze_is_no_error_in_spans_or_metrics_also_in_a_group():
+    done = subprocess.run([sys.executable, "-c", SNOOZES], capture_output=True, text=True, timeout=100, check=False)
+    assert done.stdout == "[(None, 2), ('ExceptionGroup', 1)] [True, True, False]\n", done.stderr
