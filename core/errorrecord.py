@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from callboard.core.codec import decode, encode
@@ -12,18 +13,37 @@ from callboard.core.text.printable import storable
 KIND_MAX: Final = 255
 MESSAGE_MAX: Final = 2_000
 TRACEBACK_MAX: Final = 16_000
-"""Limits in characters. Of a message the beginning is kept, of a traceback the end."""
+"""Limits in characters. Of a message the beginning is kept, of a traceback its frames."""
 RECORD_MAX_BYTES: Final = 4 * (KIND_MAX + MESSAGE_MAX + TRACEBACK_MAX) + 64
 
 _CUT: Final = "[...]"
+_FRAME: Final = re.compile(r'^(?=[ |]+File ")', re.MULTILINE)
+_PART_MIN: Final = 1_500
 
 
 def error_record(kind: str, message: str, traceback: str = "") -> ErrorRecord:
     """An ErrorRecord within the limits; characters that UTF-8 can't carry are escaped."""
-    tail = storable(traceback)
-    if len(tail) > TRACEBACK_MAX:
-        tail = _CUT + tail[len(_CUT) - TRACEBACK_MAX :]
-    return ErrorRecord(_head(kind, KIND_MAX), _head(message, MESSAGE_MAX), tail)
+    return ErrorRecord(_head(kind, KIND_MAX), _head(message, MESSAGE_MAX),
+                       shorten_traceback(storable(traceback), TRACEBACK_MAX))
+
+
+def shorten_traceback(text: str, limit: int) -> str:
+    """Fit a traceback into `limit` characters: cut its long messages first, and only then frames from its middle."""
+    if len(text) <= limit:
+        return text
+    parts = _FRAME.split(text)  # each is a frame, and the last frame of an exception has its message
+    left, part_max = limit, limit
+    for done, size in enumerate(sorted(map(len, parts))):
+        part_max = left // (len(parts) - done)
+        if size > part_max:
+            break
+        left -= size
+    return _ends("".join(_ends(part, max(part_max, _PART_MIN)) for part in parts), limit)
+
+
+def _ends(text: str, limit: int) -> str:
+    head = limit // 2
+    return text if len(text) <= limit else text[:head] + _CUT + text[head + len(_CUT) - limit :]
 
 
 def encode_error(record: ErrorRecord) -> bytes:

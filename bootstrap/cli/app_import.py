@@ -8,10 +8,11 @@ from contextlib import redirect_stdout
 from typing import Final
 
 from callboard.backends.executors.app import import_app
+from callboard.core.errorrecord import shorten_traceback
 from callboard.core.errors import AppImportFailed
 
 TRACE_CHARS: Final = 4_000
-"""The end of a traceback that is kept."""
+"""The most of a traceback that is shown."""
 
 def import_jobs(app: tuple[str, ...]) -> None:
     """Import the modules that define the jobs; what they print goes to standard error.
@@ -25,6 +26,6 @@ def import_jobs(app: tuple[str, ...]) -> None:
         except KeyboardInterrupt:
             raise
         except BaseException as error:
-            trace = "".join(traceback.format_exception(error))[-TRACE_CHARS:]
+            trace = shorten_traceback("".join(traceback.format_exception(error)), TRACE_CHARS)
             raise AppImportFailed(f"the app {' '.join(app)} can't be imported: {type(error).__name__}: "
                                   f"{' '.join(str(error).split())}\n{trace}", cause=error) from error

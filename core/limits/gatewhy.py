@@ -50,8 +50,8 @@ def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
         if (stop := stops.last(one)) is None:
             continue
         family = "" if stop.key == one else f", with all of {stop.key},"
-        told = (f"key {one}{family} is {told_stop(stop, now_ms)}; `callboard key start {shlex.quote(stop.key)}` starts "
-                "it now")
+        argument = shlex.join(["--", stop.key] if stop.key.startswith("-") else [stop.key])
+        told = f"key {one}{family} is {told_stop(stop, now_ms)}; `callboard key start {argument}` starts it now"
         if where.line != GATE_LATER or where.place <= now_ms:
             return "stopped", told
         return "delayed", f"it may begin in {span(where.place - now_ms)}. Besides, {told}"
@@ -83,8 +83,9 @@ def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
     if now_ms < spent.until_ms:
         left_ms = spent.until_ms - now_ms
         return f"a job of key {key} was told to come later: nothing begins under it for {span(left_ms)}"
+    remedy = f"`callboard limit --key {shlex.quote(key)} --running N` changes that"
     if 0 in {limit.running, limit.rate}:
-        return f"key {key} lets none begin, for its limit is 0; `callboard limit --key {key} --running N` changes that"
+        return f"key {key} lets none begin, for its limit is 0; {remedy}"
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
                 f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
@@ -94,5 +95,4 @@ def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
                 "room, whether they run or wait for a slot")
     if limit.running is None:
         return f"key {key} has room, and the leader looks within a second"
-    return (f"key {key} lets {limit.running:,} run at once, and so many do; `callboard limit --key {key} --running N` "
-            "changes that")
+    return f"key {key} lets {limit.running:,} run at once, and so many do; {remedy}"

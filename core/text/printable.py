@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import json
+import math
 import re
-from typing import Final
+from typing import Any, Final
 
 _PAST_ASCII: Final = re.compile("[\x7f-\U0010ffff]")
 
@@ -27,11 +28,25 @@ def json_text(value: object, *, indent: int | None = None, compact: bool = False
 
     What is no JSON is shown as text. JSON itself escapes only the control characters of ASCII.
     """
-    text = json.dumps(value, default=str, ensure_ascii=False, indent=indent,
-                      separators=(",", ":") if compact else None)
+    encoder = json.JSONEncoder(default=str, ensure_ascii=False, allow_nan=False, indent=indent,
+                               separators=(",", ":") if compact else None)
+    try:
+        text = encoder.encode(value)
+    except (TypeError, ValueError):
+        text = encoder.encode(_for_json(value))
     if text.isprintable() or (text.isascii() and "\x7f" not in text):
         return text
     return _PAST_ASCII.sub(lambda c: c[0] if c[0].isprintable() else json.dumps(c[0])[1:-1], text)
+
+
+def _for_json(value: Any) -> Any:
+    """Replace the keys and numbers that JSON lacks by text; the encoder's `default` sees neither."""
+    if isinstance(value, dict):
+        return {_for_json(key) if isinstance(key, str | int | float | None) else str(key): _for_json(part)
+                for key, part in value.items()}
+    if isinstance(value, list | tuple):
+        return list(map(_for_json, value))
+    return json.dumps(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 
 def storable(text: str) -> str:

@@ -2,6 +2,7 @@
 
 import contextlib
 import math
+from traceback import format_exception
 
 import pytest
 from hypothesis import given
@@ -236,3 +237,29 @@ def test_a_result_goes_with_a_completion_alone():
 def test_a_job_with_keys_that_snoozes_pauses_so_that_others_can_have_them(gated, asked_s, pause_s):
     end, taken = RunEnd(TOKEN, EndKind.RAISED, snooze_s=asked_s), job()._replace(gated=gated)
     assert with_pause(outcome_of(end, HELD, taken, DEFAULTS, 0.0), end, taken).delay_s == pause_s
+
+
+@pytest.mark.parametrize("text", ["<td>" * 9_000, "a row\n" * 9_000], ids=["line", "lines"])
+@pytest.mark.parametrize("grouped", [False, True])
+def test_long_messages_leave_a_traceback_its_frames_and_causes(text, grouped):
+    def parse():
+        raise KeyError(text)
+
+    def fetch():
+        try:
+            parse()
+        except KeyError as error:
+            raise ValueError(f"unexpected {text}") from error
+
+    with pytest.raises(ValueError, match="unexpected") as caught:
+        fetch()
+    error = ExceptionGroup("both", [caught.value, OSError(text)]) if grouped else caught.value
+    kept = error_record("E", "", "".join(format_exception(error))).traceback
+    assert len(kept) <= TRACEBACK_MAX
+    for part in ("in parse", "KeyError: ", "direct cause", "in fetch", "ValueError: unexpected"):
+        assert part in kept
+
+
+def test_a_traceback_of_very_many_frames_keeps_both_ends():
+    kept = error_record("E", "", "".join(f'  File "a.py", line {n}, in f\n' for n in range(5_000))).traceback
+    assert (len(kept), "line 0," in kept, "line 4999," in kept) == (TRACEBACK_MAX, True, True)

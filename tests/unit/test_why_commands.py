@@ -1,0 +1,20 @@
+"""Commands that `callboard why` suggests can be pasted into a shell."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from callboard.core.limits.gatewhy import InLine, told_in_line
+from callboard.core.limits.gatewords import About
+from callboard.core.limits.lines import line_of
+from callboard.core.records import KeyLimit, KeyRow
+
+
+@pytest.mark.parametrize("running", [0, 1])
+@pytest.mark.parametrize("key", ["import:Smith & Sons", "O'Neil $HOME", "-5"])
+def test_a_key_is_one_word(key, running):
+    line = line_of(About("q", (key,), None, 0), key)
+    _, sentence = told_in_line(InLine(line, 0, [KeyRow(key, KeyLimit(running=running), b"")], 0), 0)
+    assert shlex.split(sentence.split("`")[1]) == ["callboard", "limit", "--key", key, "--running", "N"]
