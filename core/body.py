@@ -10,6 +10,7 @@ Plain arguments are `{"a": {name: value}}`. Whatever is more than that has keys 
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | of a Job class: what it was made with, where its `__post_init__` changed it; a body itself |
 | `r` | arguments that are what steps of its workflow returned (`core/workflows/inputs.py`) |
+| `p` | of a Celery or Django task: the names of its positional parameters, by which pages mask `args` |
 | `T` | of a workflow: its tags, sealed (`backends/store/sealedtags.py`) |
 
 The rest are options (`core/defining/options.py`).

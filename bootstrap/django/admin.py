@@ -16,13 +16,12 @@ from django.views.decorators.csrf import csrf_exempt
 import callboard
 from callboard.core.errors import QueueError
 from callboard.core.notes.debounce import find_job
-from callboard.django import conf
-from callboard.django.adminpages import StoreAdmin, need
+from callboard.django.adminpages import StoreAdmin, masks, need
 from callboard.django.entryadmin import CronEntryAdmin
 from callboard.django.models import CronEntry, Job
 from callboard.jobviews import STATES, find, view_of
 from callboard.reads.results import unknown
-from callboard.web.veil import MASKED, masked, veiled
+from callboard.web.veil import veiled
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
@@ -100,5 +99,4 @@ class JobAdmin(StoreAdmin):
         return answer(request, reverse("admin:callboard_board", current_app=self.admin_site.name).rstrip("/"), role)
 
     def _view(self, record: JobRecord, user: Any) -> JobView:
-        masks = (*MASKED, *conf.given().get("web_masks", ()))
-        return view_of(masked(record, masks) if self.sees_arguments(user) else veiled(record))
+        return view_of(masks().masked(record) if self.sees_arguments(user) else veiled(record))

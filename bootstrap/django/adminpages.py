@@ -16,12 +16,15 @@ from django.urls import reverse
 from django.utils.text import capfirst
 from django.utils.translation import gettext
 
+from callboard.core.registry import registry
 from callboard.django import conf
 from callboard.django.databases import connections
+from callboard.django.entrycalls import callable_names
 from callboard.web.access import ROLES
+from callboard.web.veil import MASKED, Masks, local_names
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
 _VERSION: Final[Any] = django.VERSION
 _ROLES: Final = (("delete", "delete"), ("change", "operate"), ("add", "operate"), ("view", "read"))
@@ -74,3 +77,14 @@ def need(*, allowed: bool) -> None:
     """Raise PermissionDenied unless it is allowed."""
     if not allowed:
         raise PermissionDenied
+
+
+def masks() -> Masks:
+    """Return the redaction of secret arguments, as on the board."""
+    return Masks((*MASKED, *conf.given().get("web_masks", ())), _task_names)
+
+
+def _task_names(task: str) -> Sequence[str]:
+    if registry.find(task) is None:
+        callable_names()  # imports the project's tasks
+    return local_names(task)

@@ -15,7 +15,7 @@ from callboard.core.defining.options import parse_options
 from callboard.core.errors import UsageError
 from callboard.core.notes.debounce import find_job
 from callboard.django.taskapi import BaseTaskBackend, TaskResultDoesNotExist, base, signals
-from callboard.django.taskjobs import OPTIONS, Task, job_of, known_job
+from callboard.django.taskjobs import OPTIONS, Task, as_json, job_of, known_job
 from callboard.django.taskresults import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
 from callboard.pushes.ids import new_job_id
 
@@ -89,8 +89,8 @@ class TaskBackend(BaseTaskBackend):
         inspect.signature(task.func).bind(*context, *args, **kwargs)
         return TaskResult(
             task=task, id=new_job_id(), status=base.TaskResultStatus.READY, enqueued_at=now, started_at=None,
-            last_attempted_at=None, finished_at=None, args=args, kwargs=kwargs, backend=self.alias, errors=[],
-            worker_ids=[])
+            last_attempted_at=None, finished_at=None, args=as_json(args), kwargs=as_json(kwargs), backend=self.alias,
+            errors=[], worker_ids=[])
 
     def get_result(self, result_id: str) -> Any:
         """What the store knows of it. Raises TaskResultDoesNotExist."""

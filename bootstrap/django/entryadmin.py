@@ -24,9 +24,9 @@ from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, 
 from callboard.core.messages import PauseSchedule, RemoveSchedule, RunSchedule
 from callboard.core.scheduling.cron import next_after, parse
 from callboard.core.scheduling.cronwords import in_words
-from callboard.django.adminpages import StoreAdmin, need
+from callboard.django.adminpages import StoreAdmin, masks, need
 from callboard.django.entrycalls import Call, call_of, callable_names, job_for
-from callboard.django.entryform import EntryForm, initial_of, is_staffs
+from callboard.django.entryform import EntryForm, initial_of, is_staffs, misfit_message
 from callboard.django.models import CronEntry
 from callboard.pushes.cronentries import push_due
 from callboard.pushes.ids import new_job_id
@@ -47,6 +47,7 @@ class Shown(NamedTuple):
     Attributes:
         own: staff made it.
         trouble: why it does not do what it should; empty where nothing is known of that.
+        unmasked: the call with its secrets, which only the form may use; None if it has none.
     """
 
     row: ScheduleRow
@@ -56,6 +57,7 @@ class Shown(NamedTuple):
     last: datetime | None
     coming: datetime | None
     trouble: str
+    unmasked: Call | None
 
 
 def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
@@ -67,19 +69,20 @@ def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
             words, call = in_words(row.cron), call_of(row.job)
         except (CodecError, InvalidSchedule) as error:
             trouble = error.message
+    unmasked = call_of(row.job) if masks().mask_call(call.job, call._asdict()) else None
     if not trouble and is_staffs(row):
-        trouble = _misfit(row, call, jobs)
-    return Shown(row, call, is_staffs(row), words, _at(row.fired_ms), _at(next_ms), trouble)
+        trouble = _misfit(row, unmasked or call, jobs, secret=unmasked is not None)
+    return Shown(row, call, is_staffs(row), words, _at(row.fired_ms), _at(next_ms), trouble, unmasked)
 
 
-def _misfit(row: ScheduleRow, call: Call, jobs: Collection[str]) -> str:
+def _misfit(row: ScheduleRow, call: Call, jobs: Collection[str], *, secret: bool) -> str:
     """What a deploy has done to the job of an entry that stayed."""
     if call.job not in jobs:
         return str(gettext("The project has no job %s any more.")) % call.job
     try:
         same = replace(job_for(call), id=row.job.id) == row.job
     except QueueError as error:
-        return error.message
+        return misfit_message() if secret else error.message
     return "" if same else gettext("The job has other options in the code now. Save the entry to take them over.")
 
 
@@ -181,7 +184,8 @@ class CronEntryAdmin(StoreAdmin):
         if not (shown.own and self.has_change_permission(request) and self.sees_arguments(request.user)):
             need(allowed=request.method != "POST")
             return self.answer(request, "entry", row.name, **context)
-        form = EntryForm(request.POST if request.method == "POST" else None, jobs, initial=initial_of(row, shown.call))
+        form = EntryForm(request.POST if request.method == "POST" else None, jobs, initial=initial_of(row, shown.call),
+                         unmasked=shown.unmasked)
         if self._saved(request, form):
             self.log_change(request, CronEntry(row.name), self.construct_change_message(request, form, None))
             return self._back(request, gettext("The {name} “{obj}” was changed successfully.").format(

@@ -21,9 +21,12 @@ from callboard.core.records import ScheduleRow
 from callboard.core.scheduling.cron import LINE_MAX, check_steps, parse, zone
 from callboard.core.scheduling.schedule import DEFAULT_WINDOW_S
 from callboard.django.entrycalls import Call, job_for
+from callboard.web.veil import MASK
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Generator, Sequence
+
+    from callboard.core.records import NewJob
 
 PROGRAM: Final = "django-admin"
 """Whose staff's entries are. No node has this name, so no start of one removes them."""
@@ -88,7 +91,7 @@ class EntryForm(forms.Form):
     enabled = forms.BooleanField(label=capfirst(gettext_lazy("active")), required=False, initial=True)
 
     def __init__(self, data: Any, jobs: Sequence[str], taken: Collection[str] = (),
-                 initial: dict[str, Any] | None = None) -> None:
+                 initial: dict[str, Any] | None = None, unmasked: Call | None = None) -> None:
         """A new entry's, or with `initial` that of one which keeps its name.
 
         Args:
@@ -96,9 +99,10 @@ class EntryForm(forms.Form):
             jobs: what can be chosen.
             taken: names that a new one can't have.
             initial: see `initial_of`.
+            unmasked: the stored call, if `initial` shows some of its arguments as MASK.
         """
         super().__init__(data, initial=initial)
-        self._taken = taken
+        self._taken, self._unmasked = taken, unmasked
         self.fields["job"].choices = [("", "---------"), *((name, name) for name in jobs)]
         self.fields["name"].disabled = initial is not None
 
@@ -135,10 +139,52 @@ class EntryForm(forms.Form):
         said = self.cleaned_data
         with _told():
             check_steps(parse(said["cron"], said["timezone"]))
-            job = job_for(Call(said["job"], said["args"], said["kwargs"], said["queue"]))
+            job = self._job_for(Call(said["job"], said["args"], said["kwargs"], said["queue"]))
         self.row = ScheduleRow(
             said["name"], said["cron"], said["timezone"], said["missed"], DEFAULT_WINDOW_S[said["missed"]],
             replace(job, id=said["name"]), 0, program=PROGRAM, paused=not said["enabled"])
+
+    def _job_for(self, call: Call) -> NewJob:
+        """Return the entry's job, with the stored secrets where the form still has MASK."""
+        stored = self._unmasked
+        if stored is None:
+            return job_for(call)
+        # Another job could take a secret under a name that is not masked.
+        shown = [self.initial["args"], self.initial["kwargs"]] if call.job == stored.job else None
+        args, kwargs = _with_secrets([call.args, call.kwargs], shown, [stored.args, stored.kwargs])
+        if (args, kwargs) == (call.args, call.kwargs):
+            return job_for(call)
+        try:
+            return job_for(call._replace(args=args, kwargs=kwargs))
+        except UsageError as error:
+            raise forms.ValidationError(misfit_message()) from error
+
+
+def misfit_message() -> str:
+    """Return the text that stands for an error which might quote a secret."""
+    return str(gettext("The arguments don't fit the job. To see why, type the masked values again and save."))
+
+
+def _with_secrets(typed: Any, shown: Any, stored: Any) -> Any:
+    """Return `typed` with each MASK replaced by the stored value. Raises ValidationError for one that has moved."""
+    if typed == MASK:
+        if shown != MASK:
+            raise forms.ValidationError(gettext("Type the value in place of %s: its job or place has changed.") % MASK)
+        return stored
+    if isinstance(typed, dict):
+        shown, stored = (shown, stored) if isinstance(shown, dict) else ({}, {})
+        return {key: _with_secrets(part, shown.get(key), stored.get(key)) for key, part in typed.items()}
+    if isinstance(typed, list):
+        if not isinstance(shown, list) or len(shown) != len(typed) or _has_moved(typed, shown):
+            shown = stored = [None] * len(typed)
+        return list(map(_with_secrets, typed, shown, stored))
+    return typed
+
+
+def _has_moved(typed: list[Any], shown: list[Any]) -> bool:
+    """Return whether entries of a list were reordered, so that one would get the secret of another."""
+    return any(new != old and isinstance(new, dict | list) and new in shown
+               for new, old in zip(typed, shown, strict=True))
 
 
 def is_staffs(row: ScheduleRow) -> bool:

@@ -5,6 +5,8 @@
 
 from __future__ import annotations
 
+import json
+import sys
 from dataclasses import dataclass
 from inspect import iscoroutinefunction
 from typing import Any, ClassVar, Final
@@ -14,9 +16,11 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from callboard.config.settings import default_node_name
+from callboard.core.codec import encode
 from callboard.core.defining.fitting import InnerCall
 from callboard.core.defining.options import exception_classes
-from callboard.core.errors import UsageError
+from callboard.core.defining.parameters import positional_names
+from callboard.core.errors import Unserialisable, UsageError
 from callboard.core.job import Job
 from callboard.core.registry import registry
 from callboard.django.taskapi import InvalidTask, base, normalize_json, signals
@@ -49,6 +53,11 @@ class NotJson(TypeError):
 
 
 NotJson.__module__, NotJson.__name__, NotJson.__qualname__ = "builtins", "TypeError", "TypeError"  # as Django's own say
+
+
+def as_json(value: Any) -> Any:
+    """Return the value as a round trip through JSON leaves it. Django's normalize_json alone keeps keys such as 7."""
+    return json.loads(json.dumps(normalize_json(value)))
 
 
 class TaskJob(Job, abstract=True):
@@ -97,8 +106,9 @@ class TaskJob(Job, abstract=True):
     @staticmethod
     def _end(result: Any, returned: Any) -> None:
         try:
-            value = normalize_json(returned)
-        except TypeError as error:
+            value = as_json(returned)
+            encode(value, max_bytes=sys.maxsize, what="the task's result")  # JSON allows more, such as 2**70
+        except (TypeError, ValueError, RecursionError, Unserialisable) as error:
             raise NotJson(*error.args) from error
         changed(result, _return_value=value, status=base.TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
 
@@ -138,7 +148,8 @@ def job_of(task: Any) -> type[TaskJob]:
         made = type(task.name, (kind,), {
             "__module__": task.func.__module__, "__qualname__": task.func.__qualname__, "__doc__": task.func.__doc__,
             "job_name": task.module_path, "task": task, "options": options, "result_ttl": RESULT_TTL_S,
-            "inner_call": InnerCall(task.func, int(task.takes_context)), **own})
+            "inner_call": InnerCall(task.func, int(task.takes_context)),
+            "job_positional": positional_names(task.func, int(task.takes_context)), **own})
     except UsageError as error:
         raise InvalidTask(f"{task.module_path}: {error.message}") from error
     _made[task.module_path] = made

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
 
 from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
 from callboard.core.checks import name_of
+from callboard.core.defining.annotations import AS_ANNOTATED
 from callboard.core.defining.namedarguments import named_arguments
+from callboard.core.defining.needs import AS
 from callboard.core.defining.options import CARRIED, STORED, check_options, parse_options, patterns_in
 from callboard.core.errors import InvalidArgument
 from callboard.core.limits.gatewords import About, pack_about
@@ -31,7 +33,8 @@ if TYPE_CHECKING:
 
 
 def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
-                texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None) -> NewJob:
+                texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None,
+                *, original: Body | None = None) -> NewJob:
     """A checked job for the store, by what a node tells of it; as `Queue.prepare` does by a definition.
 
     Args:
@@ -40,13 +43,21 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
         given: the push's options, after `due_in`.
         texts: further arguments, as typed into a shell.
         definition: where this process has the code: it can say what is wrong before a node has to.
+        original: the body of a job whose arguments stand in for those that are not given.
 
     Raises:
         InvalidArgument: Raised when an argument is missing, unknown or no plain data, or an option is out of range: a
             node may tell what it likes.
         UnknownOption: Raised when an option has no such name.
     """
-    found, kinds = named_arguments(spec, arguments, texts)
+    original = original or Body({})
+    kept = original.arguments.keys() - {*arguments, *texts}
+    found, kinds = named_arguments(spec, {**original.arguments, **arguments}, texts)
+    for name, kind in original.types.items():
+        if name in kept and f"{name}{AS}{kind}" in spec.meets:
+            kinds[name] = kind
+        elif name in spec.types and isinstance(found.get(name), list | dict):  # a spec calls list[Model] just "list"
+            kinds[name] = AS_ANNOTATED
     check_options(spec.options, (*STORED, *CARRIED))
     said = parse_options(given)
     options = said.over(spec.options)
@@ -56,7 +67,9 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
         defaults = spec.key_defaults if definition is None else key_defaults(definition)
         options = filled(spec.name, patterns, Body(found), defaults).over(options)
     template = JobTemplate(spec.name, options, "default", has_failed_hook=spec.has_failed_hook)
-    more = {**carried(options), "y": kinds} if kinds else carried(options)
+    how = {"y": kinds, "c": original.by_place,
+           "u": {name: tree for name, tree in original.unset.items() if name in kept}}
+    more = {**carried(options), **{key: value for key, value in how.items() if value}}
     body = encode_body(spec.name, found, more)
     if definition is not None:
         definition.typed(read_body(body))
@@ -164,6 +177,8 @@ class JobTemplate:
     def body(self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = _NOTHING) -> bytes:
         """The body of one job, and what `also` stands in it; see `encode_body`. Raises InvalidArgument."""
         more = {**self._carried, "c": job.by_place, **also} if job.by_place or also else self._carried
+        if job.definition.positional and job.arguments.get("args"):
+            more = {**more, "p": list(job.definition.positional)}
         if job.first is None or self._annotations is None:
             return encode_body(self._name, job.arguments, more, self._annotations, packer)
         return encode_instance(self._name, job.arguments, job.first, more, self._annotations, packer)

@@ -12,6 +12,7 @@ from callboard.core.body import read_body
 from callboard.core.codec import is_deep
 from callboard.core.defining.argumentkeys import filled
 from callboard.core.defining.options import HEADERS_MAX, JobOptions, patterns_in
+from callboard.core.defining.unset import without_unset
 from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
 from callboard.core.lifecycle import FINISHED
 from callboard.core.notes.changes import Changed, record
@@ -23,7 +24,6 @@ from callboard.flowviews import is_flow
 from callboard.web.access import Role
 from callboard.web.jobtexts import CALL_MAX, value_text
 from callboard.web.orders import Ask, Order, bring, field
-from callboard.web.veil import mask_in
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -75,9 +75,10 @@ def refusal(look: Look, job: JobRecord) -> str:
 def arguments_of(look: Look, job: JobRecord) -> list[Argument]:
     """The form's fields, of a job that he can edit."""
     room_bytes, found = TEXTS_MAX_BYTES, list[Argument]()
-    for name, value in _made_of(read_body(job.body)).items():
-        seen = {name: value}
-        text, kind = ("", "masked") if mask_in(seen, look.person.masks) else _typed(value)
+    body = _made_of(read_body(job.body))
+    secret = look.masks.mask_arguments(job, body.arguments)
+    for name, value in body.arguments.items():
+        text, kind = ("", "masked") if name in secret else _typed(value, body.unset.get(name))
         size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # a browser ends lines with two
         if kind in {"text", "JSON"} and size_bytes > room_bytes:
             kind = "too long"
@@ -85,21 +86,22 @@ def arguments_of(look: Look, job: JobRecord) -> list[Argument]:
             room_bytes -= size_bytes
             found.append(Argument(name, text, _FIELD + name, kind))
         else:
-            text = value_text(seen[name], CALL_MAX + 1)
+            text = value_text(value, CALL_MAX + 1)
             found.append(Argument(name, text if len(text) <= CALL_MAX else f"{text[:CALL_MAX]}…", "", kind))
     return found
 
 
-def _made_of(body: Body) -> dict[str, Any]:
+def _made_of(body: Body) -> Body:
     """Of a class that changes its fields when it is made: what it was made with, or it would change them twice."""
-    return (body.first or body).arguments
+    return body.first or body
 
 
-def _typed(value: Any) -> tuple[str, str]:
+def _typed(value: Any, unset: object) -> tuple[str, str]:
     """As it is edited, if it would come back as it is."""
     if isinstance(value, str) and value.replace("\n", "").isprintable():
         return value, "text"
     if not is_deep(value):
+        value = without_unset(value, unset)  # each field in the text of an edited argument counts as set
         text = json_text(value, indent=2)
         if json.loads(text) == value:
             return text, "JSON"
@@ -137,8 +139,8 @@ def _run(look: Look, fields: Mapping[str, str]) -> None:
         raise InvalidArgument(why)
     body = read_body(job.body)
     changed = {one.name: _read(one, fields[one.field]) for one in arguments_of(look, job)
-               if one.field and one.field in fields}
-    pushed = look.client.push_named(job.name, {**_made_of(body), **changed}, id=new_id, **_options(look, job, body))
+               if one.field and fields.get(one.field, one.text).replace("\r\n", "\n") != one.text}
+    pushed = look.client.push_named(job.name, changed, original=_made_of(body), id=new_id, **_options(look, job, body))
     if pushed != new_id:
         raise Conflict(f"nothing was pushed: job {pushed} holds the unique key of these arguments", job=pushed)
     _LOG.info("job %s was edited, and pushed as %s, by %s", job.id, new_id, look.person.name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 from urllib.parse import unquote, urlencode
 from zoneinfo import ZoneInfo
@@ -11,7 +12,7 @@ from zoneinfo import ZoneInfo
 from callboard.web.arrival import Arrival
 from callboard.web.jobtexts import CALL_MAX, line_of
 from callboard.web.snapshot import Snapshot, read_snapshot
-from callboard.web.veil import HIDDEN, masked, veiled
+from callboard.web.veil import HIDDEN, Masks, veiled
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -125,9 +126,14 @@ class Look:
         elif orders:
             self.tasks.start(title, self.person.name, orders)
 
+    @property
+    def masks(self) -> Masks:
+        """The redaction of secret arguments."""
+        return Masks(self.person.masks, partial(self.kept.task_names.get, self.client))
+
     def shown(self, record: JobRecord) -> JobRecord:
         """A job as he may see it. Pages draw no other one."""
-        return masked(record, self.person.masks) if self.person.sees else veiled(record)
+        return self.masks.masked(record) if self.person.sees else veiled(record)
 
     def line(self, record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
         """A job on one line, as he may see it."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from copy import deepcopy
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -24,7 +25,7 @@ from callboard.core.watching.forecast import ends_ms
 from callboard.core.watching.history import told_entry
 from callboard.core.watching.search import typed
 from callboard.flowviews import is_flow
-from callboard.jobviews import shown_body, shown_result, view_of
+from callboard.jobviews import shown_body, shown_result, shown_value, view_of
 from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import sleeper_of
@@ -199,9 +200,18 @@ bring({"retry-now": Order(Role.OPERATE, _ask_now, gives(_retry_now), lambda to, 
 def _deed(look: Look, record: JobRecord, entry: Entry) -> Deed:
     said = told_entry(entry, record, "" if entry.until_ms is None else look.times.day(entry.until_ms, look.now.now_ms))
     if entry.has_value:
-        said += f": {value_text(entry.value, CALL_MAX) if look.person.sees else HIDDEN}"
+        said += f": {value_text(_step_value(look, record, entry), CALL_MAX) if look.person.sees else HIDDEN}"
     when = "" if entry.at_ms is None else look.times.at(entry.at_ms, "%d %b, %H:%M:%S")
     return Deed(when, entry.what, entry.name, said, look.to.flow(entry.child) if entry.child else "")
+
+
+def _step_value(look: Look, record: JobRecord, entry: Entry) -> Any:
+    """Return a step's value, masked if it holds the arguments of a Celery retry."""
+    if not entry.name.startswith("celery:retry:") or not isinstance(shown_value(entry.value), dict):
+        return entry.value
+    call = deepcopy(entry.value)  # other viewers share the entry
+    look.masks.mask_call(record.name, call)
+    return call
 
 
 def _runs(look: Look, record: JobRecord, scale: Scale) -> list[Run]:

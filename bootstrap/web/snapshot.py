@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.text.printable import span
 from callboard.core.watching.minutes import MINUTE_MS, History
 from callboard.web.failed import PAST_MINUTES, Failures
+from callboard.web.veil import NodeNames
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -88,6 +89,7 @@ class Kept:
         """Nothing yet."""
         self.past = Past()
         self.failures = Failures()
+        self.task_names = NodeNames()
         self.searching = threading.Lock()
 
 

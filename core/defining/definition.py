@@ -37,6 +37,7 @@ class JobDefinition(NamedTuple):
         remakes: its class has code that runs when an instance is made.
         cron: when it is pushed by itself.
         calls: what it calls with its own arguments, where those are `args` and `kwargs`.
+        positional: of a Celery or Django task, the names of the parameters that its `args` go to.
     """
 
     name: str
@@ -55,6 +56,7 @@ class JobDefinition(NamedTuple):
     remakes: bool = False
     cron: tuple[CronEntry, ...] = ()
     calls: InnerCall | None = None
+    positional: tuple[str, ...] = ()
 
     @property
     def target(self) -> Any:
@@ -186,6 +188,7 @@ class JobDefinition(NamedTuple):
             cron=self.cron,
             types=self.annotations.kinds,
             meets=more_needs(self.signature, self.annotations, self.calls),
+            positional=self.positional,
         )
 
 

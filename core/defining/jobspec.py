@@ -33,6 +33,7 @@ class JobSpec:
         types: what arguments are annotated with: `int|None`, or another type's name.
         meets: what its function is like beside the names of its fields: see `core/defining/fitting.py`.
         key_defaults: what stands in its keys for arguments that are left out: see `core/defining/argumentkeys.py`.
+        positional: of a Celery or Django task, the names of the parameters that its `args` go to.
     """
 
     name: str
@@ -46,6 +47,7 @@ class JobSpec:
     types: dict[str, str] = field(default_factory=dict[str, str])
     meets: tuple[str, ...] = ()
     key_defaults: dict[str, str] = field(default_factory=dict[str, str])
+    positional: tuple[str, ...] = ()
 
     if not TYPE_CHECKING:
 

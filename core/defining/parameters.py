@@ -6,7 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
 _PLAIN = inspect.Parameter.POSITIONAL_OR_KEYWORD
 _BY_NAME = inspect.Parameter.KEYWORD_ONLY
@@ -47,3 +47,13 @@ def parameters_of(signature: inspect.Signature) -> Parameters | None:
         return None
     return Parameters(tuple(one.name for one in found), sum(one.kind is _PLAIN for one in found),
                       frozenset(one.name for one in found if one.default is one.empty))
+
+
+def positional_names(function: Callable[..., Any], supplied: int = 0) -> tuple[str, ...]:
+    """Return the names of a function's positional parameters after the first `supplied`; `*args` keeps its star."""
+    try:
+        found = inspect.signature(function).parameters.values()
+    except (TypeError, ValueError):  # it is written in C
+        return ()
+    names = [one.name for one in found if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD)]
+    return (*names[supplied:], *(f"*{one.name}" for one in found if one.kind is one.VAR_POSITIONAL))

@@ -35,6 +35,33 @@ def with_unset(value: Any, tree: object) -> Any:
     return value
 
 
+def without_unset(plain: Any, tree: object) -> Any:
+    """Return the plain data of a value without its unset fields. One with an alias that is another word stays."""
+    if not tree or not isinstance(tree, dict):
+        return plain
+    found = cast("dict[object, Any]", tree)
+    if isinstance(plain, list):
+        return [without_unset(part, found.get(str(at))) for at, part in enumerate(cast("list[object]", plain))]
+    if not isinstance(plain, dict):
+        return plain
+    parts = cast("dict[object, Any]", plain)
+    if all(str(name).isdecimal() for name in found):  # a dict, not a model
+        return {key: without_unset(part, found.get(str(at))) for at, (key, part) in enumerate(parts.items())}
+    keys = {_folded(key): key for key in parts}
+
+    def key_of(name: object) -> object:
+        return name if str(name) in parts else keys.get(_folded(name))
+
+    names = cast("list[object]", found[""]) if isinstance(found.get(""), list) else []
+    unset, inner = {key_of(str(name)) for name in names}, {key_of(name): one for name, one in found.items()}
+    return {key: without_unset(part, inner.get(key)) for key, part in parts.items() if key not in unset}
+
+
+def _folded(name: object) -> str:
+    """Return what `mail_address` has in common with its aliases `mailAddress` and `mail-address`."""
+    return str(name).replace("_", "").replace("-", "").lower()
+
+
 def _fields_set(value: Any) -> set[str] | None:
     """A model's own set of them, of pydantic 2 or 1; None of anything else."""
     name = "__pydantic_fields_set__" if hasattr(type(value), "__pydantic_fields_set__") else "__fields_set__"

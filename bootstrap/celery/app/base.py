@@ -31,6 +31,7 @@ from callboard.celery.result import AsyncResult, GroupResult, ResultSet
 from callboard.celery.settings import Settings
 from callboard.celery.sources import read, settings_of, source_of
 from callboard.celery.zones import zone_name
+from callboard.core.defining.parameters import positional_names
 from callboard.core.registry import origin_of
 from callboard.core.scheduling.cron import zone
 
@@ -191,7 +192,7 @@ class Celery:
 
         def decorate(function: Callable[..., Any]) -> Any:
             name = options.get("name") or self.gen_task_name(function.__name__, function.__module__)
-            declare(name, function.__module__, function.__doc__)
+            declare(name, function.__module__, function.__doc__, positional_names(function, bool(options.get("bind"))))
             if self.finalized:
                 return self._made(name, function, options)
             proxy = Proxy(cache(lambda: self._made(name, function, options)))
@@ -231,7 +232,7 @@ class Celery:
         """Add a task that is a class, or an object of one."""
         task = task() if isinstance(task, type) else task
         task.name = task.name or self.gen_task_name(type(task).__name__, type(task).__module__)
-        declare(task.name, type(task).__module__, type(task).__doc__)
+        declare(task.name, type(task).__module__, type(task).__doc__, positional_names(task.run))
         return self._add(task)
 
     def gen_task_name(self, name: str, module: str) -> str:
@@ -396,7 +397,7 @@ def shared_task(*args: Callable[..., Any], **options: Any) -> Any:
         module = function.__module__
         name = options.get("name") or (f"{module}.{function.__name__}" if not _is_script(module) else
                                        get_current_app().gen_task_name(function.__name__, module))
-        declare(name, module, function.__doc__)
+        declare(name, module, function.__doc__, positional_names(function, bool(options.get("bind"))))
         apps.share(name, lambda app: app._made(name, function, options))  # noqa: SLF001 - as in app.task
         return Proxy(lambda: get_current_app().tasks[name])
 

@@ -201,6 +201,24 @@ class Entries(TestCase):
         self.sign_in("view")
         self.assertNotContains(self.client.get(f"{OWN}change/"), "a secret")
 
+    @override_settings(CALLBOARD={"WEB_MASKS": ["iban"]})
+    def test_secrets_are_masked_for_everybody_and_survive_an_edit(self):
+        job = "shelf.tasks.log_in"
+        self.save(job=job, args='["grace", "s3cret-1"]', kwargs='{"options": {"iban": "s3cret-2", "n": 1}}')
+        self.assertNotContains(self.client.get(f"{OWN}change/"), "s3cret")
+        for fields in ({"job": job, "args": '["***", "grace"]'}, {"job": "shelf.tasks.add", "args": '["", "***"]'}):
+            self.assertContains(self.save(f"{OWN}change/", kwargs="", **fields), "Type the value")
+        self.save(f"{OWN}change/", job=job, args='["hopper", "***"]', kwargs='{"options": {"iban": "***", "n": 2}}')
+        self.ran_within(1)
+        (ran,) = self.queue.jobs()
+        self.assertEqual(ran.result, "HOPPER S3CRET-1 {'IBAN': 'S3CRET-2', 'N': 2}")
+        self.sign_in("view").user_permissions.add(Permission.objects.get(codename="view_job"))
+        tasks.log_in.enqueue("hopper", "s3cret-3")
+        for path in (f"{OWN}change/", "/admin/callboard/job/", f"/admin/callboard/job/{ran.id}/change/"):
+            page = self.client.get(path)
+            self.assertContains(page, "hopper")
+            self.assertNotContains(page, "s3cret")
+
     def test_a_store_that_is_away_or_damaged_is_no_error_of_the_server(self):
         with mock.patch.object(self.store, "put_schedule", side_effect=callboard.StoreUnavailable("it is away")):
             page = self.save()

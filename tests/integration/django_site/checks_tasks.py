@@ -181,3 +181,14 @@ class Ran(WithQueue):
         result = self.ran(tasks.add.using(run_after=soon).enqueue(1))
         self.assertEqual(result.task.run_after, soon)
         self.assertLess(abs((result.finished_at - soon).total_seconds()), 60)
+
+
+class Values(WithQueue):
+    def test_keys_become_strings_as_in_json(self):
+        self.assertEqual(self.ran(tasks.odd_value.enqueue("keys")).return_value, {"7": [{"null": 1.5}]})
+        self.assertEqual(self.ran(tasks.add_later.enqueue([{1: 2}], b=[{3: 4}])).return_value, [{"1": 2}, {"3": 4}])
+
+    def test_a_value_that_cannot_be_stored_fails_the_task_once(self):
+        for kind in ("huge", "bytes", "surrogate"):
+            result = self.ran(tasks.odd_value.enqueue(kind))
+            self.assertEqual((result.status, result.attempts), (FAILED, 1), kind)

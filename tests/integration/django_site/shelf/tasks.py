@@ -88,3 +88,14 @@ def backend_pid():
     with connection.cursor() as cursor:
         cursor.execute("SELECT 1")
         return cursor.fetchone()[0]
+
+
+@task(takes_context=True)
+def log_in(context, user, password, options=None):
+    del context
+    return f"{user} {password} {options}".upper()  # results are not masked
+
+
+@task
+def odd_value(kind):
+    return {"keys": {7: [{None: 1.5}]}, "huge": 1 << 70, "bytes": b"\xff", "surrogate": "\udcff"}[kind]
