@@ -137,10 +137,25 @@ def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 
 
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
+    from callboard.core.notes.sagas import check_now  # noqa: PLC0415 - who only pushes needs none of it
+
     try:
-        return store.cancel(job_id)
+        result = store.cancel(job_id)
     except NotFound:
         return debounce.cancel(store, job_id)
+    check_now(store, [job_id])
+    return result
+
+
+def _retry_these(store: JobStore, order: RetryJobs) -> Done:
+    from callboard.core.notes.sagas import undone_by  # noqa: PLC0415 - as above
+
+    undone = undone_by(store, order.job_ids)
+    tokens = zip(order.job_ids, order.tokens or [None] * len(order.job_ids), strict=True)
+    done = store.retry_these({job_id: token for job_id, token in tokens if job_id not in undone})
+    why = {"run again since, or another job holds their unique key": done.kept,
+           "their compensations have begun": len(undone)}
+    return Done(done.jobs, ", or ".join(text for text, jobs in why.items() if jobs))
 
 
 def _stop_key(store: JobStore, order: StopKey, sleep: Sleep | None) -> Done:
@@ -156,8 +171,10 @@ def _stop_key(store: JobStore, order: StopKey, sleep: Sleep | None) -> Done:
 
 def _purge(store: JobStore, order: PurgeQueue | PurgeTenant, told: Told | None, sleep: Sleep | None) -> Done:
     from callboard.core.notes.recalls import purge  # noqa: PLC0415 - as above
+    from callboard.core.notes.sagas import check_ended  # noqa: PLC0415 - as above
 
     done = purge(store, order.queue, order.tenant if isinstance(order, PurgeTenant) else None, told, sleep)
+    check_ended(store)
     return Done(done.purged, done.warning)
 
 
@@ -170,9 +187,8 @@ def _act_long(store: JobStore, message: Message, told: Told | None, sleep: Sleep
             return Done(store.forget_failed(job_ids, queue, until_ms=until_ms, told=told))
         case PruneFinished(until_ms):
             return Done(store.prune_finished(until_ms=until_ms, told=told))
-        case RetryJobs(job_ids, tokens):
-            done = store.retry_these(dict(zip(job_ids, tokens or [None] * len(job_ids), strict=True)))
-            return Done(done.jobs, "run again since, or another job holds their unique key" if done.kept else "")
+        case RetryJobs():
+            return _retry_these(store, message)
         case RetryAllFailed(queue, until_ms):
             done = store.retry_all_failed(queue, until_ms=until_ms, told=told)
             kept = f"{done.kept:,} stay on the list: another job holds their unique key"

@@ -7,19 +7,24 @@ from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.gates import Gating
+from callboard.actors.sagas import Logged, check_sagas
 from callboard.actors.waking import call_parents, wake
+from callboard.core.lifecycle import LIVE
 from callboard.core.notes.anew import fit_for_anew
+from callboard.core.notes.children import parents_of
 from callboard.core.notes.jobstates import states_of
-from callboard.core.records import FlowEnd
+from callboard.core.notes.sagas import check_now
+from callboard.core.records import FlowEnd, JobState
 from callboard.core.storing.news import GATE
-from callboard.core.workflows.flows import AGAIN_S, all_to_look_at, moves_of
+from callboard.core.workflows.flowplan import Root
+from callboard.core.workflows.flows import AGAIN_S, LOOK_ENDED_S, all_to_look_at, moves_of, plan_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection
+    from collections.abc import Callable, Collection, Sequence
 
     from callboard.actors.base import Parts
     from callboard.core.ports import FlowStore, JobStore
-    from callboard.core.records import Epoch, FlowNews, Plan, Survey
+    from callboard.core.records import Epoch, FlowMove, FlowNews, Plan, Survey
 
 FLOWS_TOPIC: Final = "flows"
 """Rung by stores when there are news."""
@@ -38,6 +43,7 @@ class Advanced(NamedTuple):
         goes_on: another round may have something to do: what one does is news, too.
         ended: workflows that have ended, and how.
         next_s: seconds until somebody may have to be woken though no bell rings; None: never.
+        logged: events of sagas.
     """
 
     ready: int
@@ -45,6 +51,7 @@ class Advanced(NamedTuple):
     goes_on: bool
     ended: tuple[tuple[str, FlowEnd], ...] = ()
     next_s: float | None = None
+    logged: Sequence[Logged] = ()
 
 
 def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
@@ -65,6 +72,10 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
         woken = wake(store, epoch, found.calls, found.now_ms)
         done = done._replace(ready=done.ready + woken.ready, goes_on=done.goes_on or called or woken.goes_on,
                              next_s=woken.next_s)
+    if found.saga_ms is not None and found.saga_ms <= found.now_ms:
+        done = done._replace(goes_on=True, logged=check_sagas(cast("JobStore", store), epoch))
+    elif found.saga_ms is not None:
+        done = done._replace(next_s=min(done.next_s or LOOK_S, (found.saga_ms - found.now_ms) / 1000))
     asked = [one for one in found.news if one.job_id.startswith(GATE)]
     if gating is None or not (asked or gating.is_due(found.now_ms)):
         return done
@@ -79,10 +90,21 @@ def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowNews) 
     moves = decide()
     if asked := [job_id for move in moves for job_id in move.asks]:
         moves = decide(fit_for_anew(cast("JobStore", store), asked))
-    receipt = store.advance_flows(epoch, moves)
+    receipt = store.advance_flows(epoch, _keeping_results(store, found, moves))
+    if found.saga_ms is not None:
+        check_now(store, [job_id for move in moves for job_id in move.cancel])
     unfinished = frozenset(move.flow for move in moves if move.look_s == AGAIN_S)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
     return Advanced(receipt.ready, unfinished, goes_on=True, ended=ended)
+
+
+def _keeping_results(store: FlowStore, found: FlowNews, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
+    """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
+    links = parents_of(store, [move.flow for move in moves if move.plan is None])
+    states = states_of(store, [link.parent for link in links.values()])
+    plans = {row.flow: row.plan for row in found.flows if row.flow in links and plan_of(row).root is Root.DONE
+             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED}}
+    return [move._replace(plan=plans[move.flow], look_s=LOOK_ENDED_S) if move.flow in plans else move for move in moves]
 
 
 def settle(store: FlowStore, epoch: Epoch, limit: int, gating: Gating | None = None) -> int:
@@ -124,5 +146,7 @@ class Flows:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"
                 self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
+        for event, fields in done.logged:
+            self._parts.emit(DISPATCHER, event, **fields)
         next_s = min(one for one in (self._gating.next_s, done.next_s, LOOK_S) if one is not None)
         return 0.0 if done.goes_on else next_s

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import random
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from callboard.core.errors import QueueError
 from callboard.core.leading.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
+from callboard.core.notes.attempts import recounted
 from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
 from callboard.core.storing.ids import split_id
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import JobStore
-    from callboard.core.records import Outcome, SessionId
+    from callboard.core.records import FinishReceipt, Outcome, SessionId, TakenJob, Token
 
 BATCH_MAX = 2_000
 """Outcomes in one call of the store; a run that has completed is one."""
@@ -47,6 +48,7 @@ class Outbox:
         self._may_wait = True
         self._under_way = False
         self._over = False
+        self._recounts: dict[Token, tuple[TakenJob, Callable[[TakenJob], Outcome]]] = {}
         self.retry_s = 0.0
 
     def __len__(self) -> int:
@@ -58,6 +60,20 @@ class Outbox:
         self._waiting += outcomes
         self._jobs += jobs_in(outcomes)
         self._may_wait = self._may_wait and all(map(frees_nothing, outcomes))
+
+    def recount(self, job: TakenJob, judge: Callable[[TakenJob], Outcome]) -> None:
+        """Have a failed attempt judged again before it is sent: only the store knows which earlier ones count."""
+        self._recounts[job.token] = job, judge
+
+    def finish(self, session: SessionId, batch: list[Any]) -> FinishReceipt:
+        """Send outcomes in this thread. Those that are judged again are changed in place."""
+        if self._recounts:
+            found = {at: recount for at, one in enumerate(batch)
+                     if not isinstance(one, Completed) and (recount := self._recounts.get(one.held.token))}
+            for at, job in zip(found, recounted(self._store, [job for job, _ in found.values()]), strict=True):
+                batch[at] = found[at][1](job)._replace(progress=batch[at].progress)
+                self._recounts.pop(job.token, None)
+        return self._store.finish(session, batch)
 
     @property
     def may_wait(self) -> bool:
@@ -85,7 +101,7 @@ class Outbox:
             try:
                 if self._first is not None:
                     self._first()
-                answer = Finished(self._store.finish(session, batch))
+                answer = Finished(self.finish(session, batch))
                 if due_soon(outcome.delay_s for outcome in batch if not isinstance(outcome, Completed)):
                     self._store.ring(DUE_TOPIC)
             except QueueError as error:
@@ -122,6 +138,7 @@ class Outbox:
         One that waits to be sent again would keep the next session's waiting for ever: it may become due between two.
         """
         self._waiting.clear()
+        self._recounts.clear()
         self._jobs = jobs_in(self._sending)
         self._over = self._under_way
         if not self._under_way:

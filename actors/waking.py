@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.leading.waking import Seen, called, calls_for_parents, settled, stays, wake_up
-from callboard.core.notes.events import call_in, put_call
+from callboard.core.notes.events import call_in, put_call, waiter_of
 from callboard.core.notes.gates import holds_of
 from callboard.core.notes.jobstates import in_parts, states_of
 from callboard.core.notes.runs import AWAITS, WAKES
@@ -44,7 +44,7 @@ def wake(store: FlowStore, epoch: Epoch, notes: Sequence[Note], now_ms: int) -> 
     boxes = list(dict.fromkeys(call.box for call in calls.values()))
     waiting = dict(zip(boxes, store.notes([InLine(AWAITS, box) for box in boxes]).notes, strict=True))
     meant = {note: called(call, waiting[call.box]) for note, call in calls.items()}
-    sleepers = {one.id: one for some in meant.values() for one in some}
+    sleepers = {waiter_of(one): one for some in meant.values() for one in some}
     seen = _seen(store, list(dict.fromkeys([*boxes, *sleepers])), now_ms)
     orders = {job_id: change for job_id, one in sleepers.items() if (change := wake_up(one, seen)) is not None}
     ready, refused = 0, set[str]()
@@ -53,7 +53,7 @@ def wake(store: FlowStore, epoch: Epoch, notes: Sequence[Note], now_ms: int) -> 
         ready += noted.ready
         refused.update(job_id for job_id, done in zip(part, noted.done, strict=True) if not done)
     store.note([Change([Drop(WAKES, note.id) for note in due if note not in calls]), *(
-        settled(note, call, seen, again=stays([one.id for one in meant[note]], refused, seen))
+        settled(note, call, seen, again=stays(list(map(waiter_of, meant[note])), refused, seen))
         for note, call in calls.items())], epoch)
     return Woken(ready, goes_on=True)
 

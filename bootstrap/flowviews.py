@@ -79,7 +79,8 @@ def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Seque
     after = dict.fromkeys(one.partition(MORE)[0] for one in parts[0].after)
     return StepView(name, stage.value, tuple(one for one in after if one != name), parts[0].always,
                     sum(len(one.jobs) for one in parts), sum(one.count(At.DONE) for one in parts),
-                    sum(one.count(At.FAILED, At.NEVER) for one in parts), lambda: _result(store, flow_id, plan, name))
+                    sum(one.count(At.FAILED, At.NEVER) for one in parts),
+                    lambda: step_result(store, flow_id, plan, name))
 
 
 def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any] | None = None) -> Any:
@@ -89,11 +90,12 @@ def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any]
     except CodecError:
         last = None
     row = None if last is None else store.flow(record.id)
-    return None if last is None or row is None else _result(store, record.id, plan_of(row), last.name, read)
+    return None if last is None or row is None else step_result(store, record.id, plan_of(row), last.name, read)
 
 
-def _result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
-            read: Callable[[bytes], Any] | None = None) -> Any:
+def step_result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
+                read: Callable[[bytes], Any] | None = None) -> Any:
+    """Return what the jobs of a step returned. `read` decodes each result."""
     from callboard.core.running.taken import returned_in  # noqa: PLC0415 - who only pushes needs none of it
 
     step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"

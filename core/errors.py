@@ -196,6 +196,21 @@ class PermanentError(QueueError):
     """Raised by a handler when no further attempt can help: the job fails for good at once."""
 
 
+class StepFailed(PermanentError):
+    """Raised when a step with `@callboard.step` has used up its attempts. Unless caught, it fails the job for good.
+
+    Attributes:
+        kind: The class name of the last attempt's error, or `Timeout`.
+        traceback: That of the last attempt, as text.
+    """
+
+    def __init__(self, message: str = "", job: object = None, *, kind: str = "", traceback: str = "") -> None:
+        """Keep what is known of the failure, as text."""
+        super().__init__(message, job)
+        self.kind = kind
+        self.traceback = traceback
+
+
 class RetryLater(QueueError):
     """Raised by a handler to be tried again after `after` seconds; costs an attempt.
 

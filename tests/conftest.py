@@ -42,6 +42,8 @@ hypothesis.settings.load_profile("callboard")
 # press Ctrl-C need it as a person has it.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is signal.SIG_IGN:  # likewise under nohup
+    signal.signal(signal.SIGHUP, lambda *_: None)
 
 
 def _figures(report: pytest.TestReport) -> list[str]:

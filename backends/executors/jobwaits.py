@@ -1,236 +1,194 @@
-"""A job's sleeps, and its waits for events and other jobs. To wait is to end the run; the next one comes further."""
+"""Begin waits, check them, and put the job to sleep. To wait is to end the run; the next one comes further."""
 
 from __future__ import annotations
 
 import threading
-from datetime import datetime
 from functools import partial
-from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final
 
+from callboard.backends.executors.runstate import Sleeping
 from callboard.backends.executors.stepmemory import store_of_jobs
-from callboard.backends.system import NS, boot_ns
-from callboard.core.checks import DELAY_MAX_S, from_now
-from callboard.core.errors import Asleep, InvalidArgument, JobFailed, StaleToken
-from callboard.core.lifecycle import LIVE
+from callboard.backends.executors.waits import Checkpoint, Seen, stale
+from callboard.backends.system import boot_ns
+from callboard.core.checks import DELAY_MAX_S
+from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.notes import events
-from callboard.core.notes.events import Awaited, For
-from callboard.core.notes.runs import AWAITS, EVENT
+from callboard.core.notes.attempts import put_forgiven
+from callboard.core.notes.events import For
+from callboard.core.notes.runs import AWAITS
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, These
 from callboard.core.running import memory
-from callboard.core.running.memory import Begun, begun_of
-from callboard.core.storing.ids import flow_of
+from callboard.core.running.memory import pack_numbers
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping, Sequence
+    from collections.abc import Sequence
 
-    from callboard.backends.executors.stepmemory import StepMemory
-    from callboard.core.job import JobContext
-    from callboard.core.notes.values import Noted, Put
+    from callboard.backends.executors.runstate import RunState
+    from callboard.backends.executors.waits import Rank, Wait
+    from callboard.core.notes.events import Awaited
 
-T = TypeVar("T")
-_SLOW_S: Final = 1.0
-"""What leaving the job's function takes is part of its sleep from here on. Less is not: a clock may stand still."""
-
-
-class Sleeping(NamedTuple):
-    """The run ends as a sleep, whatever its code does from here on."""
-
-    why: str
-    after_s: float
-    since_ns: int
-
-    def leave(self) -> Asleep:
-        """What leaves the job's function."""
-        return Asleep(self.why)
-
-    def left_s(self) -> float:
-        """For how long it sleeps from now on, unless it is woken."""
-        passed_s = (boot_ns() - self.since_ns) / NS
-        return max(0.0, self.after_s - passed_s) if passed_s > _SLOW_S else self.after_s
-
-
-class StepsOfRun(Protocol):
-    """What is used of `JobSteps`."""
-
-    sleeping: Sleeping | None
-
-    def claim(self, name: str) -> None:
-        """A name comes once in a run."""
-
-    def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """A step."""
-        ...
-
-    def until_back(self, ask: Callable[[], T]) -> T:
-        """What the store answers, which may be away for as long as the job may run."""
-        ...
+_WHY: Final = {For.TIME: "it sleeps", For.EVENT: "it waits for the event", For.JOB: "it waits for its run"}
+_PREFETCH_MAX: Final = 500
 
 
 class JobWaits:
-    """`callboard.core.running.steps.Waits` of one run; any thread may call."""
+    """The waits of one run. Any thread may call; a method that raises StoreUnavailable can be called again."""
 
-    def __init__(self, context: JobContext, steps: StepsOfRun, remembered: StepMemory) -> None:
-        """Nothing is read yet."""
-        self._run = context.job_id, context.token
-        self._queue = context.queue
-        self._steps = steps
-        self._memory = remembered
-        self._lock = threading.Lock()  # a job waits at one place at a time
-        self._unawaited: list[str] = []
+    def __init__(self, state: RunState) -> None:
+        """Read nothing yet."""
+        self.seen = Seen()
+        self._state = state
+        self._memory = state.memory
+        self._job_id = state.context.job_id
+        self._lock = threading.RLock()
+        self._prefetched = False
+        self._said: int | None = None  # how many notes say what the job waits for; None: an earlier run knows
 
-    def sleep(self, name: str, after: object) -> None:
-        """See `Waits`."""
+    def block(self, wait: Wait) -> None:
+        """Return if the wait is over, else raise Asleep."""
+        ask = self._state.until_back
         with self._lock:
-            self._steps.claim(name)
-            begun = self._known(memory.SLEEP + name)
-            if begun is not None and (begun.until_ms or 0) <= self._memory.read_ms:
-                return
-            now_ms = self._ask(lambda: store_of_jobs().store_now_ms())
-            begun = begun or self._begin(memory.SLEEP + name, Begun(now_ms, _instant_ms(after, now_ms, name)))
-            if (begun.until_ms or 0) > now_ms:
-                awaited = Awaited(For.TIME, name, begun.since_ms, begun.until_ms, self._run[0])
-                self._fall_asleep(awaited, self._say(awaited))
+            ask(partial(self.prepare, [wait]))
+            if self.rank(wait) is None and self._state.sleeping is None:
+                ask(partial(self.announce, [wait]))
+            if self.rank(wait) is None:
+                raise self.fall_asleep(wait.awaited()).leave()
 
-    def receive(self, name: str, timeout: object, default: Any) -> Any:
-        """See `Waits`."""
-        timeout_ms = None if timeout is None else round(from_now(timeout, f"the timeout of event {name!r}") * 1000)
+    def rank(self, wait: Wait) -> Rank | None:
+        """Return when a wait was over, as far as this run has seen."""
+        return wait.rank(self.seen) or ((0, 0) if wait.has_failed else None)
+
+    def prepare(self, waits: Sequence[Wait]) -> None:
+        """Restore or begin waits, and check those that are not known to be over."""
         with self._lock:
-            self._steps.claim(name)
-            box, begun = flow_of(self._run[0]), self._known(memory.EVENT + name)
-            answer, now_ms = self._look(box, name)
-            begun = begun or self._begin(
-                memory.EVENT + name, Begun(now_ms, None if timeout_ms is None else now_ms + timeout_ms))
-            if answer is None:
-                awaited = Awaited(For.EVENT, name, begun.since_ms, begun.until_ms, box)
-                answer = self._await_event(awaited, now_ms)
-            return answer.value(default)
+            self.seen.now_ms = max(self.seen.now_ms, self._memory.read_ms)
+            for wait in waits:
+                wait.restore()
+                # A job that an earlier version let sleep within a step goes on as it began.
+                if wait.is_new and (outer := wait.call.outer) is not None and not self._slept_within(wait):
+                    self._state.refuse(f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
+                                       "again from its top: wait in the job, between two steps")
+            if open_waits := [wait for wait in waits if not self._is_final(wait)]:
+                self.look(open_waits)
 
-    def _await_event(self, awaited: Awaited, now_ms: int) -> events.Answer:
-        overdue = awaited.until_ms is not None and awaited.until_ms <= now_ms
-        if overdue:  # the deadline is an answer, unless another one is first
-            change = events.answer(awaited.box, awaited.name, None)._replace(run=self._run)
-            self._ask(lambda: store_of_jobs().note([change], durable=True))
-        else:
+    def _slept_within(self, wait: Wait) -> bool:
+        inner = (wait.call.outer and wait.call.outer.inner) or ()
+        return any(self._memory.knows(prefix + name) for name in inner
+                   for prefix in (memory.SLEEP, memory.EVENT, memory.CHILD))
+
+    def _is_final(self, wait: Wait) -> bool:
+        if isinstance(wait, Checkpoint):
+            return wait.has_outcome
+        is_read = all(event_id in self.seen.events for event_id in wait.event_ids()[:1])
+        return wait.has_failed or (is_read and not wait.is_new and wait.rank(self.seen) is not None)
+
+    def look(self, waits: Sequence[Wait]) -> None:
+        """Read what has become of these waits, and begin the new ones."""
+        with self._lock:
+            ids = [event_id for wait in waits for event_id in wait.event_ids()]
+            if ids and not self._prefetched:  # one read serves the whole replay
+                names = self._memory.names(memory.EVENT)[:_PREFETCH_MAX]
+                ids += [events.event_id(self._memory.boxes[0], name) for name in names]
+            self.seen.read(ids, [child for wait in waits for child in wait.children()])
+            self._prefetched = self._prefetched or bool(ids)
+            for wait in waits:
+                wait.review(self.seen)
+            if new := [wait for wait in waits if wait.is_new]:
+                self._begin(new)
+
+    def _begin(self, waits: Sequence[Wait]) -> None:
+        self._state.commit([wait.name for wait in waits])
+        for wait in waits:
+            try:
+                wait.begin(self.seen.now_ms)
+            except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+                raise
+            except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
+                wait.error = error
+            else:
+                self._count_anew(wait.name)
+            wait.is_new = False
+        self._memory.write()
+
+    def _count_anew(self, name: str) -> None:
+        """Let the attempts count anew, if the job has come further than before.
+
+        One that names its waits by its attempt has not, and would be retried for ever.
+        """
+        last, attempts = self._memory.find(memory.LAST_WAIT), self._state.context.attempt - 1
+        if last is None or self._state.has_reached(last.decode(errors="replace")) or not attempts:
+            self._memory.add(memory.LAST_WAIT, name.encode(errors="replace"))
+            self.forgive(attempts)
+
+    def forgive(self, attempts: int) -> None:
+        """Set how many of the job's attempts do not count."""
+        if attempts != self._memory.numbers(memory.FORGIVEN)[0]:
+            self._memory.add(memory.FORGIVEN, pack_numbers(attempts), put_forgiven(self._job_id, attempts))
+
+    def take(self, wait: Wait) -> None:
+        """Make the outcome of a wait final."""
+        with self._lock:
+            if not wait.has_failed:
+                wait.take(self.seen)
+            if self._state.sleeping is None:
+                self._unsay()
+
+    def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
+        """Tell the store what the job waits for, and look once more: what came before that has woken nobody."""
+        awaited = [*(one for wait in waits for one in wait.awaited()), *more]
+        timers = sorted((one for one in awaited if one.what is For.TIME), key=lambda one: one.until_ms or 0)
+        awaited = [*(one for one in awaited if one.what is not For.TIME), *timers[:1]]
+        if len(awaited) > events.AWAITED_MAX:
+            self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} things at once: run its children "
+                               "as one workflow, job.run(name, callboard.group(jobs))")
+        with self._lock:
+            self._state.commit()
+            if len(awaited) > max(1, self._memory.numbers(memory.AWAITED)[0]):
+                self._memory.add(memory.AWAITED, pack_numbers(len(awaited)))
+            self._memory.write()
             self._say(awaited)
-        answer, now_ms = self._look(awaited.box, awaited.name)  # what came before that was said has called nobody
-        if answer is not None:
-            return answer
-        if overdue:
-            raise self._stale()
-        return self._fall_asleep(awaited, now_ms)
+            self.look(waits)
 
-    def _look(self, box: str, name: str) -> tuple[events.Answer | None, int]:
-        """The event, if it is there, and the store's time. Who has it waits for it no more."""
-        job_id = self._run[0]
-        asks = These(EVENT, [events.event_id(box, name)]), These(AWAITS, [job_id])
-        found = self._ask(lambda: store_of_jobs().notes(asks))
-        given, said = found.notes
-        if not given:
-            return None, found.now_ms
-        if said and (awaited := events.awaited_in(said[0])) and awaited[:2] == (For.EVENT, name):
-            self._unsay()
-        return events.answer_in(given[0]), found.now_ms
-
-    def run(self, name: str, what: Any, options: Mapping[str, Any]) -> Any:
-        """See `Waits`: a step, which is done once the other job has completed."""
-        with self._lock:
-            remembered = self._steps.call(name, self._result_of, (name, what, options), {})
-        return import_module("callboard.childjobs").value(remembered)
-
-    def _result_of(self, name: str, what: Any, options: Mapping[str, Any]) -> Any:
-        children = import_module("callboard.childjobs")
-        begun = self._known(memory.CHILD + name) or self._begin(
-            memory.CHILD + name, Begun(self._memory.now_ms(), None, children.new_id()))
-        if self._memory.find(memory.PUSHED + name) is None:
-            self._ask(lambda: children.push(begun.child, what, self._queue, options))
-            self._begin(memory.PUSHED + name, begun)
-        if self._is_live(begun.child):
-            awaited = Awaited(For.JOB, name, begun.since_ms, None, begun.child)
-            now_ms = self._say(awaited)
-            if self._is_live(begun.child):  # as for an event
-                self._fall_asleep(awaited, now_ms)
-            self._unsay()
-        record = self._ask(lambda: store_of_jobs().job(begun.child))
-        if record is None:
-            raise JobFailed(f"job {begun.child}, which was pushed as {name!r}, is gone: it was pruned, purged or "
-                            "forgotten before this job came back to it", begun.child)
-        return self._ask(lambda: children.result(record))
-
-    def _is_live(self, job_id: str) -> bool:
-        return self._ask(lambda: store_of_jobs().job_states([job_id])).get(job_id) in LIVE
-
-    def beside(self, shown: str, verb: Callable[[], Any]) -> Coroutine[Any, Any, Any]:
-        """See `Waits`."""
-        from asyncio import to_thread  # noqa: PLC0415 - who awaits this has it
-
-        async def awaited() -> Any:
-            self._unawaited.remove(shown)
-            return await to_thread(verb)
-
-        self._unawaited.append(shown)
-        return awaited()
-
-    @property
-    def unawaited(self) -> str:
-        """What was called for an event loop, and has not begun; empty: nothing."""
-        return next(iter(self._unawaited), "") if self._steps.sleeping is None else ""
-
-    # The store
-
-    def _ask(self, ask: Callable[[], T]) -> T:
-        return self._steps.until_back(ask)
-
-    def _known(self, entry: str) -> Begun | None:
-        self._ask(self._memory.read)
-        data = self._memory.find(entry)
-        return None if data is None else begun_of(data)
-
-    def _begin(self, entry: str, begun: Begun) -> Begun:
-        """Have later runs go by this."""
-        self._memory.add(entry, begun.pack())
-        self._ask(self._memory.write)
-        return begun
-
-    def _say(self, awaited: Awaited) -> int:
-        """Say what the job waits for; the store's time. Of a job that it ran, and that is gone, nothing is said."""
-        job_id = self._run[0]
-        noted = self._replace(events.put_awaits(job_id, awaited), "" if awaited.box == job_id else awaited.box)
-        if not noted.done[0] and awaited.what is not For.JOB:
-            raise self._stale()
-        return noted.now_ms
+    def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:
+        """Have the run end as a sleep, until the nearest deadline."""
+        after_s = min(DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000
+                      for one in awaited)
+        sleeping = self._state.sleeping or Sleeping(f"{_WHY[awaited[0].what]} {awaited[0].name!r}", after_s, boot_ns())
+        self._state.sleeping = sleeping = sleeping._replace(after_s=min(after_s, sleeping.after_s))
+        return sleeping
 
     def _unsay(self) -> None:
-        self._replace(Drop(AWAITS, self._run[0]))
+        """Drop the notes of an earlier sleep, which would wake the job for nothing."""
+        if self._said is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
+            self._said = 0
+        if self._said != 0:
+            self._replace([])
 
-    def _replace(self, write: Put | Drop, owner: str = "") -> Noted:
-        """Only what was read: a write that got no answer may arrive when this run waits for something else."""
-        def version() -> int:
-            (said,) = self._ask(lambda: store_of_jobs().notes([These(AWAITS, [write.id])])).notes
-            return said[0].version if said else ABSENT
+    def _say(self, awaited: Sequence[Awaited]) -> None:
+        if not self._replace(awaited):
+            raise stale(self._job_id)
 
-        before = version()
+    def _replace(self, awaited: Sequence[Awaited]) -> bool:
+        """Replace the notes of what the job waits for. Return False if the run is stale.
+
+        Each write expects the version of the first note: one that got no answer may arrive much later.
+        """
+        job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
+        count = max(1, self._memory.numbers(memory.AWAITED)[0])
+        drops = [Drop(AWAITS, events.awaits_id(job_id, number)) for number in range(count)]
+        self._said = count
         while True:
-            change = Change([write], [Expect(AWAITS, write.id, before)], run=self._run, owner=owner)
-            noted = self._ask(partial(store_of_jobs().note, [change]))
-            if noted.done[0] or before == (before := version()):
-                return noted
-
-    def _stale(self) -> StaleToken:
-        return StaleToken(f"job {self._run[0]} runs elsewhere by now, or its workflow is gone: it can't wait here")
-
-    def _fall_asleep(self, awaited: Awaited, now_ms: int) -> NoReturn:
-        why = {For.TIME: "it sleeps", For.EVENT: "it waits for the event", For.JOB: "it waits for its run"}
-        after_s = DELAY_MAX_S if awaited.until_ms is None else max(0, awaited.until_ms - now_ms) / 1000
-        self._steps.sleeping = sleeping = Sleeping(f"{why[awaited.what]} {awaited.name!r}", after_s, boot_ns())
-        raise sleeping.leave()
-
-
-def _instant_ms(after: object, now_ms: int, name: str) -> int:
-    """When a sleep is over. Raises InvalidArgument."""
-    what = f"the time of sleep {name!r}"
-    if not isinstance(after, datetime):
-        return now_ms + round(from_now(after, what) * 1000)
-    if after.utcoffset() is None:
-        raise InvalidArgument(f"{what} needs a time zone, as in {after!r}.replace(tzinfo=UTC)")
-    return now_ms + round(from_now(after.timestamp() - now_ms / 1000, what) * 1000)
+            same = [Expect(AWAITS, job_id, self._memory.awaits_version)]
+            # A change of its own for each box: a child or an ancestor may be gone.
+            noted = store.note([Change(drops, same, run=run), *(
+                Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
+                       owner="" if one.box == job_id else one.box) for number, one in enumerate(awaited))])
+            if noted.done[0]:
+                self._said = len(awaited)
+                self._memory.awaits_version = noted.version if any(noted.done[1:2]) else ABSENT
+                return all(done or one.box != self._memory.boxes[0]
+                           for one, done in zip(awaited, noted.done[1:], strict=True))
+            (said,) = store.notes([These(AWAITS, [job_id])]).notes
+            self._memory.awaits_version = said[0].version if said else ABSENT
+            if self._memory.awaits_version == same[0].version:
+                return False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from callboard.backends.executors.jobsteps import steps_of_run
@@ -55,8 +54,8 @@ def before(context: JobContext) -> Before:
     changes: dict[str, Any] = {}
     requeued: list[int] = []
     for attempt in range(2, context.attempt + 1):
-        with suppress(_Unchanged):
-            changes.update(original(context.step(_step(attempt), _unchanged)))
+        if (stored := steps_of_run(context).stored(_step(attempt))) is not None:
+            changes.update(original(stored))
             requeued += [attempt] if changes.pop("requeued", False) else []
     killed = _killed(context)
     return Before(changes, len(requeued), context.attempt in requeued or killed is not None, killed)
@@ -72,14 +71,6 @@ def _killed(context: JobContext) -> ErrorRecord | None:
     except CodecError:  # whatever it was, the store has let the job run again
         return None
     return error if error.kind in ("Timeout", "ChildDied") else None
-
-
-class _Unchanged(Exception):
-    """Raised where nothing was remembered, so that this is not written down either."""
-
-
-def _unchanged() -> dict[str, Any]:
-    raise _Unchanged
 
 
 def _step(attempt: int) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from dataclasses import field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from callboard.backends.executors.jobsteps import steps_of_run
 from callboard.celery.canvas import is_empty, listed, signature
 from callboard.celery.children import keep_children
 from callboard.celery.chorderrors import call_errbacks
@@ -66,14 +67,6 @@ def _step(attempt: int) -> str:
     return f"celery:replace:{attempt}"
 
 
-class _NotReplaced(Exception):
-    """Raised where nothing was remembered, so that this is not written down either."""
-
-
-def _not_replaced() -> Any:
-    raise _NotReplaced
-
-
 def result_of_replacement(task: Any, request: Context) -> list[Any]:
     """What replaced the task at an earlier attempt has returned, as a list of one; an empty list: nothing did.
 
@@ -81,11 +74,8 @@ def result_of_replacement(task: Any, request: Context) -> list[Any]:
     """
     context = current_job()
     for attempt in range(1, context.attempt):
-        try:
-            sig = context.step(_step(attempt), _not_replaced)
-        except _NotReplaced:
-            continue
-        return [_in_place(task, _Replaced(vars(request)), signature(original(sig), app=task.app))]
+        if (sig := steps_of_run(context).stored(_step(attempt))) is not None:
+            return [_in_place(task, _Replaced(vars(request)), signature(original(sig), app=task.app))]
     return []
 
 

@@ -5,22 +5,18 @@ The hard one is the job's timeout, for which the node kills. It is raised from h
 
 from __future__ import annotations
 
-import signal
-import threading
-import time
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
-from callboard.backends.system import NS, boot_ns, known
+from callboard.backends.executors.timelimit import raising
+from callboard.backends.system import NS, boot_ns
 from callboard.celery.exceptions import SoftTimeLimitExceeded
 from callboard.core import errors
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Sequence
+    from collections.abc import Generator
 
     from callboard.core.job import JobContext
-
-_SIGNAL: Final[int | None] = known(signal, "SIGUSR1").get("SIGUSR1")
 
 
 class TimeLimitExceeded(errors.TimeLimitExceeded):
@@ -47,7 +43,7 @@ def limited(context: JobContext, hard_s: float | None, soft_s: float | None) -> 
         due.append((hard_s, errors.TimeLimitExceeded))
         deadline_s = boot_ns() / NS + hard_s
     try:
-        with _raising(due):
+        with raising(due):
             yield
     except Exception as error:
         if hard_s and boot_ns() / NS >= deadline_s:
@@ -55,55 +51,3 @@ def limited(context: JobContext, hard_s: float | None, soft_s: float | None) -> 
         raise
     if hard_s and boot_ns() / NS >= deadline_s:
         raise TimeLimitExceeded(hard_s)
-
-
-@contextmanager
-def _raising(due: Sequence[tuple[float, type[BaseException]]]) -> Generator[None]:
-    """Raise each in this thread after its seconds."""
-    if not due:
-        yield
-        return
-    begun_s, over, lock = time.monotonic(), threading.Event(), threading.Lock()
-    with _way_in() as interrupt:
-        def watch() -> None:
-            for after_s, kind in due:
-                over.wait(begun_s + after_s - time.monotonic())
-                with lock:
-                    if not over.is_set():
-                        interrupt(kind)
-
-        watcher = threading.Thread(target=watch, name="callboard-celery-limit", daemon=True)
-        watcher.start()
-        try:
-            yield
-        finally:
-            with lock:
-                over.set()
-            watcher.join()
-
-
-@contextmanager
-def _way_in() -> Generator[Callable[[type[BaseException]], None]]:
-    """What raises in this thread: a signal where it can have one, for that ends a call which blocks, too."""
-    send: Any = known(signal, "pthread_kill").get("pthread_kill")
-    if _SIGNAL is None or send is None or threading.current_thread() is not threading.main_thread():
-        from callboard.backends.executors.thread_interrupt import interrupter  # noqa: PLC0415 - it loads ctypes
-
-        yield interrupter()
-        return
-    coming: list[type[BaseException]] = []
-    thread = threading.get_ident()
-
-    def heard(*_: object) -> None:
-        if coming:
-            raise coming.pop()
-
-    def interrupt(kind: type[BaseException]) -> None:
-        coming.append(kind)
-        send(thread, _SIGNAL)
-
-    before = signal.signal(_SIGNAL, heard)
-    try:
-        yield interrupt
-    finally:
-        signal.signal(_SIGNAL, before or signal.SIG_DFL)

@@ -6,8 +6,10 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 
 from callboard.core.errors import NotFound, QueueError
+from callboard.core.lifecycle import Event
 from callboard.core.notes.large import files_of
-from callboard.core.notes.values import ABSENT, Change, Expect, Noted
+from callboard.core.notes.runs import DATA, STEP, undone_id
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Noted, Put
 from callboard.core.records import JobState, PushReceipt
 from callboard.core.running.steps import ADDED, OURS, steps_of
 from callboard.standins.heldnotes import HeldFiles, HeldNotes, events_in, is_of_a_run
@@ -15,14 +17,14 @@ from callboard.standins.heldnotes import HeldFiles, HeldNotes, events_in, is_of_
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.notes.values import Ask, Found, Put
+    from callboard.core.notes.values import Ask, Found, Note
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobRecord, NewJob, ScheduleRow, SessionView, Token
 
 READS: Final = frozenset({
     "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_in_line",
     "flow", "flows", "holders", "in_line", "in_order", "job", "jobs", "key_limits", "lines", "listen",
-    "minutes", "opens", "records", "rings_surely", "schedules", "sealing", "shelves", "step_results",
+    "minutes", "opens", "records", "remembered", "rings_surely", "schedules", "sealing", "shelves", "step_results",
     "store_now_ms", "waiting", "workflows",
 })
 """What goes through to the store as it is."""
@@ -51,7 +53,7 @@ class _Unwritten:
     def __init__(self, inner: JobStore, left: Left) -> None:
         self._inner = inner
         self._left = left
-        self._steps: dict[tuple[str, int], bytes] = {}
+        self._steps: set[tuple[str, str]] = set()
         self._notes = HeldNotes(inner)
         self.result_files = None if (files := files_of(inner)) is None else HeldFiles(files)
 
@@ -115,7 +117,11 @@ class _Unwritten:
 
     def notes(self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0,
               lengths_of: str = "") -> Found:
-        return self._notes.over(asks, self._inner.notes(asks, epoch, news_max=news_max, lengths_of=lengths_of))
+        found = self._inner.notes(asks, epoch, news_max=news_max, lengths_of=lengths_of)
+        for page in (note for ask, notes in zip(asks, found.notes, strict=True) if ask.kind == STEP for note in notes):
+            self._tell_stored(page)
+            self._notes.hold(Change([Drop(DATA, undone_id(page.line))]), 0)  # a compensated job can be replayed
+        return self._notes.over(asks, found)
 
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
         del epoch, durable
@@ -127,6 +133,11 @@ class _Unwritten:
     def _hold(self, change: Change, now_ms: int) -> bool:
         if not self._notes.hold(change, now_ms):
             return False
+        for write in change.writes:
+            if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
+                self._tell_done(write.line, write.data)
+        for move in change.moves:
+            self._left.tell(f"not {'cancelled' if move.event is Event.CANCEL else 'retried'}: {move.job_id}")
         for box, answer in events_in(change):
             if answer.result is None:
                 self._left.tell(f"not written: that the event {answer.name!r} of {box} has not come in time")
@@ -137,28 +148,24 @@ class _Unwritten:
 
     # Steps
 
-    def _kept(self, job_id: str, page: int) -> bytes | None:
-        return self._steps.get((job_id, page)) or self._inner.remembered(job_id, page)
-
-    def remembered(self, job_id: str, page: int = 0) -> bytes | None:
-        found = self._kept(job_id, page)
-        for name in steps_of(found):
+    def _tell_stored(self, page: Note) -> None:
+        for name in self._unseen(page.line, page.data):
             if name.startswith(ADDED):
                 self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
                                 "workflow")
             elif not name.startswith(OURS):
                 self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
-        return found
 
-    def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
-        del token
-        for name in steps_of(data).keys() - steps_of(self._kept(job_id, page)).keys():
-            if name.startswith(OURS):  # its jobs were told of
-                continue
-            self._left.steps.append(name)
-            self._left.tell(f"step {name!r} was done here, and is not remembered")
-        self._steps[job_id, page] = data
-        return True
+    def _tell_done(self, job_id: str, page: bytes) -> None:
+        for name in self._unseen(job_id, page):
+            if not name.startswith(OURS):  # its jobs were told of
+                self._left.steps.append(name)
+                self._left.tell(f"step {name!r} was done here, and is not remembered")
+
+    def _unseen(self, job_id: str, page: bytes) -> list[str]:
+        names = [name for name in steps_of(page) if (job_id, name) not in self._steps]
+        self._steps.update((job_id, name) for name in names)
+        return names
 
     # Programs declare cron entries when they are imported; and nodes, if there were any, could be asked to write
 

@@ -8,8 +8,10 @@ from callboard.core.errors import Conflict, NotFound
 from callboard.core.lifecycle import Event
 from callboard.core.limits.lines import Joined
 from callboard.core.notes.gates import HOLDS
+from callboard.core.notes.sagas import undone_by
 from callboard.core.notes.values import ABSENT, Change, Expect, Move
 from callboard.core.records import JobState
+from callboard.core.running.steps import told_compensated
 from callboard.core.storing.lines import GATE_LATER
 from callboard.core.storing.news import GATE
 
@@ -30,6 +32,8 @@ def retry(store: JobStore, job_id: str, token: Token | None) -> None:
 
     That costs it nothing, and its limits hold as they did.
     """
+    if undone_by(store, [job_id]):
+        raise Conflict(told_compensated(job_id), job=job_id)
     try:
         store.retry_failed(job_id, token)
     except NotFound:

@@ -7,6 +7,8 @@ Events lie in a box: that of a workflow, or of a job that is in none. The box ha
 | `event` | box and name | box | when it came | name, and the value or nothing: the deadline was first |
 | `awaits` | job | box; the job that it ran; its own id, if it only sleeps | its deadline | for what, name, since when |
 | `wakes`: a call for the leader | as of the event | | when to see to it | box, name, how often it was put off |
+
+A job that waits for several things has further `awaits`, whose ids are the job's and a number.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, NotFound
 from callboard.core.lifecycle import LIVE
-from callboard.core.notes.runs import AWAITS, EVENT, WAKES
+from callboard.core.notes.runs import AWAITS, EVENT, TOPIC, WAKES
 from callboard.core.notes.values import ABSENT, NUMBER_MAX, Change, Expect, InLine, Put, These
 from callboard.core.records import JobState
 from callboard.core.running.result import RESULT_MAX_BYTES, decode_result, encode_result
@@ -31,8 +33,8 @@ if TYPE_CHECKING:
     from callboard.core.notes.store import NoteStore
     from callboard.core.notes.values import Note
 
-TOPIC: Final = "flows"
-"""The leader reads calls with the news of workflows."""
+AWAITED_MAX: Final = 2_000
+"""Notes of what one job waits for."""
 CHILD: Final = "run-of-job."
 """Begins the ids of workflows that a job runs: the leader calls for that job when they end."""
 _NO_DEADLINE: Final = NUMBER_MAX >> 1
@@ -88,11 +90,13 @@ class Answer(NamedTuple):
 
     Attributes:
         result: its value, as `core/running/result.py` has it; None: the deadline was first.
+        of_child: that deadline was a child's. It refuses senders, until somebody else waits for the event.
     """
 
     name: str
     at_ms: int
     result: bytes | None
+    of_child: bool = False
 
     def value(self, default: Any = None) -> Any:
         """What `receive` returns. Raises CodecError."""
@@ -112,10 +116,10 @@ def event_id(box: str, name: str) -> str:
     return f"{box} {sha256(name.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
-def answer(box: str, name: str, result: bytes | None) -> Change:
+def answer(box: str, name: str, result: bytes | None, *, of_child: bool = False) -> Change:
     """Write an event where there is none, and call for who waits; None: the deadline."""
     note_id = event_id(box, name)
-    data = encode([name, result], max_bytes=_EVENT_MAX_BYTES, what=f"the event {name!r}", flat=True)
+    data = encode([name, result, of_child], max_bytes=_EVENT_MAX_BYTES, what=f"the event {name!r}", flat=True)
     return Change([Put(EVENT, note_id, data, box, from_now=True), put_call(Call(box, name))],
                   [Expect(EVENT, note_id, ABSENT)], rings=[TOPIC])
 
@@ -125,17 +129,28 @@ def put_call(call: Call, after_ms: int = 0) -> Put:
     return Put(WAKES, event_id(call.box, call.name), encode(list(call)), place=after_ms, from_now=True)
 
 
-def put_awaits(job_id: str, awaited: Awaited) -> Put:
-    """The note of who waits."""
-    data = encode([int(awaited.what), awaited.name, awaited.since_ms])
-    return Put(AWAITS, job_id, data, awaited.box, _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
+def awaits_id(job_id: str, number: int) -> str:
+    """Return the id of one of the notes that say what a job waits for."""
+    return f"{job_id} {number}" if number else job_id
+
+
+def waiter_of(note: Note) -> str:
+    """Return the id of the job that has written such a note."""
+    return note.id.partition(" ")[0]
+
+
+def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -> Put:
+    """Return the note of one of the `count` things that a job waits for."""
+    data = encode([int(awaited.what), awaited.name, awaited.since_ms, count])
+    return Put(AWAITS, awaits_id(job_id, number), data, awaited.box,
+               _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
 
 
 def answer_in(note: Note) -> Answer:
     """What an event's note says. Raises CodecError."""
     match decode(note.data, max_bytes=_EVENT_MAX_BYTES):
-        case [str(name), bytes() | None as result, *_]:
-            return Answer(name, note.place, result)
+        case [str(name), bytes() | None as result, *more]:
+            return Answer(name, note.place, result, more[:1] == [True])
         case _:
             raise CodecError(f"an event of job {note.line} can't be read: another program has written it")
 
@@ -175,8 +190,29 @@ def awaited_at(store: NoteStore, box: str, limit: int) -> dict[str, Awaited]:
     return _awaited(*store.notes([InLine(AWAITS, box, limit)]).notes)
 
 
+def all_awaited_by(store: NoteStore, job_id: str, limit: int) -> list[Awaited]:
+    """Return the first things that a sleeping job waits for, and its nearest timer."""
+    notes = list(store.notes([These(AWAITS, [job_id])]).notes[0])
+    match notes and _plain(notes[0]):
+        case [_, _, _, int(count), *_] if count > 1:
+            ids = [awaits_id(job_id, number) for number in {*range(1, min(count, limit)), count - 1}]
+            notes += sorted(store.notes([These(AWAITS, ids)]).notes[0], key=lambda note: (len(note.id), note.id))
+        case _:
+            pass
+    return list(filter(None, map(awaited_in, notes)))
+
+
+def is_awaited(store: NoteStore, box: str, name: str, now_ms: int) -> bool:
+    """Return True if a job waits for this event, and its deadline has not passed."""
+    return any(_is_for(note, name) for note in store.notes([InLine(AWAITS, box, first=now_ms + 1)]).notes[0])
+
+
+def _is_for(note: Note, name: str) -> bool:
+    return (awaited := awaited_in(note)) is not None and awaited[:2] == (For.EVENT, name)
+
+
 def _awaited(notes: Sequence[Note]) -> dict[str, Awaited]:
-    return {note.id: found for note in notes if (found := awaited_in(note)) is not None}
+    return {waiter_of(note): found for note in notes if (found := awaited_in(note)) is not None}
 
 
 def answers_at(store: NoteStore, box: str, limit: int) -> list[Answer]:
@@ -193,12 +229,14 @@ def send(store: NoteStore, job_id: str, name: str, value: object, connection: ob
         state = cast("Joining", store).state_within(box, connection) if state in (None, JobState.FORGOTTEN) else state
     if state not in LIVE:
         raise _nobody(box, name, state)
-    given, overdue = store.notes([These(EVENT, [event_id(box, name)]), InLine(AWAITS, box, last=None)]).notes
+    found = store.notes([These(EVENT, [event_id(box, name)]), InLine(AWAITS, box, last=None)])
+    given, overdue = found.notes
     if given:
         return False
     # Who has not woken up yet, as in a paused queue, goes on without it all the same.
-    late = any(one[:2] == (For.EVENT, name) for one in _awaited(overdue).values())
-    change = answer(box, name, None if late else result)
+    late_boxes = {flow_of(waiter_of(note)) for note in overdue if _is_for(note, name)}
+    late = box in late_boxes or (bool(late_boxes) and not is_awaited(store, box, name, found.now_ms))
+    change = answer(box, name, None if late else result, of_child=late and box not in late_boxes)
     if connection is None:
         return store.note([change], durable=True).done[0] and not late
     puts = [one for one in change.writes if isinstance(one, Put)]

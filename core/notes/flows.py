@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.errors import Conflict
 from callboard.core.lifecycle import Event
-from callboard.core.notes.runs import AWAITS, PROGRESS, STEP, WAKES
+from callboard.core.notes.runs import AWAITS, DATA, PROGRESS, SAGA, STEP, WAKES, undone_id
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
 from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
@@ -53,12 +53,12 @@ class FlowStore(NoteStore, Protocol):
         With them come up to `LOOKS_MAX` workflows whose time to be looked at has come, and the first calls for
         sleepers (`core/notes/events.py`).
         """
-        found = self.notes([InLine(PLAN, limit=LOOKS_MAX, last=None), InLine(WAKES, limit=CALLS_MAX)], epoch,
-                           news_max=limit + 1)
-        news, (due, calls) = found.news[:limit], found.notes
+        asks = [InLine(PLAN, limit=LOOKS_MAX, last=None), InLine(WAKES, limit=CALLS_MAX), InLine(SAGA, limit=1)]
+        found = self.notes(asks, epoch, news_max=limit + 1)
+        news, (due, calls, sagas) = found.news[:limit], found.notes
         flows = list(dict.fromkeys([*flows_in(news), *also, *(note.id for note in due)]))
         return FlowNews(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due),
-                        calls, found.now_ms)
+                        calls, found.now_ms, sagas[0].place if sagas else None)
 
     def flow(self, flow_id: str) -> FlowRow | None:
         """A workflow as the leader last wrote it, or as it was pushed; None: there is none."""
@@ -157,4 +157,5 @@ def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop |
         *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
         *(Drop(kind, job_id) for job_id in move.anew for kind in (RESULT, AWAITS, PROGRESS)),  # the last write counts
         *(Sweep(STEP, job_id) for job_id in move.anew),
+        *(Drop(DATA, undone_id(job_id)) for job_id in move.anew),
     ]

@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost, StaleToken
+from callboard.core.notes.children import parent_of
 from callboard.core.notes.runs import DATA
 from callboard.core.notes.values import Change, Drop, Put, These
 from callboard.core.running.result import LARGE_MAX_BYTES, Reference, is_name, reference_in
-from callboard.core.storing.ids import flow_of
+from callboard.core.storing.ids import MEMBER, flow_of
 from callboard.core.storing.seals import sealing_of
+from callboard.core.workflows.flowplan import MORE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -105,6 +107,9 @@ def put_aside(store: NoteStore, run: tuple[str, Token], data: bytes, step: str =
     job_id, files = run[0], files_of(store)
     name = sha256(f"{job_id}\0{step}".encode("utf-8", "surrogatepass")).hexdigest()[:32]
     owner = job_id if step else flow_of(job_id)  # a workflow has its jobs' results for longer than their rows
+    link = None if step else parent_of(store, job_id)
+    if link is not None and job_id.split(MEMBER)[1].partition(MORE)[0] == link.last_step:
+        owner = link.parent  # the child may be pruned before its parent reads this
     kept = Kept(owner, expires=not step and owner == job_id)
     if files is None:
         _put_parts(store, run, name, kept, data)

@@ -32,7 +32,13 @@ WAKES: Final = "wakes"
 """See `core/notes/events.py`."""
 CAUSES: Final = "causes"
 """See `core/notes/causes.py`."""
-OF_USERS: Final = (EVENT, DATA, CAUSES)
+SAGA: Final = "saga"
+UNDO: Final = "undo"
+RETURNED: Final = b"returned"
+"""See `core/notes/sagas.py`."""
+TOPIC: Final = "flows"
+"""The leader reads calls and sagas with the news of workflows."""
+OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO)
 """Kinds whose data are sealed where there is a payload key, by `JobStore.note` itself."""
 
 
@@ -83,6 +89,16 @@ def page_id(job_id: str, page: int) -> str:
 def put_steps(job_id: str, data: bytes, page: int = 0) -> Put:
     """The note of such a page."""
     return Put(STEP, page_id(job_id, page), data, job_id, from_now=True)
+
+
+def put_saga(job_id: str, after_ms: int, data: bytes | None = None) -> Put:
+    """Return the note that has the leader check a job. Without data, only an existing note is moved."""
+    return Put(SAGA, job_id, data, place=after_ms, from_now=True)
+
+
+def undone_id(job_id: str) -> str:
+    """Return the id of the `data` note that says that a job's compensations have begun."""
+    return f"undone {job_id}"
 
 
 def put_progress(job_id: str, token: Token, fraction: float | None, message: str, stored: bytes | None = None) -> Put:

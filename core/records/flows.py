@@ -44,6 +44,7 @@ class FlowNews(NamedTuple):
         more: there are more news than these.
         looks: workflows whose jobs are to be compared with their plan.
         calls: notes that say where somebody may have to be woken, with the store's time `now_ms`.
+        saga_ms: when the next saga is to be checked; None: there is none.
     """
 
     news: tuple[News, ...]
@@ -52,6 +53,7 @@ class FlowNews(NamedTuple):
     looks: frozenset[str] = frozenset()
     calls: tuple[Any, ...] = ()
     now_ms: int = 0
+    saga_ms: int | None = None
 
 
 class FlowEnd(Enum):

@@ -65,3 +65,16 @@ def _seconds(after: object) -> float:
     """To compare wishes; whether one is valid is judged where it is obeyed."""
     seconds = after.total_seconds() if isinstance(after, timedelta) else after
     return seconds if isinstance(seconds, int | float) and not math.isnan(seconds) else 0.0
+
+
+def causes_of(error: BaseException, *, implicit: bool = False) -> dict[int, BaseException]:
+    """Return by their ids an error, its parts, and what they were raised from, or with `implicit` while handling."""
+    found: dict[int, BaseException] = {}
+    waiting: list[BaseException | None] = [error]
+    while waiting:
+        if (one := waiting.pop()) is not None and id(one) not in found:
+            found[id(one)] = one
+            waiting += [one.__cause__, one.__context__ if implicit else None]
+            if isinstance(one, BaseExceptionGroup):
+                waiting += one.exceptions
+    return found

@@ -22,6 +22,26 @@ CHILD: Final = f"{OURS}run "
 """Before the name of a sleep, an event or a run: a `Begun`."""
 PUSHED: Final = f"{OURS}pushed "
 """Before the name of a run: its job was in the store."""
+FIRST: Final = f"{OURS}first "
+UNDO: Final = f"{OURS}undo "
+"""Before the name of a wait for the first of several, or of a compensation: a `Begun`."""
+LIVE: Final = f"{OURS}live "
+"""Before the name of a run: the token of the last run of the job that saw the child alive."""
+FAILED: Final = f"{OURS}failed "
+"""Before a call's key: its error, as `backends/executors/stepfailures.py` has it."""
+TRIES: Final = f"{OURS}tries "
+"""Before a call's key: the attempts of a step so far, and when the next one is due."""
+ORDER: Final = f"{OURS}order "
+"""Before a call's or a timeout's key: its place among the outcomes, and how many calls the job had made by then."""
+DEADLINE: Final = f"{OURS}deadline "
+"""Before a timeout's key: when it fires."""
+DELIVERED: Final = f"{OURS}delivered"
+CALLS: Final = f"{OURS}calls"
+AWAITED: Final = f"{OURS}awaited"
+FORGIVEN: Final = f"{OURS}forgiven"
+"""Counts: outcomes with an order, calls, the most notes of one sleep, and attempts that do not count."""
+LAST_WAIT: Final = f"{OURS}last wait"
+"""The name of the wait from which the attempts count."""
 _ROOMY_BYTES: Final = 64 << 10
 """No entry is so large that it would not fit into a page of this size: behind such a page there is no other."""
 
@@ -66,6 +86,21 @@ def begun_of(data: bytes) -> Begun:
             return Begun(since_ms, until_ms, child)
         case _:
             raise CodecError("what the job has waited for can't be read: another program has written it")
+
+
+def pack_numbers(first: int, second: int = 0) -> bytes:
+    """Encode an entry of one or two numbers."""
+    return encode([first, second])
+
+
+def numbers_of(data: bytes | None) -> tuple[int, int]:
+    """Decode such an entry; zeros for none. Raises CodecError."""
+    found: Any = [0, 0] if data is None else decode(data)
+    match found:
+        case [int(first), int(second), *_]:
+            return first, second
+        case _:
+            raise CodecError("what the job remembers can't be read: another program has written it")
 
 
 def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]:

@@ -136,10 +136,14 @@ def encode_returned(value: object, annotation: Any, job: str = "", what: str = _
             return encode_result(value, what, _NO_LIMIT)
         raise Unserialisable(f"{what} can't be sent as it is annotated: {error}; return what the annotation says, or "
                              "plain data, such as an id", cause=error) from error
+    return encode_typed(plain, label, what, *([job, unset] if job or unset else []))
+
+
+def encode_typed(plain: object, label: str, what: str, *more: object) -> bytes:
+    """Encode plain data with the name of the type that it stands for. Raises Unserialisable."""
     packer = ZonedPacker(naive=True)
-    packer.pack(plain)
+    encode(plain, max_bytes=_NO_LIMIT, what=what, packer=packer, flat=True)
     zones = packer.zones.copy() if any(packer.zones) else []
-    more = [job, unset] if job or unset else []
     return encode([_VALUE, plain, zones, label, *more], max_bytes=_NO_LIMIT, what=what, packer=packer)
 
 

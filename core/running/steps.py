@@ -7,7 +7,7 @@ data.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 from callboard.core.codec import decode, encode
 from callboard.core.defining.annotations import returned_by
@@ -15,7 +15,7 @@ from callboard.core.errors import CodecError, InvalidArgument, PermanentError, U
 from callboard.core.running.result import encode_returned, packed_in
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+    from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 
 MEMORY_MAX_BYTES: Final = 256 << 10
 """Limit of one page of what a job remembers, in bytes."""
@@ -25,6 +25,8 @@ ADDED: Final = f"{OURS}added "
 """Begins the names of those."""
 _NAME_MAX: Final = 200
 _NAMES_TOLD: Final = 5
+
+Verb = Literal["sleep", "receive", "run", "wait_first", "compensate"]
 
 
 class FlowOfRun(Protocol):
@@ -37,38 +39,22 @@ class FlowOfRun(Protocol):
         ...
 
 
-class Waits(Protocol):
-    """Lets a job sleep and wait; see `JobContext.sleep`, `receive` and `run`."""
-
-    def sleep(self, name: str, after: object) -> None:
-        """Return once the time has come."""
-
-    def receive(self, name: str, timeout: object, default: Any) -> Any:
-        """The event's value."""
-        ...
-
-    def run(self, name: str, what: Any, options: Mapping[str, Any]) -> Any:
-        """What the other job returned."""
-        ...
-
-    def beside(self, shown: str, verb: Callable[[], Any]) -> Coroutine[Any, Any, Any]:
-        """One of these, beside an event loop; `shown` names it if nobody awaits it."""
-        ...
-
-
 class Steps(Protocol):
-    """Does a job's steps; see `JobContext.step`."""
+    """Does a job's steps and waits; see `JobContext.step`."""
 
-    @property
-    def waits(self) -> Waits:
-        """Of the same run."""
+    def wait(self, verb: Verb, name: str, *args: Any) -> Any:
+        """Do what the method of `JobContext` with this name says."""
+        ...
+
+    def wait_async(self, verb: Verb, name: str, *args: Any) -> Coroutine[Any, Any, Any]:
+        """Do the same in an event loop."""
         ...
 
     def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """What the function returned, now or at an earlier attempt."""
         ...
 
-    async def acall(self, name: str, function: Callable[..., Awaitable[Any]], args: Sequence[Any],
+    async def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
                     kwargs: Mapping[str, Any]) -> Any:
         """The same of a coroutine function."""
         ...
@@ -142,3 +128,14 @@ def told_undone(names: Iterable[str]) -> str:
     shown = ", ".join(map(repr, found[:_NAMES_TOLD])) + (" and others" if len(found) > _NAMES_TOLD else "")
     return (f"it fails for good, as step {shown} was done and the store has not kept what it returned: a retry does it "
             "again")
+
+
+def told_compensated(job_id: str) -> str:
+    """Return why a job whose compensations have begun can't run again."""
+    return f"job {job_id} can't be retried: its compensations have begun, and undo its steps; push a new job"
+
+
+def told_replayed(names: Sequence[str]) -> str:
+    """Return the note for a failed attempt in which these steps raised a stored error."""
+    return (f"step {', '.join(map(repr, names[:_NAMES_TOLD]))} was not tried again: it failed in an earlier run, and "
+            "the job went on from that. To have it tried again, raise its error, or `raise ... from` it.")

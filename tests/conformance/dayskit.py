@@ -8,6 +8,7 @@ from callboard.actors import flows
 from callboard.actors.gates import Gating
 from callboard.backends.executors.runjob import Runs
 from callboard.backends.system import NS, boot_ns
+from callboard.core.notes.attempts import recounted
 from callboard.core.running.runs import RunEnd
 from callboard.core.running.verdict import QueueDefaults, outcome_of
 from callboard.queue import Queue
@@ -45,7 +46,7 @@ class Days:
         with running_jobs_of(self.queue):
             ending, _ = execute(Runs(no_note, lambda *_: None), job, boot_ns() / NS, 60.0)
         end = RunEnd(job.token, *ending[:5], result=ending.result)
-        return outcome_of(end, job.held, job, QueueDefaults(), draw=0.0)
+        return outcome_of(end, job.held, *recounted(self.rig.store, [job]), QueueDefaults(), draw=0.0)
 
     def finish(self, outcome: Outcome) -> None:
         self.rig.store.finish(self.session, [outcome])

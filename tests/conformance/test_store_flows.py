@@ -296,7 +296,7 @@ def test_a_plain_job_is_no_news(rig: Rig):
     session = rig.node()
     rig.succeed(session, rig.run_one(session))
     rig.store.cancel("c")
-    assert rig.store.flow_news(rig.epoch, 10)._replace(now_ms=0) == ((), (), False, frozenset(), (), 0)
+    assert rig.store.flow_news(rig.epoch, 10)._replace(now_ms=0) == ((), (), False, frozenset(), (), 0, None)
 
 
 def test_states_are_told_of_jobs_that_are_there(rig: Rig):

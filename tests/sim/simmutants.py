@@ -8,7 +8,7 @@ SEEDS = tuple(seed for seed in range(200) if seed % 5)  # the others are calm
 STEPS = 1_000
 CAUGHT_BY = {
     "a_call_does_not_stay_for_who_has_just_fallen_asleep": 148,
-    "a_call_does_not_stay_for_who_runs": 5,
+    "a_call_does_not_stay_for_who_runs": 10,
     "a_closing_is_noticed_only_by_the_next_read": 14,
     "a_death_while_stopping_is_charged": 3,
     "a_drained_node_is_not_noted": 3,
@@ -52,7 +52,7 @@ CAUGHT_BY = {
     "rule_9_who_comes_again_starts_without_leave": 14,
     "runs_are_not_sent": 12,
     "sessions_that_ended_are_kept": 3,
-    "the_deadline_leaves_no_trace": 5,
+    "the_deadline_leaves_no_trace": 10,
     "the_leader_sees_jobs_of_closed_queues": 2,
     "the_leaders_late_word_starts_a_healed_job_again": 21,
     "trust_from_the_reply": 16,
@@ -60,7 +60,7 @@ CAUGHT_BY = {
     "what_the_store_did_not_take_is_not_sent_again": 2,
     "what_waits_for_a_key_holds_up_others": 2,
     "what_waits_for_others_is_given": 2,
-    "who_has_said_that_it_waits_does_not_look_again": 135,
+    "who_has_said_that_it_waits_does_not_look_again": 5,
     "who_wakes_up_does_not_look_at_the_time": 5,
     "who_was_cancelled_is_woken": 5,
 }

@@ -6,7 +6,9 @@ from simmutants import SEEDS, each, expect_caught
 
 from callboard.actors import waking as acting
 from callboard.backends.executors import jobwaits
+from callboard.backends.executors.eventwaits import Receive
 from callboard.backends.executors.jobwaits import JobWaits
+from callboard.backends.executors.waits import Sleep
 from callboard.core import lifecycle
 from callboard.core.leading import waking
 from callboard.core.lifecycle import Due, Event, Transition
@@ -14,7 +16,6 @@ from callboard.core.notes import events
 from callboard.core.notes.runs import EVENT
 from callboard.core.notes.values import Change, Drop
 from callboard.core.records import JobState, Step
-from callboard.core.running import memory
 from callboard.testing.simulation.run import has_sleepers
 
 S = JobState
@@ -22,28 +23,16 @@ S = JobState
 
 def an_event_is_written_over_another(patch):
     answer = events.answer
-    patch(events, "answer", lambda *what: answer(*what)._replace(expects=()))
+    patch(events, "answer", lambda *what, **more: answer(*what, **more)._replace(expects=()))
 
 
 def the_deadline_leaves_no_trace(patch):
-    wait = JobWaits._await_event
-
-    def without(self, awaited, now_ms):
-        over = awaited.until_ms is not None and awaited.until_ms <= now_ms
-        return events.Answer(awaited.name, now_ms, None) if over else wait(self, awaited, now_ms)
-
-    patch(JobWaits, "_await_event", without)
+    take = Receive.take
+    patch(Receive, "take", lambda self, seen: self.sent(seen) and take(self, seen))
 
 
 def who_has_said_that_it_waits_does_not_look_again(patch):
-    wait = JobWaits._await_event
-
-    def without(self, awaited, now_ms):
-        if awaited.until_ms is None:
-            self._fall_asleep(awaited, self._say(awaited))
-        return wait(self, awaited, now_ms)
-
-    patch(JobWaits, "_await_event", without)
+    patch(JobWaits, "announce", lambda self, waits: self._say(waits[0].awaited()))
 
 
 def a_call_does_not_stay_for_who_runs(patch):
@@ -56,24 +45,27 @@ def a_call_does_not_stay_for_who_has_just_fallen_asleep(patch):
 
 
 def an_event_goes_when_it_was_used(patch):
-    receive = JobWaits.receive
+    take = Receive.take
 
-    def using(self, name, *rest):
-        value = receive(self, name, *rest)
-        jobwaits.store_of_jobs().note([Change([Drop(EVENT, events.event_id(self._run[0], name))])])
-        return value
+    def using(self, seen):
+        take(self, seen)
+        jobwaits.store_of_jobs().note([Change([Drop(EVENT, self.event_ids()[0])])])
 
-    patch(JobWaits, "receive", using)
+    patch(Receive, "take", using)
 
 
 def instants_are_decided_at_each_run(patch):
-    known = JobWaits._known
-    patch(JobWaits, "_known", lambda self, entry: (known(self, entry), None)[entry.startswith(memory.EVENT)])
+    patch(Receive, "restore", lambda _self: None)
 
 
 def who_wakes_up_does_not_look_at_the_time(patch):
-    sleep = JobWaits.sleep
-    patch(JobWaits, "sleep", lambda self, name, after: self._known(memory.SLEEP + name) or sleep(self, name, after))
+    restore = Sleep.restore
+
+    def over(self):
+        restore(self)
+        self.begun = self.begun._replace(until_ms=0)
+
+    patch(Sleep, "restore", over)
 
 
 def who_was_cancelled_is_woken(patch):

@@ -10,7 +10,7 @@ import pytest
 PROGRAM = """
 import sys, threading
 from importlib.machinery import SourceFileLoader
-from callboard.backends.executors import jobsteps, jobthreads, loops
+from callboard.backends.executors import jobthreads, loops, runstate
 from callboard.backends.executors.surroundings import Surroundings
 
 name = sys.argv[1]
@@ -29,7 +29,7 @@ around.settle()
 importing = threading.Thread(target=__import__, args=(name,), daemon=True)
 importing.start()
 begun.wait()
-assert not loops.forget_running() and not jobsteps._in_loop()
+assert not loops.forget_running() and not runstate.in_loop()
 loops.forget_closed()
 around.after_job()
 jobthreads._follow_pools()

@@ -13,7 +13,7 @@ REFUSED = {
     # a node's
     "advance_flows", "advance_gates", "assign", "beat", "begin_term", "close_session", "end_session", "finish",
     "fire_ticks", "flow_news", "gates", "hear", "look", "mark_started", "note_minute", "open_session",
-    "promote_due", "prune", "report", "report_progress", "survey", "take",
+    "promote_due", "prune", "remember", "report", "report_progress", "survey", "take",
 }
 
 

@@ -5,6 +5,7 @@ They note in reports.txt what they do, so that what is done twice, or never, is 
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sys
 import time
@@ -48,3 +49,20 @@ def sleeper(name: str) -> list:
     before = [job.step(step, report, f"{name}/{step}") for step in ("reserve", "charge")]
     answer = job.receive("go", timeout=86_400)
     return [*before, answer, job.step("ship", report, f"{name}/ship")]
+
+
+@callboard.job(max_attempts=1)
+async def long_sleeper(name: str) -> list:
+    """Sleeps in the way that its name says."""
+    job = callboard.current_job()
+    before = await job.astep("before", report, f"{name}/before")
+    if name == "timed":
+        await job.asleep("nap", 5)
+    elif name == "parent":
+        await job.arun("child", echo.bind("child"), queue="new")
+    elif name == "gathered":
+        await asyncio.gather(job.areceive("go"), job.areceive("too"))
+    else:
+        await job.astep("ask", job.areceive, "go")
+    await job.areceive("end")
+    return [before, await job.astep("after", report, f"{name}/after")]

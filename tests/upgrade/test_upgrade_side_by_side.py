@@ -211,3 +211,25 @@ def test_two_versions_share_all_work_while_the_leader_changes(cluster):
         assert producer("ends", list(work.results)) == {name: ["completed", 0, ""] for name in work.results}
     assert sorted(reports()) == sorted(work.reports), "each job and each step ran once, on the version meant"
     assert max(holders()) == LIMIT
+
+
+@pytest.mark.parametrize("kind", ["postgresql", "redis"])
+def test_jobs_that_fell_asleep_on_the_old_version_end_on_the_new_one(cluster):
+    names = ["timed", "parent", "gathered", "within-a-step"]
+    cluster.start_producer(OLD)
+    cluster.start_candidate(OLD, "old-1")
+    cluster.start_worker(OLD)
+    cluster.start_producer(NEW)
+    cluster.hand_over_to("old-1")
+    cluster.start_candidate(NEW, "new-2")
+    for name in names:
+        cluster.producers[OLD]("push", "long_sleeper", name, {}, {"queue": "shared"})
+        Work(cluster).wait_asleep(name)
+    cluster.stop(OLD)
+    cluster.hand_over_to("new-2")
+    cluster.start_worker(NEW)
+    for name, event in product(names, ("too", "go", "end")):
+        assert cluster.producers[NEW]("send", name, event)
+    results = [[f"{name}/before on old", f"{name}/after on new"] for name in names]
+    assert cluster.producers[NEW]("results", names, DEADLINE_S) == results
+    assert sorted(reports()) == sorted(["child on new", *(line for lines in results for line in lines)])

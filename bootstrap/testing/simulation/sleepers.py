@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.backends.executors.jobwaits import JobWaits
-from callboard.backends.executors.stepmemory import StepMemory
+from callboard.backends.executors.jobsteps import JobSteps
 from callboard.core.errors import Asleep, NotFound, QueueError
 from callboard.core.job import JobContext
 from callboard.core.limits.gatewords import About, pack_about
@@ -22,9 +21,8 @@ from .world import Call, Signal, Sleep, Wait
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Callable, Generator, Mapping, Sequence
+    from collections.abc import Callable, Generator, Mapping
 
-    from callboard.backends.executors.jobwaits import Sleeping
     from callboard.core.ports import JobStore
     from callboard.core.records import TakenJob
 
@@ -33,7 +31,6 @@ if TYPE_CHECKING:
     from .sleeperchecks import SleeperChecks
     from .world import Process, Server, World
 
-T = TypeVar("T")
 SLEEPER: Final = "sleeper"
 """The name of such jobs."""
 MOST: Final = 12
@@ -72,21 +69,6 @@ class _Far:
         return ask
 
 
-class _Steps:
-    """`StepsOfRun`, without patience: a store that is away ends the attempt."""
-
-    sleeping: Sleeping | None = None
-
-    def claim(self, name: str) -> None:
-        """Each name comes once."""
-
-    def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        raise NotImplementedError("sleepers run no other jobs")
-
-    def until_back(self, ask: Callable[[], T]) -> T:
-        return ask()
-
-
 def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Generator[Wait, Any, RunEnd | None]:
     """The job's code, on a thread of the world's. Returns its end, unless it was killed."""
     ended, ends = Signal(), list[RunEnd | None]()
@@ -104,14 +86,14 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Generator[Wait,
 
 
 def _end_of(node: Home, job: TakenJob) -> RunEnd | None:
-    world, checks, steps = node.world, node.checks.sleepers, _Steps()
+    world, checks = node.world, node.checks.sleepers
     context = JobContext(job.id, job.token, job.name, job.queue, job.attempt, job.losses, 0.0, 0.0, {}, lambda _: None)
-    waits = JobWaits(context, steps, StepMemory(job.id, job.token))
+    steps = JobSteps(context)  # it has no time left, so a store that is away ends the attempt
     try:
         for name, timeout_s in TIMEOUTS_S.items():
-            checks.answered(job.id, name, waits.receive(name, timeout_s, _NOBODY), node.name)
+            checks.answered(job.id, name, steps.wait("receive", name, timeout_s, _NOBODY), node.name)
         checks.naps(job.id)
-        waits.sleep("nap", NAP_S)
+        steps.wait("sleep", "nap", NAP_S)
         checks.rested(job.id)
     except Asleep as asleep:
         after_s = 0.0 if steps.sleeping is None else steps.sleeping.after_s

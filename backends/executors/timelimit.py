@@ -1,0 +1,70 @@
+"""Time limits for a part of a job, raised in the thread that runs it."""
+
+from __future__ import annotations
+
+import signal
+import threading
+import time
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.system import known
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Sequence
+
+_SIGNAL: Final[int | None] = known(signal, "SIGUSR1").get("SIGUSR1")
+
+
+@contextmanager
+def raising(due: Sequence[tuple[float, type[BaseException]]]) -> Generator[None]:
+    """Raise each in this thread after its seconds."""
+    if not due:
+        yield
+        return
+    begun_s, over, lock = time.monotonic(), threading.Event(), threading.Lock()
+    with _way_in() as interrupt:
+        def watch() -> None:
+            for after_s, kind in due:
+                over.wait(begun_s + after_s - time.monotonic())
+                with lock:
+                    if not over.is_set():
+                        interrupt(kind)
+
+        watcher = threading.Thread(target=watch, name="callboard-limit", daemon=True)
+        watcher.start()
+        try:
+            yield
+        finally:
+            with lock:
+                over.set()
+            watcher.join()
+
+
+@contextmanager
+def _way_in() -> Generator[Callable[[type[BaseException]], None]]:
+    """What raises in this thread: a signal where it can have one, for that ends a call which blocks, too."""
+    send: Any = known(signal, "pthread_kill").get("pthread_kill")
+    if _SIGNAL is None or send is None or threading.current_thread() is not threading.main_thread():
+        from callboard.backends.executors.thread_interrupt import interrupter  # noqa: PLC0415 - it loads ctypes
+
+        yield interrupter()
+        return
+    coming: list[type[BaseException]] = []
+    thread = threading.get_ident()
+
+    def heard(number: int, frame: Any) -> None:
+        if coming:
+            raise coming.pop()
+        if callable(before):  # a limit around this one
+            before(number, frame)
+
+    def interrupt(kind: type[BaseException]) -> None:
+        coming.append(kind)
+        send(thread, _SIGNAL)
+
+    before: Any = signal.signal(_SIGNAL, heard)
+    try:
+        yield interrupt
+    finally:
+        signal.signal(_SIGNAL, before or signal.SIG_DFL)

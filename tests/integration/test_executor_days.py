@@ -1,0 +1,21 @@
+"""Races, a step's timeout, and attempts that count anew, on a real node with each executor."""
+
+import shutil
+
+import pytest
+import races_app
+from clikit import Place
+
+import callboard
+
+
+@pytest.mark.parametrize("executor", ["process", "thread", "asyncio"])
+def test_durable_jobs_side_by_side_on_a_node(tmp_path, executor):
+    shutil.copy(races_app.__file__, tmp_path)
+    with (callboard.connect(f"sqlite:///{tmp_path}/callboard.db") as queue,
+          Place(tmp_path).node("--executor", executor, "--queue", "default:3", app="races_app") as node):
+        jobs = [*map(races_app.race.bind, range(4)), races_app.hangs.bind(),
+                races_app.subscription.bind(dies=executor == "process")]
+        assert queue.results(list(map(queue.push, jobs)), timeout=60) == [
+            *([2 * number, 2 * number + 2, "no"] for number in range(4)), "Timeout", 4]
+        assert [event for event in node.events if event["event"] == "job.output"] == []
