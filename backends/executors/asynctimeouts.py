@@ -60,7 +60,7 @@ class Timeout:
 
     def fire(self) -> None:
         """Do what the timer was set for."""
-        self.fired = True
+        self.fired, self._owner.last_fired = True, self.key
         self.handle.cancel()
         if self._callback.__qualname__ == _ANYIO:  # it checks the clock itself
             scope = self._callback.__self__
@@ -76,6 +76,7 @@ class Timeouts:
         """Begin without any."""
         self.all: list[Timeout] = []
         self.listeners: dict[object, Callable[[], None]] = {}
+        self.last_fired = ""  # its key, if it has one
         self._tidy_at = 0
 
     def add(self, timeout: Timeout) -> None:

@@ -85,7 +85,6 @@ class Scheduler:
         self._unwound: Sequence[Task] = ()
         self._looked_s = 0.0
         self._skipped_calls = 0
-        self._last_fired: Timeout | None = None
         self._closing = False
 
     # For the job's tasks
@@ -128,10 +127,10 @@ class Scheduler:
 
     def end_attempt(self, error: BaseException) -> None:
         """Forget the timeout that has ended the attempt, so that the next one gets its time anew."""
-        timed_out = any(type(one) is TimeoutError and isinstance(one.__context__, asyncio.CancelledError | None)
+        timed_out = any(type(one) is TimeoutError and isinstance(one.__context__, asyncio.CancelledError)
                         and not self._state.is_failure(one) for one in causes_of(error).values())
-        if timed_out and self._last_fired is not None:
-            self._memory.drop(memory.ORDER + self._last_fired.key, memory.DEADLINE + self._last_fired.key)
+        if timed_out and (key := self._timeouts.last_fired):
+            self._memory.drop(memory.ORDER + key, memory.DEADLINE + key)
 
     async def close(self, *, finish_steps: bool) -> None:
         """End the run's part in this loop, at once or after the steps that the job has called."""
@@ -285,7 +284,6 @@ class Scheduler:
         if isinstance(outcome, _Turn):
             outcome.future.set_result(None)
         else:
-            self._last_fired = outcome
             outcome.fire()
 
     async def _start_steps(self) -> None:

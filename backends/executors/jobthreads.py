@@ -7,10 +7,13 @@ import threading
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.imported import imported
+from callboard.backends.executors.runstate import current_step
 from callboard.core.job import job_here, lend_job, run_for_job
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from callboard.core.job import JobContext
 
 _POOLS: Final = {
     "concurrent.futures.thread": ("ThreadPoolExecutor", ("submit",)),
@@ -34,12 +37,26 @@ def follow_threads() -> None:
         if context is not None:
             _follow_pools()  # a job may have imported them, and the next one finds this thread in its pool
             lend_job(context)
-            thread.run = functools.partial(run_for_job, context, thread.run)  # type: ignore[method-assign]  # this one's
+            thread.run = _in_job(context, thread.run)  # type: ignore[method-assign]  # this one's
         start(thread)
 
     _starts.add(start_for_job)
     threading.Thread.start = start_for_job  # type: ignore[method-assign, assignment]  # Python offers no hook for it
     _follow_pools()
+
+
+def _in_job(context: JobContext, function: Callable[..., Any]) -> Callable[..., Any]:
+    """Return the function as one that runs for this job, and within the step that is running here."""
+    step = current_step.get()
+
+    def call(*args: Any, **kwargs: Any) -> Any:
+        mark = current_step.set(step)
+        try:
+            return run_for_job(context, function, *args, **kwargs)
+        finally:
+            current_step.reset(mark)
+
+    return call
 
 
 def _follow_pools() -> None:
@@ -61,6 +78,6 @@ def _for_job(give: Callable[..., Any]) -> Callable[..., Any]:
         if context is None:
             return give(pool, function, *args, **kwargs)
         lend_job(context)
-        return give(pool, functools.partial(run_for_job, context, function), *args, **kwargs)
+        return give(pool, _in_job(context, function), *args, **kwargs)
 
     return give_for_job

@@ -238,6 +238,9 @@ class RunState:
         # A step with a policy stores its failure at once; the job has not gone on if it raises from the handler.
         ended += [call for call in self._unstored if call.name in names and isinstance(call.error, StepFailed)
                   and id(call.error) in handled]
+        if not ended:  # a retry loop that has given up has not gone on by its pauses
+            ended = [call for call in calls if call.number and call is self._failed[call.name][-1]
+                     and memory.has_only_slept(self.memory.names(""), memory.FAILED + call.key)]
         codes = {call.code for call in ended}
         again = {call.name for call in calls if _is_unseen(call, codes)}.union(call.name for call in ended)
         for call in calls:

@@ -118,8 +118,16 @@ def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
     return {name: data for page in pages for name, data in page.items()}
 
 
+def has_only_slept(names: Sequence[str], since: str) -> bool:
+    """Return True if, of these entries in their order, none behind that one is a step, an event or a child."""
+    return since in names and all(name.startswith(OURS) and not name.startswith((EVENT, CHILD, FIRST, FAILED, TRIES))
+                                  for name in names[names.index(since) + 1 :])
+
+
 def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes]) -> list[dict[str, bytes]]:
     """The last page and those that follow it, once these are added."""
+    if len(pack_steps(pages[-1], "")) > _ROOMY_BYTES:  # each further step would write all of it again
+        return [pages[-1], *with_entries([{}], new)]
     if _fits(both := {**pages[-1], **new}):
         return [both]
     made = [dict(pages[-1])]

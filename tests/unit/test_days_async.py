@@ -110,6 +110,23 @@ def test_a_timeout_around_several_waits_counts_from_its_beginning(lab):
     assert [lab.work(60), lab.work(40)] == [["asleep"], ["failed"]]
 
 
+@pytest.mark.parametrize("by_asyncio", [True, False])
+def test_another_timeout_that_ends_the_attempt_does_not_undo_a_caught_one(lab, by_asyncio):
+    async def pay():
+        job = current_job()
+        with suppress(TimeoutError):
+            return await asyncio.wait_for(job.areceive("paid"), DAY_S)
+        await job.astep("too late", lab.send, "paid")
+        if job.attempt == 1:
+            if by_asyncio:
+                await asyncio.wait_for(asyncio.sleep(5), 0.01)
+            raise TimeoutError
+        return "late"
+
+    lab.start(pay)
+    assert lab.finish() == "late"
+
+
 def test_reminders_while_one_event_is_awaited(lab):
     async def collect():
         job = current_job()

@@ -102,6 +102,33 @@ def test_a_loop_of_retries_goes_the_same_way_in_each_run(lab, pause_s):
     assert (lab.finish(), lab.did) == (2, ["card"] * 3)
 
 
+@pytest.mark.parametrize("fallback", [False, True])
+def test_a_loop_that_gives_up_begins_anew_unless_a_fallback_has_run(lab, fallback):
+    def pay():
+        job = current_job()
+        for number in range(2):
+            with suppress(ConnectionError):
+                return job.step("card", lab.do, "card", 2)
+            job.sleep(f"pause {number}", 60)
+        if fallback and job.attempt != 2:
+            job.step("invoice", lab.do, "invoice")
+        if job.attempt < 3:
+            raise ValueError("gave up")
+        return "invoice"
+
+    lab.start(pay)
+    assert lab.finish() == ("invoice" if fallback else "card")
+
+
+def test_a_wait_in_a_thread_of_a_step_is_refused_too(lab):
+    def charge():
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(current_job().sleep, "settle", 5).result()
+
+    assert lab.start(lambda: current_job().step("charge", charge)) == ["failed"]
+    assert "within the step 'charge'" in lab.queue.job(lab.id).error
+
+
 @pytest.mark.parametrize("beside", ["threads", "gather", "tasks"])
 def test_failures_that_the_job_never_saw_cost_one_attempt_together(lab, beside):
     def threads():

@@ -15,8 +15,9 @@ import pytest
 import callboard
 from callboard import testing
 from callboard.core.errors import InvalidArgument, PermanentError
+from callboard.core.running.memory import read_pages, with_entries
 from callboard.core.running.result import LARGE_MAX_BYTES
-from callboard.core.running.steps import decode_step, encode_step
+from callboard.core.running.steps import decode_step, encode_step, pack_steps
 
 done: Counter[str] = Counter()
 
@@ -225,3 +226,11 @@ def test_a_function_that_says_something_else_by_now_ends_the_job():
     kept = encode_step("charge", receipt, receipt())
     with pytest.raises(PermanentError, match="step 'charge' was done by an earlier attempt and returned a Receipt"):
         decode_step("charge", unannotated, kept)
+
+
+def test_a_page_is_closed_as_soon_as_earlier_versions_read_beyond_it():
+    pages = [{}]
+    for number in range(100):
+        pages[-1:] = with_entries(pages, {f"step {number}": bytes(2_000)})
+    stored = dict(enumerate(pack_steps(page, "") for page in pages))
+    assert [len(page) for page in read_pages(stored.get)] == [33, 33, 33, 1]
