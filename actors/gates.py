@@ -11,11 +11,12 @@ from callboard.actors.census import Census
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.lines import unpack_joined
-from callboard.core.notes.gates import STARTED, holders_now
+from callboard.core.notes.gates import STARTED, begun_among, fronts_of, holders_now
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.notes.jobstates import IDS_MAX, in_parts, states_of
 from callboard.core.notes.stops import tidy_stops
 from callboard.core.records import GatedRow, GateStep, JobState
+from callboard.core.storing.lines import GATE_LATER
 from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
@@ -29,6 +30,8 @@ LOOK_S: Final = 60.0
 ends that were never told."""
 SLOTS_S: Final = 5.0
 """For so long it goes by what was read of the nodes' slots; for a second while jobs wait for somebody to serve them."""
+READ_MAX: Final = 2_000
+"""Jobs that one request asks of the lines, about."""
 
 
 class Gating:
@@ -102,8 +105,8 @@ class Gating:
         steps += [] if more else self._look(gates, steps, now_ms)
         steps += gates.promote(rows, now_ms)
         lines = gates.lines
-        for line, jobs in gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting)):
-            steps += self._admit(gates, line, jobs, steps, now_ms)
+        steps += self._admit(gates, steps, now_ms)
+        steps += self._put_back(gates, steps, now_ms)
         if idle := sorted(set(gates.idle()) - {step.row.id for step in steps})[:IDS_MAX]:
             unheld = {job_id for job_id, state in store.job_states(idle).items() if state is JobState.READY}
             steps += [gates.stand_back(row, now_ms) for row in store.holders(sorted(unheld))]
@@ -154,13 +157,29 @@ class Gating:
         self._unanswered = None
         return receipt
 
-    def _admit(self, gates: Gates, line: str, jobs: int, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
-        """What becomes of the first jobs of a line. The store does not know yet what was decided in this round."""
-        rows = self._store.in_line(line, jobs)
-        if all(step.line != line for step in decided):  # else some are on their way into it
-            gates.seen(line, jobs, len(rows))
-        moved = {step.row.id for step in decided}
-        return gates.admit([row for row in rows if row.id not in moved], now_ms)
+    def _admit(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+        """Decide on the first jobs of the lines that have room. The store does not know yet what this round decided."""
+        steps: list[GateStep] = []
+        moved, joined = {step.row.id for step in decided}, {step.line for step in decided}
+        for part in _requests(gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting))):
+            for (line, jobs), rows in zip(part, fronts_of(self._store, part), strict=True):
+                if line not in joined:  # else some are on their way into it
+                    gates.seen(line, jobs, len(rows))
+                due = [row.id for row in rows if row.place <= now_ms] if line == GATE_LATER else []
+                new = gates.admit([row for row in rows if row.id not in moved], now_ms, begun_among(self._store, due))
+                moved.update(step.row.id for step in new)
+                joined.update(step.line for step in new)
+                steps += new
+        return steps
+
+    def _put_back(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+        """Take back tenants' ready jobs that were admitted while their queue was faster."""
+        steps: list[GateStep] = []
+        for jobs, job_ids in gates.excess(now_ms):
+            held = self._holders(set(job_ids) - {step.row.id for step in decided})
+            ready = {row.id: row for row, state in held if state is JobState.READY}
+            steps += map(gates.put_back, [ready[job_id] for job_id in job_ids if job_id in ready][:jobs])
+        return steps
 
     def _stop(self, gates: Gates, job_ids: set[str], decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
         """These hold keys that were told to wait. Who is ready stays so meanwhile: this thread alone assigns."""
@@ -220,6 +239,20 @@ class Gating:
             paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
             self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
         return self._slots
+
+
+def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:
+    """Split what is wanted of the lines into requests of about `READ_MAX` jobs."""
+    part: list[tuple[str, int]] = []
+    total = 0
+    for line, jobs in wanted:
+        part.append((line, jobs))
+        total += jobs
+        if total >= READ_MAX:
+            yield part
+            part, total = [], 0
+    if part:
+        yield part
 
 
 def _ended_in_line(one: News, holders: Mapping[str, GatedRow]) -> bool:

@@ -9,14 +9,14 @@ Under a key whose jobs are brief, some more are let in as successors. They don't
 
 Who would only hold its keys, since its queue is paused or no node serves it, waits in a line of that queue.
 
-A tenant's jobs wait in a line of its own. Each queue has a few jobs ready beyond its slots, and the next one is always
+A tenant's jobs wait in a line of its own. Each queue has some jobs ready (`window.py`), and the next one is always
 that of the tenant who had the least for its weight. Those that lack a key then wait in their tenant's line for that
 key, and the key's room is shared in the same way.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
@@ -28,6 +28,7 @@ from callboard.core.limits.spent import Spent
 from callboard.core.limits.stops import Stops
 from callboard.core.limits.successors import Successors, key_to_hand_over
 from callboard.core.limits.whereabouts import LetIn, Whereabouts
+from callboard.core.limits.window import Window
 from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
 from callboard.core.storing.lines import GATE_LATER
 
@@ -40,15 +41,16 @@ if TYPE_CHECKING:
 
 BATCH: Final = 200
 """Jobs of one line that are looked at together."""
-AHEAD: Final = 2
-"""So many jobs are ready for each slot of a queue with tenants: enough for its nodes never to wait."""
+ROUND_MAX: Final = 1_000
+"""Jobs that the keys let in with one act, about: the store has to be done long before the leader's lease ends."""
 _SLOTS: Final = 10
 """Slots of a queue of which no node tells."""
 _KEEPS_MS: Final = 2_000
 """Who begins again within this keeps its keys meanwhile, unless somebody waits for one."""
 _RESTS_MS: Final = 1_000
-"""How often a queue that gives nothing away is looked at again, while jobs with keys wait for it."""
+"""How often a queue that gives nothing away is looked at again, while jobs with keys or tenants wait for it."""
 _ONE: Final = KeyLimit(running=1)
+_RAN: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.DELAYED})
 
 
 def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
@@ -74,10 +76,13 @@ class Gates:
         self._changed: set[str] = set()
         self._lines: Counter[str] = Counter()
         self._of_key: dict[str, list[str]] = {}  # the lines that wait for it
+        self._open: dict[str, None] = {}  # those keys, without the ones that have no room until a holder leaves
         self._held: dict[str, set[str]] = {}
         self._pending: dict[str, set[str]] = {}  # by key: who was let in under a rate, and is not known to have started
         self._inside: dict[str, About] = {}
-        self._ahead: dict[str, set[str]] = {}  # by queue: tenants' jobs that were let in for its slots
+        self._of_queue: dict[str, set[str]] = {}  # the same jobs
+        self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
+        self._rests: dict[str, None] = {}  # the lines of queues that give nothing away
         self._queue_shares: dict[str, Shares] = {}
         self._key_shares: dict[str, Shares] = {}
         self._claims = Claims()
@@ -92,31 +97,40 @@ class Gates:
         for line, jobs in sorted(view.lines.items()):
             self._meet(line, 0, jobs)
         for row in view.let_in:
-            self._enter(row.id, about_of(row.about), row.place)
+            about = about_of(row.about)
+            self._enter(row.id, about, row.place, place_of(about, 0))
 
     # What the store is asked for, and told
 
     def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
         """Lines to look into, and how many of their first jobs; slots: by queue, of all nodes, 0 of a paused one."""
         self._slots, self._unplanned = slots, []
-        served = [(line, BATCH) for line in self._lines if line.startswith(RESTS) and self._serves(line[len(RESTS):])]
+        served = [(line, BATCH) for line in self._rests if self._serves(line[len(RESTS):])]
         wanted = dict(self._key_turns(now_ms))
         for line in self._claims.lines.values():  # out of turn: those whose turn it is may be waiting for this one
             if line in self._lines and self._room(key_of_line(line) or "", now_ms) > 0:
                 wanted.setdefault(line, 1)
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
             wanted[GATE_LATER] = BATCH
-        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(slots)) if jobs > 0]
+        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(now_ms)) if jobs > 0]
 
     @property
     def resting(self) -> bool:
         """Jobs wait until somebody serves their queue."""
-        return any(line.startswith(RESTS) for line in self._lines)
+        return bool(self._rests) or any(shares.waiting and not self._slots_of(queue)
+                                        for queue, shares in self._queue_shares.items())
 
     def idle(self) -> list[str]:
         """Jobs that hold keys which others wait for, and begin nowhere: their queues give nothing away."""
-        return sorted({job_id for key in self._of_key for job_id in self._held.get(key, ())
-                       if not self._serves(self._inside[job_id].queue)})
+        return sorted(job_id for queue, job_ids in self._of_queue.items() if not self._serves(queue)
+                      for job_id in job_ids
+                      if any(key in self._of_key and job_id in self._held.get(key, ())
+                             for key in self._inside[job_id].keys))
+
+    def excess(self, now_ms: int) -> list[tuple[int, list[str]]]:
+        """Return for each window that is too full how many jobs to `put_back`, and which may go, the newest first."""
+        return [(jobs, [job_id for job_id in reversed(window.jobs) if not self._inside[job_id].keys])
+                for queue, window in self._windows.items() if (jobs := window.excess(self._slots_of(queue), now_ms))]
 
     def spent(self) -> dict[str, bytes]:
         """What is to be kept beside the keys since this was asked last."""
@@ -125,10 +139,11 @@ class Gates:
 
     def next_ms(self, now_ms: int) -> int | None:
         """When to look again though there are no news; None: not for their time."""
-        spent = [self._spent[key].next_ms(now_ms) for key in self._of_key
+        spent = [self._spent[key].next_ms(now_ms) for key in self._open
                  if key in self._spent and self._rate_room(key, now_ms) <= 1]  # the last one may be kept for somebody
         stopped = [stop.until_ms or 0 for stop in self.stops.all] if self._of_key else []
-        instants = [instant for instant in (*spent, *stopped) if instant > now_ms]
+        checks = [window.check_ms or 0 for window in self._windows.values()]
+        instants = [instant for instant in (*spent, *stopped, *checks) if instant > now_ms]
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None:
             instants.append(self._later_ms)
         if self.resting:
@@ -164,6 +179,9 @@ class Gates:
             return None
         self._count(row, now_ms)
         self._time(row, state, now_ms)
+        window = self._windows.get(about_of(row.about).queue)
+        if self._has_nodes and window is not None and row.id in window.jobs and state in _RAN:
+            window.ended(now_ms)
         self._leave(row)
         if state is not JobState.DELAYED:
             return GateStep(row, GONE)
@@ -245,9 +263,9 @@ class Gates:
         return len(self._lines)
 
     @property
-    def inside(self) -> tuple[str, ...]:
+    def inside(self) -> Collection[str]:
         """The jobs that were let in."""
-        return tuple(self._inside)
+        return self._inside.keys()
 
     @property
     def successors(self) -> tuple[str, ...]:
@@ -258,6 +276,13 @@ class Gates:
         """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
         self._take_back(row, now_ms)
         return self._line_up(row, RESTS + about_of(row.about).queue, 0)
+
+    def put_back(self, row: GatedRow) -> GateStep:
+        """Return a ready job of the `excess` to its position in its tenant's wait list."""
+        about = about_of(row.about)
+        place = self._windows[about.queue].jobs[row.id]
+        self._leave(row)
+        return self._line_up(row, line_of(about, None), place)
 
     def throttled(self, row: GatedRow, until_ms: int) -> list[str]:
         """A job was told to come later: nobody needs to try before. Returns who was let in for its keys."""
@@ -282,8 +307,8 @@ class Gates:
         self._take_back(row, now_ms)
         return self._to_front(row, now_ms)
 
-    def admit(self, rows: Iterable[GatedRow], now_ms: int) -> list[GateStep]:
-        """What becomes of the first jobs of a line, in their order."""
+    def admit(self, rows: Iterable[GatedRow], now_ms: int, begun: Collection[str] = ()) -> list[GateStep]:
+        """Decide on the first jobs of a line, in their order; begun: due jobs that go before others of their lines."""
         steps: list[GateStep] = []
         for row in rows:
             if row.line == GATE_LATER and row.place > now_ms:
@@ -291,7 +316,9 @@ class Gates:
                 break
             if row.id in self._inside:  # it was retried, and the news of its end are yet to be heard
                 continue
-            step = self._look(row, now_ms, had_turn=row.line != GATE_LATER)
+            if not self._fits_window(row, now_ms):
+                break
+            step = self._look(row, now_ms, had_turn=row.line != GATE_LATER, begun=row.id in begun)
             if step.line == row.line:  # it has no room, and so have those behind it
                 break
             steps.append(step)
@@ -299,10 +326,18 @@ class Gates:
             self._later_ms = self._later_ms if self._later_ms is None or self._lines[GATE_LATER] else None
         return steps
 
-    def _look(self, row: GatedRow, now_ms: int, *, had_turn: bool = False) -> GateStep:
+    def _fits_window(self, row: GatedRow, now_ms: int) -> bool:
+        """Narrow the window for a tenant's job with keys: to take that back would break the order of its keys."""
+        about = about_of(row.about)
+        if not about.keys or not row.line.startswith(TENANT):
+            return True
+        self._windows[about.queue].narrow(now_ms)
+        return self._window_room(about.queue, now_ms) > 0
+
+    def _look(self, row: GatedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False) -> GateStep:
         """Let the job in, or into the line that it has to wait in."""
         about = about_of(row.about)
-        place = row.place if had_turn else place_of(about, now_ms)
+        place = row.place if had_turn else place_of(about, 0 if begun else now_ms)
         if about.tenant is not None and not had_turn:
             return self._line_up(row, line_of(about, None), place)
         if about.keys and not self._serves(about.queue):
@@ -328,7 +363,7 @@ class Gates:
         self._unplanned.append(LetIn(row.id, about.queue, row.place, about.keys[0] if flags == SUCCESSOR else None))
         self._claims.drop(row.id)
         self._out_of(row, let_in=True)
-        self._enter(row.id, about, flags, ahead=row.line.startswith(TENANT))
+        self._enter(row.id, about, flags, row.place if row.line.startswith(TENANT) else None)
         return GateStep(row, LET_IN, flags)
 
     def _claim(self, row: GatedRow, about: About, line: str, timed: Collection[str]) -> None:
@@ -388,22 +423,34 @@ class Gates:
 
     def _key_turns(self, now_ms: int) -> Iterator[tuple[str, int]]:
         """Whose jobs come next under each key that has room. Those without a tenant are as one tenant."""
-        resting = self.resting
-        for key, lines in self._of_key.items():
+        keys, jobs = list(self._open), 0
+        for at, key in enumerate(keys):
+            if jobs >= ROUND_MAX:  # the next round begins with the others
+                for served in filter(self._open.__contains__, keys[:at]):
+                    self._open[served] = self._open.pop(served)
+                return
+            lines = self._of_key[key]
             room = max(0, self._room(key, now_ms)) + self._room_to_follow(key, now_ms)
             if room > 0 and len(lines) > 1:
-                yield from self._key_shares[key].turns({line: self._lines[line] for line in lines}, room).items()
+                turns = self._key_shares[key].turns(self._lines, room)
+                jobs += turns.total()
+                yield from turns.items()
             elif room > 0:  # the first of a line may be of a queue that rests, and there may be many
-                yield lines[0], BATCH if resting else room
+                jobs += min(room, BATCH, self._lines[lines[0]])
+                yield lines[0], BATCH if self._rests else room
+            elif self._rate_room(key, now_ms) > 0 and not self._successors.wanted(key):
+                del self._open[key]
 
-    def _turns(self, slots: Mapping[str, int]) -> list[tuple[str, int]]:
+    def _turns(self, now_ms: int) -> list[tuple[str, int]]:
         """Whose jobs come next in each queue with tenants."""
-        queues: dict[str, dict[str, int]] = {}
-        for line, jobs in self._lines.items():
-            if line.startswith(TENANT):
-                queues.setdefault(queue_of_line(line), {})[line] = jobs
-        return [turn for queue, lengths in queues.items() for turn in self._queue_shares[queue].turns(
-            lengths, AHEAD * slots.get(queue, _SLOTS) - len(self._ahead.get(queue, ()))).items()]
+        return [turn for queue, shares in self._queue_shares.items()
+                for turn in shares.turns(self._lines, self._window_room(queue, now_ms)).items()]
+
+    def _window_room(self, queue: str, now_ms: int) -> int:
+        return self._windows[queue].room(self._slots_of(queue), now_ms)
+
+    def _slots_of(self, queue: str) -> int:
+        return self._slots.get(queue, _SLOTS)
 
     # What is known
 
@@ -432,17 +479,26 @@ class Gates:
         """A line that was empty is so no more."""
         if line.startswith(TENANT):
             self._queue_shares.setdefault(queue_of_line(line), Shares()).begins(line)
+        elif line.startswith(RESTS):
+            self._rests[line] = None
         elif (key := key_of_line(line)) is not None:
             self._of_key.setdefault(key, []).append(line)
+            self._open[key] = None
             self._key_shares.setdefault(key, Shares()).begins(line)
 
     def _drop(self, line: str) -> None:
         """A line is empty."""
-        key = key_of_line(line)
-        if self._lines.pop(line, None) is not None and key is not None:
+        if self._lines.pop(line, None) is None:
+            return
+        self._rests.pop(line, None)
+        if line.startswith(TENANT):
+            self._queue_shares[queue_of_line(line)].ends(line)
+        elif (key := key_of_line(line)) is not None:
             self._of_key[key].remove(line)
+            self._key_shares[key].ends(line)
             if not self._of_key[key]:
                 del self._of_key[key], self._key_shares[key]
+                self._open.pop(key, None)
                 self._successors.want(key, 0)
 
     def _out_of(self, row: GatedRow, *, let_in: bool = False) -> None:
@@ -457,11 +513,15 @@ class Gates:
         else:
             self._lines[line] -= 1
 
-    def _enter(self, job_id: str, about: About, flags: int, *, ahead: bool = True) -> None:
-        """The job is let in. Those whom a key lets in are not `ahead`: else they could use up all turns of a queue."""
+    def _enter(self, job_id: str, about: About, flags: int, place: int | None) -> None:
+        """Count a job as admitted; place: its position in its tenant's line, None if it comes from another one.
+
+        Those whom a key lets in are not in the window: else they could use up all turns of a queue.
+        """
         self._inside[job_id] = about
-        if ahead and about.tenant is not None:
-            self._ahead.setdefault(about.queue, set()).add(job_id)
+        self._of_queue.setdefault(about.queue, set()).add(job_id)
+        if place is not None and about.tenant is not None:
+            self._windows[about.queue].jobs[job_id] = place
         if flags == SUCCESSOR and len(about.keys) == 1:
             self._successors.add(job_id, about.keys[0])
             return
@@ -491,10 +551,14 @@ class Gates:
             return
         self._successors.left(row.id)
         self._whereabouts.left(row.id)
-        _discard(self._ahead, about.queue, row.id)
+        _discard(self._of_queue, about.queue, row.id)
+        if about.queue in self._windows:
+            self._windows[about.queue].jobs.pop(row.id, None)
         for key in about.keys:
             _discard(self._held, key, row.id)
             _discard(self._pending, key, row.id)
+            if key in self._of_key:
+                self._open[key] = None
 
 
 def _discard(sets: dict[str, set[str]], name: str, job_id: str) -> bool:

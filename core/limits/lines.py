@@ -27,6 +27,7 @@ _PRIORITY_MS: Final = 1 << 44
 """More than any instant; and no place is beyond 2^53, as Redis has to keep it."""
 
 
+@lru_cache(maxsize=4096)
 def about_of(gate: bytes) -> About:
     """What a job says; what can't be read says nothing, and holds up nobody."""
     try:

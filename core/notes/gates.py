@@ -17,6 +17,7 @@ from callboard.core.limits.permits import FREE, SUCCESSOR
 from callboard.core.notes.guarded import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.notes.jobstates import in_parts
 from callboard.core.notes.lines import LineStore
+from callboard.core.notes.runs import STEP
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Move, Put, These
 from callboard.core.records import (
@@ -58,6 +59,8 @@ STOPS: Final = "stops"
 """A guard that is there while a key is stopped. Whoever writes numbers or stops meanwhile moves it."""
 ANEW: Final = ((GATE, JobState.RUNNING, None),)
 """The news that have the leader read all keys again."""
+_PAGES_MAX: Final = 50
+"""Pages of steps that are read in one request: they come with their data."""
 _KEYS: Final = InLine(LIMIT), InLine(SPENT), InLine(STOP)
 _SHUT: Final = (0, None, 1.0)
 """What leaders that know no stops read as the numbers of a stopped key. The true ones follow, as a fourth field."""
@@ -74,8 +77,7 @@ class GateStore(NoteStore, LineStore, Protocol):
 
     def in_line(self, line: str, limit: int) -> tuple[GatedRow, ...]:
         """The first jobs of a line."""
-        (first,) = self.lines([Front(line, limit)]).fronts
-        return tuple(GatedRow(one.id, line, one.place, one.gate or b"") for one in first)
+        return fronts_of(self, [(line, limit)])[0]
 
     def holders(self, job_ids: Sequence[str]) -> tuple[GatedRow, ...]:
         """Those of these jobs, 1,000 at most, that hold their keys; in any order."""
@@ -118,6 +120,19 @@ def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[C
     guard, stops = found.notes
     writes = [write_limit(key, limit, shut=is_shut(key, limit, [stop_in(note) for note in stops]))]
     return Change([*writes, move_guard(STOPS)] if guard else writes, [hold_guard(STOPS, guard)], tells=ANEW), None
+
+
+def fronts_of(store: LineStore, wanted: Sequence[tuple[str, int]]) -> list[tuple[GatedRow, ...]]:
+    """Return so many of the first jobs of each line, read in one request."""
+    found = store.lines([Front(*one) for one in wanted]).fronts
+    return [tuple(GatedRow(one.id, line, one.place, one.gate or b"") for one in first)
+            for (line, _), first in zip(wanted, found, strict=True)]
+
+
+def begun_among(store: NoteStore, job_ids: Sequence[str]) -> set[str]:
+    """Return those of these jobs that have stored a step, a sleep or a wait. For no ids, the store is not asked."""
+    return {note.id for at in range(0, len(job_ids), _PAGES_MAX)
+            for note in store.notes([These(STEP, job_ids[at : at + _PAGES_MAX])]).notes[0]}
 
 
 def holders_now(store: NoteStore, job_ids: Sequence[str]) -> tuple[tuple[GatedRow, ...], int]:

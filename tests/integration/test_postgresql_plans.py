@@ -172,7 +172,8 @@ def test_a_job_that_goes_its_usual_way_changes_no_pack_and_has_no_life():
         assert edit(url, "SELECT * FROM callboard_lives") == []
 
 
-@pytest.mark.parametrize("name", ["leader.choose", "leader.due", "board.front", "board.lines_after", "prune.carrying"])
+@pytest.mark.parametrize("name", ["leader.choose", "leader.due", "board.front", "board.fronts", "board.lines_after",
+                                  "prune.carrying"])
 def test_the_order_of_jobs_is_the_indexes(connection, name):
     """What is sorted is no more than what was selected up to the limit."""
     limits = [node for node in nodes(plan(connection, STATEMENTS[name])) if node["Node Type"] == "Limit"]

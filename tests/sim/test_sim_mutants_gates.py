@@ -9,6 +9,7 @@ from callboard.core.limits import gates
 from callboard.core.limits.gates import Gates
 from callboard.core.limits.permits import Start
 from callboard.core.limits.spent import Spent
+from callboard.core.limits.window import AHEAD
 from callboard.core.notes import starts
 from callboard.core.records import LET_IN, JobState
 
@@ -43,8 +44,8 @@ def what_waits_for_a_key_holds_up_others(patch):
 
 
 def tenants_come_in_the_order_of_their_names(patch):
-    patch(Gates, "_turns", lambda self, slots: [
-        (line, gates.AHEAD * slots.get("b", 10)) for line in sorted(self._lines) if line.startswith(gates.TENANT)][:1])
+    patch(Gates, "_turns", lambda self, _now_ms: [
+        (line, AHEAD * self._slots_of("b")) for line in sorted(self._lines) if line.startswith(gates.TENANT)][:1])
 
 
 def a_rate_counts_nothing(patch):

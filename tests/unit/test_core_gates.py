@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 import pytest
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.gates import Gates
+from callboard.core.limits.gates import ROUND_MAX, Gates
 from callboard.core.limits.gatewords import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
 from callboard.core.limits.lines import KEY, RESTS, Joined, first_line
 from callboard.core.records import GONE, LET_IN, GatedRow, GateView, JobState, KeyLimit, KeyRow
@@ -391,3 +391,18 @@ def test_what_it_waits_for_is_said_in_a_sentence():
     assert told("x")[1].startswith("it may begin in 9.0 s")
     place.rows["x"] = GatedRow("x", GATE_LATER, place.now_ms, b"")
     assert told("x")[0] == "next"
+
+
+def test_a_round_is_bounded_and_the_next_one_begins_with_the_other_keys():
+    gates = Gates(GateView((), {f"{KEY}{n}": 1 for n in range(2 * ROUND_MAX)}, ()))
+    first, second = gates.wants(0, {}), gates.wants(0, {})
+    assert (len(first), len({*first, *second})) == (ROUND_MAX, 2 * ROUND_MAX)
+
+
+def test_a_round_looks_at_no_key_that_is_still_full(monkeypatch):
+    place, asked, room = Place(), set(), Gates._room
+    for key in "abc":
+        place.push(f"{key}1", f"{key}2", keys=[key])
+    monkeypatch.setattr(Gates, "_room", lambda self, key, now_ms: asked.add(key) or room(self, key, now_ms))
+    place.end("b1")
+    assert (place.began[-1], asked) == ("b2", {"b"})

@@ -27,10 +27,10 @@ TURNS = {"node.turns"}
 LONE = {"producer.push_lone", "producer.wake_lone"}
 LACKS = {
     "sqlite": {"bells.wake", "bells.missed", "bells.ring", "store.add_caller_counts", *POLLED, *WATCHED, *FOLDED,
-               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ, *TURNS, *LONE},
+               *KEPT_UP, *COMPLETED, *ORDERS, *SAID, *READ, *TURNS, *LONE, "board.fronts"},
     "postgresql": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *POLLED, *FOLDED, *READ},
     "mariadb": {"store.set_anchor", "store.claim", "leader.draw_hands", *MANY, *WATCHED, *KEPT_UP, *COMPLETED, *SAID,
-                *TURNS, *LONE},
+                *TURNS, *LONE, "board.fronts"},
 }
 """Statements that only others need."""
 

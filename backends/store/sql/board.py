@@ -67,6 +67,8 @@ class BoardPart(Part):
 
     def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
         """The first jobs of lines, and the lengths of those of a kind."""
+        if len(fronts) > 1 and not lengths_of and "board.fronts" in self._dialect.statements:
+            return Lines(self._fronts_at_once(fronts), {})
         calls: list[Call] = [("board.front", *front) for front in fronts]
         lengths: list[Call] = [("board.lengths", *span_of(lengths_of))] if lengths_of else []
         reads = list(dict.fromkeys([*calls, *lengths]))
@@ -74,6 +76,16 @@ class BoardPart(Part):
             rows = {call: tx.run(*call).fetchall() for call in reads}
         return Lines(tuple(tuple(islice(_waiters(rows[call]), call[-1])) for call in calls),
                      {line: jobs for call in lengths for line, jobs in rows[call]})
+
+    def _fronts_at_once(self, fronts: Sequence[Front]) -> tuple[tuple[Waiter, ...], ...]:
+        """Read the first jobs of lines by one statement, where the dialect has it."""
+        array = self._dialect.array
+        call = "board.fronts", array([line for line, _ in fronts]), array([jobs for _, jobs in fronts])
+        runs: list[list[tuple[Any, ...]]] = [[] for _ in fronts]
+        with self._look(call) as tx:
+            for row in tx.run(*call):
+                runs[row[0] - 1].append(row[1:])
+        return tuple(tuple(islice(_waiters(some), jobs)) for some, (_, jobs) in zip(runs, fronts, strict=True))
 
 
 def _in_order(tx: Tx, page: Sequence[PageMark], goes_on: PageMark | None, looked_at: int) -> JobsInOrder:

@@ -1,0 +1,58 @@
+"""The admission window of a queue with tenants: how many of their jobs are admitted and not finished.
+
+A tenant who comes new waits behind the window, and a narrow one costs the leader a round for every few jobs. So it is
+as wide as what the queue finishes in a moment. If jobs then turn slow, the excess returns to the tenants' wait lists.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+AHEAD: Final = 2
+"""Jobs for each slot, at least."""
+WINDOW_MS: Final = 200
+WINDOW_MAX: Final = 1_000
+STUCK_MS: Final = 1_000
+"""For so long the window may hold more jobs than its size, before they are taken back."""
+NARROW_MS: Final = 5_000
+
+
+class Window:
+    """One queue's window, in the leader's memory."""
+
+    def __init__(self) -> None:
+        """Start at the smallest size."""
+        self.jobs: dict[str, int] = {}
+        """The position that each had in its wait list, by id, in the order of their admission."""
+        self.check_ms: int | None = None
+        """When the excess is taken back; None: there is none."""
+        self._ends_ms: deque[int] = deque(maxlen=WINDOW_MAX)
+        self._narrow_until_ms = 0
+
+    def ended(self, now_ms: int) -> None:
+        """Count a job whose run is over."""
+        if now_ms >= self._narrow_until_ms:
+            self._ends_ms.append(now_ms)
+
+    def narrow(self, now_ms: int) -> None:
+        """Keep the smallest size for a while."""
+        self._ends_ms.clear()
+        self._narrow_until_ms = now_ms + NARROW_MS
+
+    def room(self, slots: int, now_ms: int) -> int:
+        """Return how many more jobs may be admitted; below zero, how many are too many. No slots: it is paused."""
+        while self._ends_ms and not 0 <= now_ms - self._ends_ms[0] < WINDOW_MS:
+            self._ends_ms.popleft()
+        return max(AHEAD * slots, len(self._ends_ms)) - len(self.jobs) if slots else 0
+
+    def excess(self, slots: int, now_ms: int) -> int:
+        """Return how many jobs to take back now, and set the time of the next check."""
+        if not slots or len(self.jobs) <= AHEAD * slots:
+            self.check_ms = None
+            return 0
+        room = self.room(slots, now_ms)
+        due = self.check_ms is not None and self.check_ms <= now_ms
+        if due or room >= 0 or self.check_ms is None:
+            self.check_ms = now_ms + STUCK_MS
+        return max(0, -room) if due else 0
