@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
+import realwork
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
@@ -113,9 +114,21 @@ _BARE = tuple(Contender(f"bare-{place}", f"bare limit, {place}", "", "callboard"
 _LIST = Contender("bare-list", "a list of Redis and one worker", "list_peer", "callboard", "redis", "callboard",
                   measures=SHORT)
 """The bare limit of a single push and of idle latency."""
+
+
+def _real(name: str, contender: Contender) -> Contender:
+    """The same for the work of realwork.py."""
+    return replace(contender, name=f"real-{name}", measures=frozenset({realwork.MEASURE}),
+                   variables=MappingProxyType({**contender.variables, "BENCH_REAL": "1"}))
+
+
+_REAL = (*(_real(f"{pool}-{place}", _ours(place, pool)) for place in ("redis", "sqlite", "postgresql")
+           for pool in ("process", "thread")),
+         _real("dbos", _peer("dbos", "DBOS, postgresql", "dbos", "postgresql")),
+         _real("celery", _peer("celery", "Celery, redis, prefork", "celery", "redis", "prefork")))
 _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 """Never the best at anything on Redis: how it syncs makes no difference to the goals."""
-CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED,
+CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
               *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
 SCRIPTS = ("growth", "leader", "startup")

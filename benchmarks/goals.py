@@ -46,14 +46,16 @@ class Goal:
 
 @dataclass(frozen=True)
 class _Against:
-    """Ours as a multiple of another's."""
+    """Ours as a multiple of another's, in the same measure unless `their_measure` names one."""
 
     ours: str
     theirs: str
     measure: str
+    their_measure: str = ""
 
     def __call__(self, results: Results) -> Reached:
-        ours, theirs = results.median(self.ours, self.measure), results.median(self.theirs, self.measure)
+        ours = results.median(self.ours, self.measure)
+        theirs = results.median(self.theirs, self.their_measure or self.measure)
         return (ours / theirs, self.theirs) if ours and theirs else None
 
     def deciding(self, _results: Results) -> set[str]:
@@ -123,6 +125,7 @@ def _redis(what: str, goal: float, measure: str, theirs: str = "", *, less: bool
 
 
 _POSTGRESQL = "callboard-postgresql-thread"
+_REAL = "real-thread-postgresql"
 GOALS = (
     _redis("drain on Redis, thread, against the fastest peer", 30, "drain noop"),
     Goal("drain on SQLite, thread, against the fastest peer", 40,
@@ -144,6 +147,15 @@ GOALS = (
     Goal("bytes of a waiting job on Redis", 30, _Own(THREAD, "bytes"), less=True, unit="bytes"),
     Goal("bytes of a waiting job on PostgreSQL", 40, _Own(_POSTGRESQL, "bytes"), less=True, unit="bytes"),
     _redis("RSS, thread, against Dramatiq", 0.9, "rss", "dramatiq", less=True),
+    *(Goal(f"jobs with {what} on {store}, thread, against plain ones", 0.5,
+           _Against(f"real-thread-{store.lower()}", f"real-thread-{store.lower()}", f"real {what}", "real plain"))
+      for what in ("tenants", "keys") for store in ("Redis", "SQLite", "PostgreSQL")),
+    Goal("steps on PostgreSQL, thread, against DBOS", 5, _Against(_REAL, "real-dbos", "real steps")),
+    Goal("chains on Redis, thread, against Celery", 10, _Against("real-thread-redis", "real-celery", "real chain")),
+    Goal("a push on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push plain")),
+    Goal("a push with a key on PostgreSQL against DBOS", 1.5, _Against(_REAL, "real-dbos", "real push keys")),
+    *(Goal(f"time of a `{what}` on PostgreSQL, thread, against DBOS", 1, _Against(_REAL, "real-dbos", measure),
+           less=True) for what, measure in (("send", "real receive"), ("job.run", "real run"))),
 )
 
 

@@ -69,9 +69,15 @@ def _sizes(pid: int) -> dict[str, float]:
     return {line.partition(":")[0]: int(line.split()[1]) / 1024 for line in lines[1:]}
 
 
-def rate(times_ns: list[int]) -> float:
-    """Jobs per second from the first completion to the last."""
-    return (len(times_ns) - 1) * 1e9 / (max(times_ns) - min(times_ns))
+def rate(times_ns: list[int], begun_ns: int | None = None) -> float:
+    """Return jobs per second from `begun_ns` to the last completion.
+
+    Without it, the time counts from the first completion. That is right only for jobs that take no time: others that
+    ran beside the first one would count without their time.
+    """
+    if begun_ns is None:
+        return (len(times_ns) - 1) * 1e9 / (max(times_ns) - min(times_ns))
+    return len(times_ns) * 1e9 / (max(times_ns) - begun_ns)
 
 
 def percentile(values: list[float], share: float) -> float:

@@ -28,7 +28,7 @@ PEERS = Path(__file__).parent / "peers"
 LAUNCH = Path(__file__).parent.parent / "tests" / "servers" / "launch.py"
 END_S = 15.0
 _HEARD = ("CALLBOARD_", "CELERY_", "PROCRASTINATE_", "OBAN_", "BENCH_", "RQ_", "QUEUE_", "DRAMATIQ_", "SIDEKIQ_",
-          "TASKIQ_")
+          "TASKIQ_", "DBOS_")
 """Variables of this process that would change a contender's settings."""
 
 
@@ -121,6 +121,11 @@ class Workers:
             if process.poll() is not None:
                 raise Failed(f"its worker ended with {process.returncode}: {last_line(self._log)}")
 
+    def send_signal(self, number: int) -> None:
+        """Signal the processes that were started, but not their children."""
+        for process in self._started:
+            process.send_signal(number)
+
     def cpu_s(self) -> float:
         """CPU seconds that they have used."""
         return sum(measure.cpu_s(process.pid) for process in self._started)
@@ -132,8 +137,7 @@ class Workers:
     def stop(self) -> None:
         """End them as an operator would, and kill what stays."""
         everyone = [pid for process in self._started for pid in measure.tree(process.pid)]
-        for process in self._started:
-            process.send_signal(signal.SIGTERM)
+        self.send_signal(signal.SIGTERM)
         end_s = time.monotonic() + END_S
         for process in self._started:
             with suppress(subprocess.TimeoutExpired):

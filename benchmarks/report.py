@@ -9,6 +9,7 @@ import measure
 import plot
 from contenders import BY_NAME, CONTENDERS, Contender
 from limits import LIMITS
+from realwork import SHAPES, WAITS
 from works import HTTP, WORKS
 
 if TYPE_CHECKING:
@@ -39,6 +40,11 @@ Ten jobs at a time. On two cores, at most 2,000 jobs/s of 1 ms of computing are 
 jobs 10,000, 1,000 and 100."""
 _CPU_NOTE = """\
 What the workers, with all their processes, use of the CPU for one job, the job's own work included."""
+_REAL_NOTE = """\
+Empty jobs are pushed one by one while the workers are stopped. The time counts from when they go on. CPU is that of the
+workers and the server, until half a second after the last job. A key lets one job run at a time. `process` is
+callboard's default executor. DBOS polls its two queues every 10 ms, and its waits keep their thread;
+callboard's give up the slot."""
 _BYTES_HEAD = ["", "bytes of a waiting job"]
 _BYTES_NOTE = """\
 By how much an empty store grows for each no-op job of a bulk push: on Redis the memory without buffers, elsewhere the
@@ -70,7 +76,7 @@ _ABOUT = """\
 
 {tables} All queues run ten jobs at a time.
 
-- **Drain**: all jobs are pushed, then the workers start. Jobs per second, from the first completion to the last.
+- **Drain**: all jobs are pushed, then the workers start. Jobs per second, from the first start to the last completion.
 - **Idle latency**: {pings} pushes to idle workers, or as many as ten seconds have time for, one at a time, until the
   job starts.
 
@@ -123,9 +129,20 @@ def page(results: Results) -> str:
               "### CPU for each job", "", *_CPU_NOTE.splitlines(), "", f"![{PLOTS[4][2]}](plots/cpu.svg)", "",
               _table(results, "", _CPU_HEAD, _CPU), "",
               "### HTTP calls", "", *_HTTP_NOTE.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
+              *_real(results),
               "## Bytes", "", *_BYTES_NOTE.splitlines(), "", _table(results, "", _BYTES_HEAD, (("bytes", 0),)), "",
               *_own(results), *_missing(results), *_commands(results), *_parts(results)]
     return "\n".join(parts)
+
+
+def _real(results: Results) -> list[str]:
+    parts = ["## Keys, tenants, steps and workflows", "", *_REAL_NOTE.splitlines(), ""]
+    for unit, name, digits in (("jobs or steps/s", "real", 0), ("ms of CPU for each", "real cpu", 2),
+                               ("pushes/s", "real push", 1)):
+        columns = tuple((f"{name} {shape.name}", digits) for shape in SHAPES)
+        parts += [_table(results, "", [unit, *(shape.title for shape in SHAPES)], columns), ""]
+    waits = tuple((f"real {name}", 1) for name in WAITS)
+    return [*parts, _table(results, "", ["idle, p50, ms", *WAITS.values()], waits), ""]
 
 
 def _about(results: Results) -> list[str]:

@@ -24,6 +24,7 @@ from pathlib import Path
 
 import contenders
 import goals
+import realwork
 import report
 import startup
 import venvs
@@ -40,7 +41,7 @@ FULL = Size(drain_s=1.0, single=1_000, pings=100, later=100_000, limit_s=2.0)
 QUICK = Size(drain_s=0.7, single=100, pings=40, later=3_000, limit_s=1.0, end_s=60.0)
 GROWTH = ("--finished", "200000", "--through", "100000")
 QUICK_GROWTH = ("--finished", "5000", "--waiting", "50000", "--through", "2000", "--rounds", "40")
-_MEASURES = contenders.ALL | {HTTP.name}
+_MEASURES = contenders.ALL | {HTTP.name, realwork.MEASURE}
 
 
 def main() -> None:
@@ -126,7 +127,8 @@ def _trials(options: argparse.Namespace, chosen: list[contenders.Contender], pla
 
 def _told(one: contenders.Contender, trial: Trial, results: Results) -> str:
     values = trial.values
-    told = [f"{name} {values[name]:,.0f}/s" for name in ("drain noop", "bulk push", "drain http") if name in values]
+    rates = "drain noop", "bulk push", "drain http", "real plain", "real keys"
+    told = [f"{name} {values[name]:,.0f}/s" for name in rates if name in values]
     told += [f"idle p50 {values['idle p50']:.2f} ms"] if "idle p50" in values else []
     told += [f"{name} {values[name]:.3f} ms" for name in ("cpu sleep 10 ms",) if name in values]
     told += [f"{values['bytes']:,.1f} bytes"] if "bytes" in values else []

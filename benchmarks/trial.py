@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import statistics
 import time
 from contextlib import closing, contextmanager
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING
 
 import bare
 import measure
+import realwork
 from peers import evidence
 from processes import PEERS, Agent, Failed, Workers, environment, program_of
 from works import HTTP, NOOP, WORKS, Work
@@ -35,6 +37,8 @@ WARM_SHARE = 0.1
 """Of the jobs: CPU is counted after them, when workers have started whole."""
 LATER_S = 3_600.0
 WARM = 5
+SETTLE_S = 0.5
+"""For workers to store their last ends: one that is stopped within a write would keep its locks."""
 Values = dict[str, float]
 
 
@@ -44,7 +48,7 @@ class Size:
 
     Attributes:
         drain_s: how long a drain is to take, about; the jobs follow from the contender's own rate.
-        single: pushes one by one, at most.
+        single: pushes one by one, at most; and the jobs or steps of each kind of real work.
         pings: pushes to an idle worker.
         later: jobs that are due later.
         limit_s: what single pushes and those for later may take.
@@ -86,7 +90,10 @@ class Trial:
         if not self._contender.module:
             self._bare(self._empty_place())
             return
-        if wanted - {"bytes"}:
+        if realwork.MEASURE in wanted:
+            with self._with_agent():
+                self._real()
+        elif wanted - {"bytes"}:
             with self._with_agent():
                 self._measure()
         if "bytes" in wanted:
@@ -138,6 +145,44 @@ class Trial:
         self.values[f"drain {work.name}"], used = self._drained(work, first, count)
         self.values.update({f"cpu {work.name}": value for name, value in used.items() if name == "worker cpu"})
 
+    def _real(self) -> None:
+        """Measure all the real work that the contender offers, with the same workers."""
+        offered, workers = self._order("offered"), Workers(self._commands, self._variables, self._folder)
+        try:
+            self._order("ping", first=self._next, count=1, limit_s=self._size.end_s)
+            self._next += 1
+            for shape in (one for one in realwork.SHAPES if one.push in offered):
+                self._backlog(workers, replace(shape, units=min(shape.units, 2 * WARM)), WARM)
+                self.values |= self._backlog(workers, shape, shape.pushes(self._size.single))
+            for wait in (name for name in realwork.WAITS if name in offered):
+                count = WARM + self._size.pings
+                times_ms = self._order("waits", name=wait, first=self._next, count=count)
+                self._next += 2 * count
+                self.values[f"real {wait}"] = statistics.median(times_ms[WARM:] or times_ms)
+        finally:
+            workers.stop()
+
+    def _backlog(self, workers: Workers, shape: realwork.Shape, pushes: int) -> Values:
+        """Push to stopped workers, and count from when they go on: admission comes before any job's start."""
+        first, units = self._next, pushes * shape.units
+        self._next += units
+        self._pause.wait(SETTLE_S)
+        workers.send_signal(signal.SIGSTOP)
+        try:
+            took_s = self._order("shaped", name=shape.push, first=first, pushes=pushes, units=shape.units,
+                                 groups=shape.groups)
+            if any(self._marks[first : first + units]):
+                raise Failed(f"{shape.title}: jobs ran while the workers were stopped")
+            before_s, begun_ns = workers.cpu_s() + measure.cpu_s(self._server), time.monotonic_ns()
+        finally:
+            workers.send_signal(signal.SIGCONT)
+        self._await(workers, time.monotonic() + self._size.end_s, Watch(self._marks, first, units).over,
+                    f"{shape.title}: not all have run")
+        self._pause.wait(SETTLE_S)  # to store their ends is part of what they cost
+        used_s = workers.cpu_s() + measure.cpu_s(self._server) - before_s
+        return {f"real {shape.name}": measure.rate(list(self._marks[first : first + units]), begun_ns),
+                f"real cpu {shape.name}": used_s * 1_000 / units, f"real push {shape.name}": pushes / took_s}
+
     def _weigh(self, url: str) -> None:
         """The room that no-op jobs take while they wait, beyond that of the first ones: they make tables and keys."""
         self._bulk(NOOP, ROOM_JOBS)
@@ -171,7 +216,7 @@ class Trial:
         first = before - int(self.values.get("single", 0))
         workers = Workers(self._commands, self._variables, self._folder)
         try:
-            rate, used = self._drain(workers, before, count, before - first)
+            rate, used = self._drain(workers, NOOP, before, count, before - first)
             if drain:
                 self.values["drain noop"] = self.rate = rate
                 self.values.update(used)
@@ -214,16 +259,17 @@ class Trial:
         return float(told["took_s"])
 
     def _drained(self, work: Work, first: int, count: int) -> tuple[float, Values]:
+        self._marks[evidence.BEGUN] = 0
         workers = Workers(self._commands, self._variables, self._folder)
         try:
-            return self._drain(workers, first, count)
+            return self._drain(workers, work, first, count)
         except Failed as error:
             raise Failed(f"{work.title}: {error}") from None
         finally:
             workers.stop()
 
-    def _drain(self, workers: Workers, first: int, count: int, earlier: int = 0) -> tuple[float, Values]:
-        """Jobs per second from the first completion to the last, and the CPU seconds that 1,000 of them took.
+    def _drain(self, workers: Workers, work: Work, first: int, count: int, earlier: int = 0) -> tuple[float, Values]:
+        """Jobs per second from the first start to the last completion, and the CPU seconds that 1,000 of them took.
 
         So many `earlier` jobs, pushed one by one, wait before them. They count only if they run among these.
         """
@@ -238,7 +284,7 @@ class Trial:
         times = [at for at in self._marks[first - earlier : first + count] if at >= begun_ns]
         used = {name: (after[name] - early_s) * 1_000 / since for name, (early_s, seen_ns) in before.items()
                 if (since := sum(at > seen_ns for at in times))}
-        return measure.rate(times), used
+        return measure.rate(times, work.begun_ns(begun_ns, self._marks[evidence.BEGUN])), used
 
     @property
     def _server(self) -> int | None:

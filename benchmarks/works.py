@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from answers import AFTER_S
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
@@ -26,6 +28,11 @@ class Work:
     job: str
     given: Mapping[str, int | str]
     most: float = float("inf")
+
+    def begun_ns(self, first_end_ns: int, noted_ns: int) -> int | None:
+        """Return when a drain's first job began; None for jobs that take no time. noted_ns: by a job itself, or 0."""
+        job_ms = round(AFTER_S * 1_000) if self.job == "http" else int(self.given.get("ms", 0))
+        return (noted_ns or first_end_ns - job_ms * 1_000_000) if job_ms else None
 
 
 NOOP = Work("noop", "no-op", "noop", {})

@@ -2,6 +2,7 @@
 
 A contender's module has `WORKER` (its command line), `push(job, arguments)`, `push_many(job, arguments of each)` and
 `later(numbers, delay_s)`, and may have `setup()`, `enter()` and `leave()`; each may be a coroutine function.
+For real work it has those functions of ../realwork.py that it can offer.
 """
 
 from __future__ import annotations
@@ -24,6 +25,8 @@ PINGS_S = 10.0
 """After so long no further job is pushed to an idle worker: one that polls needs no hundred of them."""
 LOOK_S = 0.001
 PAUSES_S = (0.005, 0.025)
+ASLEEP_S = 0.1
+"""For a job to get from its mark into its wait."""
 CHUNK = 500
 """After so many the clock is looked at."""
 
@@ -69,7 +72,7 @@ class Agent:
             done += size
         return {"count": done, "took_s": time.perf_counter() - started_s}
 
-    async def ping(self, first: int, count: int) -> list[float]:
+    async def ping(self, first: int, count: int, limit_s: float = PING_S) -> list[float]:
         """Milliseconds from before the push to the job's first line, one job at a time on an idle worker."""
         pauses = random.Random(first)  # noqa: S311 - only so that pushes keep no step with anyone's polls
         times_ms = []
@@ -77,12 +80,37 @@ class Agent:
         for n in range(first, first + count):
             started_ns = time.monotonic_ns()
             await self.call("push", "noop", {"n": n})
-            while not MARKS[n]:
-                if time.monotonic_ns() - started_ns > PING_S * 1e9:
-                    raise TimeoutError(f"a job that was pushed to an idle worker did not start within {PING_S:g} s")
-                await asyncio.sleep(LOOK_S)
+            await _marked(n, limit_s)
             times_ms.append((MARKS[n] - started_ns) / 1e6)
             await asyncio.sleep(pauses.uniform(*PAUSES_S))
+            if time.monotonic() > end_s:
+                break
+        return times_ms
+
+    async def offered(self) -> list[str]:
+        """Return the names that the module has."""
+        return dir(self._peer)
+
+    async def shaped(self, name: str, first: int, pushes: int, units: int, groups: int) -> float:
+        """Push real work one by one, and return the seconds that took."""
+        started_s = time.perf_counter()
+        for n in range(first, first + pushes * units, units):
+            await self.call(name, list(range(n, n + units)), f"group:{n % groups if groups else n}")
+        return time.perf_counter() - started_s
+
+    async def waits(self, name: str, first: int, count: int) -> list[float]:
+        """Return the milliseconds until a job goes on, from a send or its call of another job; one at a time."""
+        times_ms, end_s = [], time.monotonic() + PINGS_S
+        for n in range(first, first + 2 * count, 2):
+            job_id = getattr(self._peer, name)(n)
+            await _marked(n)
+            started_ns = MARKS[n]
+            await asyncio.sleep(ASLEEP_S)
+            if name == "receive":
+                started_ns = time.monotonic_ns()
+                self._peer.send(job_id)
+            await _marked(n + 1)
+            times_ms.append((MARKS[n + 1] - started_ns) / 1e6)
             if time.monotonic() > end_s:
                 break
         return times_ms
@@ -90,6 +118,14 @@ class Agent:
     async def setup(self) -> None:
         """Make its tables and the like."""
         await self.call("setup")
+
+
+async def _marked(n: int, limit_s: float = PING_S) -> None:
+    end_s = time.monotonic() + limit_s
+    while not MARKS[n]:
+        if time.monotonic() > end_s:
+            raise TimeoutError(f"a job on an idle worker did not run within {limit_s:g} s")
+        await asyncio.sleep(LOOK_S)
 
 
 async def main() -> None:

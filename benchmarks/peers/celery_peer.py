@@ -1,4 +1,4 @@
-"""Celery on Redis: a pool of 10 threads or processes, as BENCH_POOL says; no results."""
+"""Celery on Redis: a pool of 10 threads or processes, as BENCH_POOL says; no results but those that a chord needs."""
 
 from __future__ import annotations
 
@@ -6,14 +6,15 @@ import os
 from typing import TYPE_CHECKING
 
 import work
-from celery import Celery
+from celery import Celery, chain, chord
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-app = Celery("bench", broker=os.environ["BENCH_URL"])
+app = Celery("bench", broker=os.environ["BENCH_URL"], backend=os.environ["BENCH_URL"] if work.REAL else None)
 app.conf.update(task_ignore_result=True, broker_connection_retry_on_startup=True)
 TASKS = {name: app.task(body, name=name) for name, body in work.PLAIN.items()}
+COUNTED = app.task(work.noop, name="counted", ignore_result=False)
 WORKER = ["-m", "celery", "-A", "celery_peer", "worker", "--pool", os.environ.get("BENCH_POOL", "prefork"),
           "--concurrency", "10"]
 
@@ -35,3 +36,18 @@ def later(numbers: Iterable[int], delay_s: float) -> None:
     with app.producer_pool.acquire(block=True) as producer:
         for n in numbers:
             TASKS["noop"].apply_async(kwargs={"n": n}, countdown=delay_s, producer=producer)
+
+
+def push_plain(numbers: list[int], _group: str) -> None:
+    """Push a task."""
+    TASKS["noop"].apply_async(numbers)
+
+
+def push_chain(numbers: list[int], _group: str) -> None:
+    """Push tasks that follow each other."""
+    chain(*map(TASKS["noop"].si, numbers)).apply_async()
+
+
+def push_chord(numbers: list[int], _group: str) -> None:
+    """Push tasks, of which the last one waits for all others."""
+    chord([COUNTED.si(n) for n in numbers[:-1]])(TASKS["noop"].si(numbers[-1]))

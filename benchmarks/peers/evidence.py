@@ -11,6 +11,8 @@ from pathlib import Path
 from time import monotonic_ns
 
 VARIABLE = "BENCH_EVIDENCE"
+BEGUN = -1
+"""The last number is no job's: see `begin`."""
 _BYTES = 8
 
 
@@ -32,3 +34,8 @@ MARKS = marks_of(Path(os.environ[VARIABLE])) if VARIABLE in os.environ else memo
 def mark(n: int) -> None:
     """Job n has run: called by the jobs."""
     MARKS[n] = monotonic_ns()
+
+
+def begin() -> None:
+    """Note when the first job of a drain began, for jobs whose time depends on how many share a core."""
+    MARKS[BEGUN] = MARKS[BEGUN] or monotonic_ns()

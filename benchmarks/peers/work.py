@@ -6,12 +6,14 @@ import asyncio
 import os
 import time
 
-from evidence import mark
+from evidence import MARKS, begin, mark
 
 Arguments = dict[str, int | str]
 """Of one job, by name."""
 SLOTS = os.environ.get("BENCH_SLOTS", "10")
 """How many jobs run at a time."""
+REAL = "BENCH_REAL" in os.environ
+"""It runs the work of ../realwork.py."""
 LENGTH = 10_240
 CALL = b"GET / HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
 
@@ -21,8 +23,15 @@ def noop(n: int) -> None:
     mark(n)
 
 
+def once(n: int) -> None:
+    """Mark a line of a job that runs from its top again after a wait."""
+    if not MARKS[n]:
+        mark(n)
+
+
 def cpu(n: int, ms: int) -> None:
     """Compute for so long."""
+    begin()
     end_ns = time.thread_time_ns() + ms * 1_000_000
     while time.thread_time_ns() < end_ns:
         pass

@@ -21,13 +21,17 @@ import measure
 import places
 import plot
 import processes
+import realwork
 import report
 import trial
 import venvs
+import works
 from peers import evidence
 from results import Results, load
 
 PEERS = Path(evidence.__file__).parent
+REAL = {*(f"real {kind}{shape.name}" for shape in realwork.SHAPES for kind in ("", "cpu ", "push ")),
+        *(f"real {name}" for name in realwork.WAITS)}
 
 
 def test_evidence_of_several_processes_is_in_one_file(tmp_path):
@@ -107,7 +111,7 @@ def test_more_is_better_unless_a_goal_says_less(reached, word):
 
 def test_each_goal_speaks_of_contenders_that_exist():
     every = {"drain noop": 1.0, "bulk push": 1.0, "single push": 1.0, "idle p50": 1.0, "idle p99": 1.0, "rss": 1.0,
-             "bytes": 1.0, "cpu sleep 10 ms": 1.0}
+             "bytes": 1.0, "cpu sleep 10 ms": 1.0, **dict.fromkeys(REAL, 1.0)}
     results = Results()
     for one in contenders.CONTENDERS:
         results.add(one.name, every)
@@ -169,6 +173,23 @@ def test_the_bytes_of_a_waiting_job_are_what_its_store_grows_by(monkeypatch):
         once = trial.Trial(weighed, empty, trial.Size(0.1, 1, 1, 1, 1.0), 0.0)
         once.run()
     assert len(b"\x81\xa1a\x81\xa1n\xcd..") < once.values["bytes"] < 1_000
+
+
+@pytest.mark.parametrize(("name", "slots", "wave_ms", "noted_ns", "most"), [
+    ("sleep 100 ms", 10, 100, 0, 100), ("http", 100, 100, 0, 1_000), ("compute 10 ms", 10, 50, 7, 200)])
+def test_slots_that_never_rest_have_the_highest_possible_rate_and_no_more(name, slots, wave_ms, noted_ns, most):
+    (work,) = [one for one in (*works.WORKS, works.HTTP) if one.name == name]
+    ends_ns = [7 + wave * wave_ms * 1_000_000 for wave in range(1, 11) for _ in range(slots)]
+    assert measure.rate(ends_ns, work.begun_ns(ends_ns[0], noted_ns)) == most
+
+
+@pytest.mark.slow
+@pytest.mark.linux
+def test_all_real_work_is_measured():
+    with places.Places() as empty:
+        once = trial.Trial(contenders.BY_NAME["real-thread-redis"], empty, trial.Size(0.1, 10, 1, 1, 1.0), 0.0)
+        once.run()
+    assert {name for name, value in once.values.items() if value > 0} == REAL
 
 
 def test_what_goals_speak_of_is_measured_in_each_repetition():
