@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections import Counter
 from functools import partial
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.census import Census
@@ -30,6 +31,8 @@ LOOK_S: Final = 60.0
 ends that were never told."""
 SLOTS_S: Final = 5.0
 """For so long it goes by what was read of the nodes' slots; for a second while jobs wait for somebody to serve them."""
+DELAYED_MAX: Final = 50
+"""Delayed holders that one look reads, each by a request."""
 READ_MAX: Final = 2_000
 """Jobs that one request asks of the lines, about."""
 
@@ -45,6 +48,8 @@ class Gating:
         self._unanswered: Callable[[], GateReceipt] | None = None
         self._doubtful: set[str] = set()
         """Jobs that hold keys and don't run, it seems."""
+        self._delayed: dict[str, int] = {}
+        """Jobs that held keys and were delayed at the last look, and when each was due."""
         self._slots: dict[str, int] = {}
         self._slots_ms = self._looked_ms = -math.inf
         self.next_s: float | None = None
@@ -99,6 +104,7 @@ class Gating:
         steps = _heard(gates, rows, waiting, now_ms)
         stopped = gates.stopped(now_ms) if ordered else set[str]()
         steps += self._stop(gates, _throttled(gates, rows, waiting) | stopped, steps, now_ms)
+        steps += [] if steps or more else self._still_delayed(gates, now_ms)
         if steps:  # first by itself: who begins again just now keeps its keys
             return self._carry_out(gates, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
         steps = _heard(gates, rows, news, now_ms)
@@ -118,7 +124,8 @@ class Gating:
         if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
             self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
             return ready, True
-        return ready, bool(steps or self._doubtful) or gates.lines < lines  # an empty line may have had others' turns
+        emptied = gates.lines < lines  # an empty line may have had others' turns
+        return ready, bool(steps or self._doubtful or self._delayed) or emptied
 
     def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Gates:
         """What is known; `anew`: an operator gave an order for a key. It is void until `_carry_out` has its answer."""
@@ -206,12 +213,14 @@ class Gating:
         It may be that this is only not heard yet. So they are looked at once more after all news that there were.
         """
         moved = {step.row.id for step in decided}
-        found = (gates.heard(row, JobState.FORGOTTEN, 0, now_ms) for row in self._not_running(self._doubtful - moved))
-        steps = [step for step in found if step]
+        steps = [step for row in _not_running(self._holders(self._doubtful - moved))
+                 if (step := gates.heard(row, JobState.FORGOTTEN, 0, now_ms))]
         self._doubtful = set()
         if now_ms - self._looked_ms >= LOOK_S * 1000:
             self._looked_ms = now_ms
-            self._doubtful = {row.id for row in self._not_running(gates.inside)}
+            holders = list(self._holders(gates.inside))
+            self._doubtful = {row.id for row in _not_running(holders)}
+            self._delayed = {row.id: due_ms for row, due_ms in self._due_times(holders)}
             self._check_claims(gates)
         return steps
 
@@ -223,9 +232,18 @@ class Gating:
             if states.get(job_id) is not JobState.WAITING:
                 gates.ended_in_line(job_id)
 
-    def _not_running(self, job_ids: Iterable[str]) -> Iterator[GatedRow]:
-        """Of jobs that were let in, those that are over, or wait to be let in once more."""
-        return (row for row, state in self._holders(job_ids) if state is JobState.WAITING or state not in LIVE)
+    def _still_delayed(self, gates: Gates, now_ms: int) -> list[GateStep]:
+        """Take the keys from jobs that are in the same pause as at the last look: its news may be lost."""
+        before, self._delayed = self._delayed, {}
+        return [step for row, due_ms in self._due_times(self._holders(before))
+                if due_ms == before[row.id] and (step := gates.heard(row, JobState.DELAYED, due_ms, now_ms))]
+
+    def _due_times(self, holders: Iterable[tuple[GatedRow, JobState]]) -> Iterator[tuple[GatedRow, int]]:
+        """Yield those that wait for a time, each with it. Jobs that no node defines keep their keys."""
+        for row in islice((row for row, state in holders if state is JobState.DELAYED), DELAYED_MAX):
+            job = self._store.job(row.id)
+            if job is not None and job.state is JobState.DELAYED and job.due_ms:
+                yield row, job.due_ms
 
     def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
         """Slots by queue, of all nodes; 0 of a paused or closed one."""
@@ -239,6 +257,11 @@ class Gating:
             paused = [count.queue for count in self._store.counts() if count.paused] if slots else []
             self._slots = dict(slots) | dict.fromkeys((*paused, *closed_of(openings(self._store))), 0)
         return self._slots
+
+
+def _not_running(holders: Iterable[tuple[GatedRow, JobState]]) -> Iterator[GatedRow]:
+    """Of jobs that were let in, those that are over, or wait to be let in once more."""
+    return (row for row, state in holders if state is JobState.WAITING or state not in LIVE)
 
 
 def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:

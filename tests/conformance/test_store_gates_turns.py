@@ -11,6 +11,8 @@ from storekit import held
 from test_store_gates import Leader, limited
 
 import callboard
+from callboard.actors.gates import LOOK_S
+from callboard.core.notes.values import Change
 from callboard.core.records import JobState, Outcome, OutcomeKind, PoolReport, QueueShare
 
 if TYPE_CHECKING:
@@ -52,6 +54,17 @@ def test_a_job_that_wakes_goes_before_those_that_have_not_begun(rig: Rig, option
         days.lead()
     assert DONE.index(how) < 16
     assert DONE[-1] == "delayed"
+
+
+def test_a_sleeper_whose_news_are_lost_is_found_by_the_look_and_can_be_woken(rig: Rig):
+    days = Days(rig)
+    job_id = days.queue.push(work.bind("receive"), limit="k")
+    days.lead()
+    days.finish(days.execute(days.take()))
+    rig.store.note([Change(hears=[one.n for one in rig.store.notes([], news_max=9).news])])
+    days.queue.send(job_id, "go")
+    assert days.work() == 0
+    assert days.work(LOOK_S) + days.work(2) == 1
 
 
 def test_a_round_reads_all_its_lines_in_one_request(rig: Rig, monkeypatch):
