@@ -67,7 +67,7 @@ def open_bare(url: str) -> Pipeline:
 
     kind = url.partition(":")[0]
     return Pipeline({"sqlite": barestores.Sqlite, "redis": barestores.Redis, "postgresql": barestores.Postgresql,
-                     "mariadb": barestores.Mariadb}[kind](url))
+                     "mariadb": barestores.Mariadb, "mysql": barestores.Mariadb}[kind](url))
 
 
 def drain(pipeline: Pipeline, marks: memoryview, first: int, count: int) -> float:

@@ -97,7 +97,7 @@ _FOREIGN_PEERS = (
     Contender("bullmq", "BullMQ (Node.js)", "bullmq", NODE, "redis", "bullmq"),
     Contender("graphile", "graphile-worker (Node.js)", "graphile", NODE, "postgresql", "graphile-worker"),
 )
-_STORES = ("redis", "sqlite", "postgresql", "mariadb")
+_STORES = ("redis", "sqlite", "postgresql", "mariadb", "mysql")
 _OURS = tuple(_ours(place, pool) for place in _STORES for pool in ("thread", "process"))
 _THREAD = _OURS[0]
 _FOUR = Contender("callboard-four-nodes", "callboard, redis, thread, 4 nodes", _THREAD.module, "callboard", "redis",

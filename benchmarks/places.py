@@ -17,7 +17,7 @@ sys.path.append(str(Path(__file__).parent.parent / "tests"))
 import servers
 from answers import Answers
 
-KINDS = ("redis", "redis-everysec", "sqlite", "postgresql", "mariadb")
+KINDS = ("redis", "redis-everysec", "sqlite", "postgresql", "mariadb", "mysql")
 """redis syncs each write to the disk before it answers, as docs/stores.md has it; redis-everysec each second."""
 DATABASE = "bench"
 
@@ -58,14 +58,16 @@ class Places:
         if kind == "sqlite":
             return f"sqlite:///{self.folder()}/jobs.db"
         server = self._server(kind)
-        {"postgresql": _fresh_postgresql, "mariadb": _fresh_mariadb}.get(kind, _fresh_redis)(server)
+        ways = {"postgresql": _fresh_postgresql, "mariadb": _fresh_mariadb, "mysql": _fresh_mariadb}
+        ways.get(kind, _fresh_redis)(server)
         return str(server.url if kind.startswith("redis") else server.url_of(DATABASE))
 
     def used_bytes(self, kind: str, url: str) -> int:
         """The room that the place at this address takes, with indexes: Redis's memory, the others' pages."""
         if kind == "sqlite":
             return _bytes_sqlite(url.removeprefix("sqlite:///"))
-        return {"postgresql": _bytes_postgresql, "mariadb": _bytes_mariadb}.get(kind, _bytes_redis)(self._server(kind))
+        ways = {"postgresql": _bytes_postgresql, "mariadb": _bytes_mariadb, "mysql": _bytes_mariadb}
+        return ways.get(kind, _bytes_redis)(self._server(kind))
 
     def _server(self, kind: str) -> Any:
         if kind not in self._servers:
@@ -77,7 +79,7 @@ class Places:
 
     def versions(self) -> dict[str, str]:
         """Of the servers that were started."""
-        ask = {"postgresql": _version_postgresql, "mariadb": _version_mariadb}
+        ask = {"postgresql": _version_postgresql, "mariadb": _version_mariadb, "mysql": _version_mariadb}
         return {kind: ask.get(kind, _version_redis)(server) for kind, server in self._servers.items()}
 
 

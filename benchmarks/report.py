@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from results import Results
 
 PLACES = (("redis", "Redis that writes to the disk before it answers"), ("sqlite", "SQLite"),
-          ("postgresql", "PostgreSQL"), ("mariadb", "MariaDB"),
+          ("postgresql", "PostgreSQL"), ("mariadb", "MariaDB"), ("mysql", "MySQL"),
           ("redis-everysec", "Redis that writes to the disk each second"))
 PLOTS = (("drain noop", "drain", "Drain of no-op jobs", "jobs/s"), ("bulk push", "push", "Bulk push", "jobs/s"),
          ("idle p50", "latency", "Idle latency, push to start, p50", "ms"),

@@ -48,7 +48,7 @@ def leave() -> None:
 
 def setup() -> None:
     """Its tables, where an operator makes them."""
-    if URL.startswith(("postgresql", "mariadb")):
+    if URL.startswith(("postgresql", "mariadb", "mysql")):
         migrate_store(URL)
 
 

@@ -21,7 +21,7 @@ SERVICES: Final[dict[str, Service]] = {
     "redis": "redis", "rediss": "redis", "unix": "redis", "redis+unix": "redis",
     "redis+sentinel": "redis", "rediss+sentinel": "redis",
     "postgresql": "postgresql", "postgres": "postgresql",
-    "mariadb": "mariadb",
+    "mariadb": "mariadb", "mysql": "mariadb",
     "etcd": "etcd", "etcds": "etcd",
     "consul": "consul", "consuls": "consul",
     "zookeeper": "zookeeper", "zookeepers": "zookeeper",
@@ -137,10 +137,10 @@ def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
     if scheme in SERVICES:
         raise UnknownOption(f"{scheme}:// keeps no jobs: give it as the cluster's address, beside a store's such as "
                             "sqlite:///FILE")
-    near = " (did you mean 'mariadb'?)" if scheme.startswith("mysql") else did_you_mean(scheme, known)
+    near = " (did you mean 'mysql'?)" if scheme.startswith("mysql") else did_you_mean(scheme, known)
     services = ", etcd://, consul://, zookeeper://" if what == "cluster" else ""
     raise UnknownOption(f"{mask_url(url)!r} is no {what} address{near}; use sqlite:///FILE, postgresql://, mariadb://, "
-                        f"redis://{services} or memory://")
+                        f"mysql://, redis://{services} or memory://")
 
 
 def check_memory(store: str, cluster: str) -> None:

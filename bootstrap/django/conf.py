@@ -97,7 +97,7 @@ def _alias_of(url: str) -> str | None:
 
 def _is_in(alias: str, url: str) -> bool:
     try:
-        return canonical_url(address_of(alias)) == url
+        return canonical_url(address_of(alias)) == url.replace("mariadb://", "mysql://", 1)  # synonyms
     except UsageError:
         return False
 

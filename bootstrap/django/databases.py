@@ -57,7 +57,7 @@ def _postgresql(connection: Any) -> str:
     return _url("postgresql", given, "dbname", "password")
 
 
-def _mariadb(connection: Any) -> str:
+def _mysql(connection: Any) -> str:
     given = dict(connection.get_connection_params())
     ssl = given.get("ssl") or {}
     found = {
@@ -66,7 +66,7 @@ def _mariadb(connection: Any) -> str:
         "socket": given.get("unix_socket"), "ssl_mode": str(given.get("ssl_mode") or "").lower(),
         **{f"ssl_{name}": ssl.get(name) for name in ("ca", "cert", "key")},
     }
-    return _url("mariadb", {name: value for name, value in found.items() if value}, "database", "password")
+    return _url("mysql", {name: value for name, value in found.items() if value}, "database", "password")
 
 
 def _url(scheme: str, given: Mapping[str, Any], database: str, password: str) -> str:
@@ -86,5 +86,5 @@ def _url(scheme: str, given: Mapping[str, Any], database: str, password: str) ->
 
 
 _ADDRESSES: Final[dict[str, Callable[[Any], str]]] = {
-    "sqlite": _sqlite, "postgresql": _postgresql, "mysql": _mariadb}
+    "sqlite": _sqlite, "postgresql": _postgresql, "mysql": _mysql}
 """By Django's name of the system."""

@@ -1,4 +1,4 @@
-"""The `store` cluster on PostgreSQL and MariaDB for the conformance suite, in databases of the shared servers."""
+"""The `store` cluster on each SQL server for the conformance suite, in databases of the shared servers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from servers import mariadbserver, shared
 from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 
-OPEN = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster}
+OPEN = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster, "mysql": MariadbCluster}
 KINDS = tuple(OPEN)
 
 

@@ -13,7 +13,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
-from servers.databases import Mariadb, Postgresql
+from servers.databases import Mariadb, Mysql, Postgresql
 
 from callboard.backends.store.sql.mariadb import database as mariadb
 from callboard.backends.store.sql.pool import Pool
@@ -74,24 +74,28 @@ class _Database(Database):
 
 
 class _Pool(Pool):
-    """MariaDB's."""
+    """MariaDB's and MySQL's."""
+
+    @property
+    def _spared(self) -> set[int]:
+        return (Mysql if self._name.startswith("mysql") else Mariadb).spared
 
     @property
     def _kept(self) -> list[tuple[int, Raw]]:
         return _kept[os.getpid(), self._name, self._wait_s]
 
     def borrow(self) -> tuple[Raw, bool]:
-        _take(self._idle, self._kept, Mariadb.spared)
+        _take(self._idle, self._kept, self._spared)
         return super().borrow()
 
     def give_back(self, raw: Raw, *, sound: bool) -> None:
         if not sound:  # what befell it has befallen those, too
             while self._kept:
                 number, other = self._kept.pop()
-                Mariadb.spared.discard(number)
+                self._spared.discard(number)
                 other.close()
         super().give_back(raw, sound=sound)
 
     def close(self) -> None:
-        _keep(self._idle, self._kept, Mariadb.spared, lambda raw: raw.thread_id())
+        _keep(self._idle, self._kept, self._spared, lambda raw: raw.thread_id())
         super().close()

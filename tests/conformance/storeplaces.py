@@ -55,7 +55,8 @@ def _make_tables(open_store: Callable[[str], JobStore], url: str) -> None:
     open_store(url).close()
 
 
-_SERVERS: dict[str, Callable[..., JobStore]] = {"postgresql": open_postgresql, "mariadb": open_mariadb}
+_SERVERS: dict[str, Callable[..., JobStore]] = {
+    "postgresql": open_postgresql, "mariadb": open_mariadb, "mysql": open_mariadb}
 _PREPARE = {kind: partial(_make_tables, open_store) for kind, open_store in _SERVERS.items()}
 
 
@@ -109,7 +110,7 @@ def sealed_place(settings: Settings, clock: FakeClock, folder: Path) -> Place:
 
 PLACES: dict[str, Callable[[Settings, FakeClock, Path], Place]] = {
     "memory": memory_place, "sqlite": sqlite_place, "postgresql": postgresql_place, "mariadb": mariadb_place,
-    "redis": redis_place,
+    "mysql": partial(_server_place, "mysql"), "redis": redis_place,
 }
 
 

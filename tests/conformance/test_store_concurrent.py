@@ -24,7 +24,7 @@ A_MOMENT_S = 0.3
 """Long enough for an act that nothing holds up; who is still under way then, waits."""
 
 
-@pytest.fixture(params=[name for name in ("postgresql", "mariadb") if name in PLACES])
+@pytest.fixture(params=[name for name in ("postgresql", "mariadb", "mysql") if name in PLACES])
 def side_by_side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
     """A rig on each store whose transactions go on side by side."""
     with ExitStack() as cleanup:

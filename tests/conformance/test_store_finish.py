@@ -45,6 +45,7 @@ def test_a_failure_keeps_its_reason(rig: Rig):
     assert rig.record("b").error == BOOM
 
 
+@pytest.mark.smoke("mysql")
 def test_success_after_a_retry_counts_two_attempts(rig: Rig):
     rig.push("a")
     session = rig.node()

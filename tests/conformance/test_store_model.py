@@ -64,7 +64,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.slow
 
 EXAMPLES, _, STEPS = os.environ.get("MODEL_PROFILE", "").partition("x")
-DEFAULTS = {"memory": 60, "sqlite": 15, "postgresql": 5, "mariadb": 5}
+DEFAULTS = {"memory": 60, "sqlite": 15, "postgresql": 5, "mariadb": 5, "mysql": 5}
 
 
 class Acts(OperatorActs, RuleBasedStateMachine):

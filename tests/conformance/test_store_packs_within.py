@@ -29,7 +29,7 @@ WAYS = {"pack": NewJobs([PACK]), "some": PACK.each()[1:3], "all": PACK.each()}
 PAIRS = [("pack", "pack"), ("pack", "some"), ("some", "pack"), ("some", "all")]
 
 
-@pytest.fixture(params=["sqlite", "postgresql", "mariadb"])
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql"])
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
     """A rig on each SQL store."""
     with ExitStack() as cleanup:

@@ -31,7 +31,7 @@ BATCH = 9
 """Outcomes of a finish that takes the short way."""
 
 
-@pytest.fixture(params=[name for name in ("postgresql", "mariadb") if name in PLACES])
+@pytest.fixture(params=[name for name in ("postgresql", "mariadb", "mysql") if name in PLACES])
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
     """A rig whose leader has begun its term, on each store whose transactions go on side by side."""
     with ExitStack() as cleanup:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 HELD_S = 0.5
 """Less than a store waits for a lock."""
-SIDE_BY_SIDE = [name for name in PLACES if name in {"postgresql", "mariadb"}]
+SIDE_BY_SIDE = [name for name in PLACES if name in {"postgresql", "mariadb", "mysql"}]
 
 
 @pytest.fixture(params=SIDE_BY_SIDE)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-@pytest.fixture(params=[name for name in ("sqlite", "postgresql", "mariadb") if name in PLACES])
+@pytest.fixture(params=[name for name in ("sqlite", "postgresql", "mariadb", "mysql") if name in PLACES])
 def rig(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Rig]:
     """A rig on each SQL store."""
     with ExitStack() as cleanup:

@@ -23,7 +23,7 @@ from callboard.backends.store.sql import again, assign, changes, cuts, node, pro
 from callboard.backends.store.sql.claiming import Choice
 from callboard.backends.store.sql.finding import Finding
 from callboard.backends.store.sql.fronts import FIRST_ROWS, Fronts
-from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
+from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.core.errors import QueueError
 from callboard.core.records import Assignment, FinishReceipt, JobState, NewJobs, Outcome, OutcomeKind, Plan
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 WEEK_S = 8 * 86_400.0
-SERVERS = [name for name in ("postgresql", "mariadb") if name in PLACES]
+SERVERS = [name for name in ("postgresql", "mariadb", "mysql") if name in PLACES]
 
 
 def started(place: str, tmp_path: Path, cleanup: ExitStack) -> Rig:
@@ -383,7 +383,7 @@ def setting(owner: object, name: str, value: object) -> Callable[[pytest.MonkeyP
 
 def unlocked(name: str) -> Callable[[pytest.MonkeyPatch], None]:
     def plant(patch: pytest.MonkeyPatch) -> None:
-        for dialect in (postgresql_dialect(), mariadb_dialect()):
+        for dialect in (postgresql_dialect(), mariadb_dialect(), mysql_dialect()):
             edit(dialect, name, "FOR UPDATE", "", patch)
 
     return plant

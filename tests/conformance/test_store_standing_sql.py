@@ -12,7 +12,7 @@ from sqlmutants import edit
 from storeplaces import PLACES, rigs
 
 from callboard.backends.store.sql import standing as orders
-from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
+from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     Patch = pytest.MonkeyPatch
 
-DIALECTS = {"postgresql": postgresql_dialect, "mariadb": mariadb_dialect}
+DIALECTS = {"postgresql": postgresql_dialect, "mariadb": mariadb_dialect, "mysql": mysql_dialect}
 
 
 def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
@@ -47,7 +47,7 @@ def in_sql(name: str, old: str, new: str) -> Callable[[str, Patch], None]:
 
 def ready_jobs_are_passed_by(kind: str, patch: Patch) -> None:
     """No job of the queue is looked for."""
-    line = {"postgresql": "line = $3::text", "mariadb": "line = ?3"}[kind]
+    line = {"postgresql": "line = $3::text", "mariadb": "line = ?3", "mysql": "line = ?3"}[kind]
     edit(DIALECTS[kind](), "standing.room", line, f"1 = 0 AND {line}", patch)
 
 

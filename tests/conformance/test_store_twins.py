@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from callboard.core.records import FlowNews, NewJob, TakenJob
 
 EXAMPLES, _, STEPS = os.environ.get("TWINS_PROFILE", "").partition("x")
-DEFAULTS = {"sqlite": 25, "postgresql": 6, "mariadb": 6, "redis": 12}
+DEFAULTS = {"sqlite": 25, "postgresql": 6, "mariadb": 6, "mysql": 6, "redis": 12}
 TICK_S = 1 / 1024
 """Of which any number is exact, so that both stores round it alike."""
 KEYS = (("k",), ("two",), ("k", "two"), ())

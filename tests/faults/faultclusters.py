@@ -15,8 +15,8 @@ from servers.proxy import Proxy
 STORE = "store"
 """The cluster is in the job store's own database."""
 SERVICES = ("redis", "etcd", "consul", "zookeeper")
-PAIRS = (("sqlite", STORE), ("postgresql", STORE), ("mariadb", STORE), ("redis", STORE), ("sqlite", "redis"),
-         ("postgresql", "etcd"), ("sqlite", "consul"), ("postgresql", "zookeeper"))
+PAIRS = (("sqlite", STORE), ("postgresql", STORE), ("mariadb", STORE), ("redis", STORE), ("mysql", STORE),
+         ("sqlite", "redis"), ("postgresql", "etcd"), ("sqlite", "consul"), ("postgresql", "zookeeper"))
 """A kind of store, and where its cluster is: each backend once, on a store that is none of its own."""
 
 

@@ -10,7 +10,7 @@ from servers.proxy import Proxy
 
 from callboard.config.addresses import STORE_SCHEMES
 
-SERVERS = {"redis": servers.redis, "postgresql": servers.postgresql, "mariadb": servers.mariadb}
+SERVERS = {"redis": servers.redis, "postgresql": servers.postgresql, "mariadb": servers.mariadb, "mysql": servers.mysql}
 ON_SERVERS = tuple(kind for kind in SERVERS if kind in STORE_SCHEMES)
 KINDS = ("sqlite", *ON_SERVERS)
 SHORT = KINDS if FULL else KINDS[:1]

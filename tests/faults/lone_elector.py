@@ -38,7 +38,7 @@ def opened(address, timeout_s):
         from callboard.backends.cluster.server.postgresql import PostgresqlCluster  # noqa: PLC0415 - where it is used
 
         return PostgresqlCluster(address, timeout_s=timeout_s)
-    if address.startswith("mariadb:"):
+    if address.startswith(("mariadb:", "mysql:")):
         from callboard.backends.cluster.server.mariadb import MariadbCluster  # noqa: PLC0415 - where it is used
 
         return MariadbCluster(address, timeout_s=timeout_s)

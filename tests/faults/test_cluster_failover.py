@@ -98,7 +98,7 @@ class Nodes:
             process.wait(WAIT_S)
 
 
-KINDS = ("sqlite", "postgresql", "mariadb", "etcd", "consul", "zookeeper")
+KINDS = ("sqlite", "postgresql", "mariadb", "mysql", "etcd", "consul", "zookeeper")
 
 
 @contextmanager

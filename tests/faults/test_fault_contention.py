@@ -122,7 +122,7 @@ def drain(made, names, seconds):
     return rate, leaders, feeder.pushed
 
 
-@on_stores("sqlite", "mariadb")
+@on_stores("sqlite", "mariadb", "mysql")
 def test_four_nodes_on_one_store_take_nothing_twice_and_lose_nothing(fleet, kind):
     alone = f"one node {drain(fleet(kind=kind), ['n1'], SECONDS / 3)[0]:,.0f} jobs/s, " if FULL else ""
     made = fleet(kind=kind)

@@ -25,7 +25,7 @@ WORK_S = OUTAGE_S * 0.6
 SLOTS = 2
 
 
-@on_servers("mariadb")
+@on_servers("mariadb", "mysql")
 def test_an_acknowledged_push_survives_kill_9_of_the_store(fleet, kind):
     nodes = fleet(kind=kind, slots=4)
     server = nodes.store.server

@@ -1,4 +1,4 @@
-"""What the tests of the MariaDB store share."""
+"""What the tests of the store on MariaDB and MySQL share."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ from callboard.core.records import NewJob
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+KINDS = ("mariadb", "mysql")
 BODY = b"\x81\xa1a\x80"
 
 
@@ -32,18 +33,18 @@ def prepare_nothing(_url: str) -> None:
     """Leave it empty."""
 
 
-def database(how: Callable[[str], None] = prepare):
+def database(how: Callable[[str], None] = prepare, kind: str = "mariadb"):
     """A database of the test's own on the shared server: its address."""
-    return shared.database("mariadb", how)
+    return shared.database(kind, how)
 
 
 @contextmanager
-def tls_server() -> Iterator[servers.MariadbServer]:
+def tls_server(kind: str = "mariadb") -> Iterator[servers.Server]:
     """A server that speaks TLS alone; its folder has ca.pem, which vouches for it, and other.pem, which does not."""
     authority, stranger = trustme.CA(), trustme.CA()
     own = authority.issue_cert("127.0.0.1")
     settings: dict[str, str] = {"require_secure_transport": "ON"}
-    server = servers.mariadb(settings=settings)
+    server = getattr(servers, kind)(settings=settings)
     files = {"ca.pem": authority.cert_pem, "other.pem": stranger.cert_pem, "server.pem": own.cert_chain_pems[0],
              "server.key": own.private_key_pem}
     for name, pem in files.items():
@@ -88,13 +89,17 @@ class Line:
         parts = urlsplit(url)
         self._server = (parts.hostname, parts.port)
         self._listener = socket.create_server(("127.0.0.1", 0))
-        self.url = at(url, "127.0.0.1", self._listener.getsockname()[1])
+        self.url = at(url, "127.0.0.1", self._listener.getsockname()[1]) + "?ssl_mode=disabled"
         self.lose: bytes | None = None
         self.after = False
         self.times = 1
         self.lost = 0
         self._open = True
         threading.Thread(target=self._accept, daemon=True).start()
+
+    def lead_to(self, port: int) -> None:
+        """Send new connections to another server of the same host."""
+        self._server = (self._server[0], port)
 
     def close(self) -> None:
         """Let nobody in any more."""

@@ -15,7 +15,7 @@ from sqlalchemy.orm import Session
 import callboard
 
 LOCK = "UPDATE held SET number = 2"
-SLOW = {"postgresql": "SELECT pg_sleep(300)", "mariadb": "SELECT SLEEP(300)"}
+SLOW = {"postgresql": "SELECT pg_sleep(300)", "mariadb": "SELECT SLEEP(300)", "mysql": "SELECT SLEEP(300)"}
 
 
 def connected(url):
@@ -42,7 +42,7 @@ def with_driver(url, mark):
 
 @callboard.job(max_attempts=1)
 def with_session(url, mark):
-    dialect = {"postgresql": "postgresql+psycopg", "mariadb": "mysql+pymysql"}[url.partition(":")[0]]
+    dialect = "postgresql+psycopg" if url.startswith("postgresql") else "mysql+pymysql"
     engine = create_engine(make_url(url).set(drivername=dialect))
     with Session(engine) as session:
         session.execute(text(LOCK))

@@ -19,7 +19,9 @@ from callboard.backends.storethreads import threads_of
 from callboard.core.errors import InvalidArgument, QueueFull
 
 WAIT_S = 20.0
-DRIVERS = {"aiosqlite": "sqlite", "psycopg": "postgresql", "asyncpg": "postgresql", "aiomysql": "mariadb"}
+DRIVERS = {"aiosqlite": "sqlite", "psycopg": "postgresql", "asyncpg": "postgresql", "aiomysql": "mariadb",
+           "mysql": "mysql"}
+"""The store of each; "mysql" is aiomysql on MySQL."""
 
 
 @callboard.job(name="async_push_note")
@@ -35,11 +37,11 @@ class Place:
     """A store, and how asyncio programs of the user's connect to its database."""
 
     def __init__(self, driver, url):
-        self.driver = driver
+        self.driver = "aiomysql" if driver == "mysql" else driver
         self.queue = callboard.connect(url)
         self.url = url.partition("?")[0].replace(f"{DRIVERS[driver]}://", {
             "aiosqlite": "sqlite+aiosqlite://", "psycopg": "postgresql+psycopg://", "asyncpg": "postgresql+asyncpg://",
-            "aiomysql": "mysql+aiomysql://"}[driver])
+            "aiomysql": "mysql+aiomysql://"}[self.driver])
 
     @asynccontextmanager
     async def engine(self, **options):
@@ -70,7 +72,7 @@ def place(request, tmp_path):
 def test_what_a_session_commits_is_there_and_what_it_rolls_back_never_was(place):
     async def main():
         async with place.engine() as engine, AsyncSession(engine) as session:
-            await session.execute(text("CREATE TABLE orders (id INTEGER)"))
+            await session.execute(text("CREATE TABLE orders (id INTEGER PRIMARY KEY)"))
             await session.commit()
             for name, ends in ("undone", session.rollback), ("done", session.commit):
                 await session.execute(text("INSERT INTO orders VALUES (1)"))

@@ -66,7 +66,7 @@ def test_another_applications_file_is_shared_when_it_is_migrated(place):
         assert db.execute("SELECT name, (SELECT count(*) FROM callboard_packs) FROM auth_user").fetchone() == ("ada", 1)
 
 
-@pytest.fixture(params=["sqlite", "postgresql", "mariadb"])
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql"])
 def store(request, place):
     """The address of an empty database, which the commands take from their environment."""
     if request.param == "sqlite":
@@ -100,6 +100,7 @@ def test_a_drain_is_taken_back_where_there_was_never_a_node(place):
     assert place.run("drain", "n1").code == 3, "that order would be lost"
 
 
+@pytest.mark.parametrize("store", ["sqlite", "postgresql", "mariadb"], indirect=True)  # no older version ran on MySQL
 def test_only_migrate_changes_the_tables_of_an_older_version(place, store):
     load(store.partition(":")[0], store)
     done = place.run("doctor")

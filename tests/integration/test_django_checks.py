@@ -1,4 +1,4 @@
-"""callboard.django within Django's own tests: what is in django_site/checks_*.py, on each Django and two databases."""
+"""callboard.django within Django's own tests: what is in django_site/checks_*.py, on each Django and database."""
 
 from __future__ import annotations
 
@@ -19,11 +19,12 @@ CHECKS_MIN = 30
 
 
 @pytest.mark.timeout(600)  # the first one may install Django 6
-@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
-@pytest.mark.parametrize("django", [pytest.param(DJANGOS[0], marks=pytest.mark.smoke("sqlite")), *DJANGOS[1:]])
+@pytest.mark.parametrize(("django", "kind"), [
+    pytest.param("5.2", "sqlite", marks=pytest.mark.smoke), ("6", "sqlite"),
+    *((django, "postgresql") for django in DJANGOS), ("5.2", "mysql")])
 def test_all_checks_pass(django: str, kind: str, tmp_path: Path):
     python = python_of(django)
-    url = shared.url("postgresql") if kind == "postgresql" else "sqlite://"
+    url = "sqlite://" if kind == "sqlite" else shared.url(kind)
     env = environment(DATABASE=url, FOLDER=str(tmp_path), DJANGO_SETTINGS_MODULE="site_settings")
     env["PYTHONPATH"] += f":{SITE}"
     name = f"test_{tmp_path.name}"[:60].lower().replace("-", "_")

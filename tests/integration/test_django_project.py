@@ -111,9 +111,11 @@ def started(folder: Path, django: str, database: str = "") -> Project:
     lines = block("settings.py")
     if database:
         url = make_url(database)
-        given = {"ENGINE": "django.db.backends.postgresql", "NAME": url.database, "USER": url.username,
+        given = {"ENGINE": f"django.db.backends.{url.drivername}", "NAME": url.database, "USER": url.username,
                  "PASSWORD": url.password, "HOST": url.host, "PORT": url.port, "CONN_MAX_AGE": 60}
         lines = lines.replace(lines.splitlines()[-1], f'DATABASES["default"] = {given!r}')
+        if url.drivername == "mysql":
+            lines += "\nimport pymysql\npymysql.install_as_MySQLdb()\n"
     with (folder / "shop" / "settings.py").open("a") as file:
         file.write(f'\nINSTALLED_APPS += ["orders"]\n{lines}')
     for name, text in {"models.py": MODELS, "tasks.py": block("tasks.py") + MORE_TASKS, "tests.py": block("tests.py"),
@@ -131,11 +133,11 @@ def nothing(_url: str) -> None:
 
 
 @pytest.mark.timeout(600)  # the first one may install Django 6
-@pytest.mark.parametrize("kind", ["sqlite", "postgresql"])
-@pytest.mark.parametrize("django", DJANGOS)
+@pytest.mark.parametrize(("django", "kind"), [
+    *((django, kind) for django in DJANGOS for kind in ("sqlite", "postgresql")), ("5.2", "mysql")])
 def test_three_lines_and_a_command_run_a_task(django: str, kind: str, tmp_path: Path):
     with ExitStack() as ending:
-        url = ending.enter_context(shared.database("postgresql", nothing)) if kind == "postgresql" else ""
+        url = ending.enter_context(shared.database(kind, nothing)) if kind != "sqlite" else ""
         project = started(tmp_path, django, url)
         client = ending.enter_context(project.serving())
         assert client.post("/fail").status_code == 500

@@ -43,7 +43,7 @@ def place(tmp_path):
     return Place(tmp_path)
 
 
-@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "redis"])
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql", "redis"])
 def url(request, place):
     with ExitStack() as stack:
         if request.param == "sqlite":

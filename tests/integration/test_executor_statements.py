@@ -23,12 +23,12 @@ hosts = lasting_hosts(app=(str(Path(__file__).with_name("statements_app.py")),))
 def one_row(url):
     """A table to hold a lock in."""
     with closing(statements_app.connected(url)) as connection:
-        connection.cursor().execute("CREATE TABLE held (number INT)")
+        connection.cursor().execute("CREATE TABLE held (number INT PRIMARY KEY)")
         connection.cursor().execute("INSERT INTO held VALUES (1)")
         connection.commit()
 
 
-@pytest.fixture(params=["postgresql", "mariadb"])
+@pytest.fixture(params=["postgresql", "mariadb", "mysql"])
 def url(request):
     with shared.database(request.param, one_row) as made:
         yield made

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 import servers
 from kit import Topic, eventually, in_child
-from mariadbkit import asked, database, job, prepare
+from mariadbkit import KINDS, asked, database, job, prepare
 from pymysql.err import MySQLError
 from servers.mariadbserver import connect, cut
 from storesteps import claim, node_of
@@ -50,9 +50,14 @@ def _far(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bells, "SocketBells", NoSockets)
 
 
+@pytest.fixture(params=KINDS)
+def kind(request) -> str:
+    return request.param
+
+
 @pytest.fixture
-def url() -> Iterator[str]:
-    with database() as found:
+def url(kind: str) -> Iterator[str]:
+    with database(kind=kind) as found:
         yield found
 
 
@@ -142,8 +147,8 @@ def test_what_is_rung_while_a_table_is_emptied_is_heard(url: str, two):
 
 
 @pytest.mark.slow
-def test_who_was_cut_off_looks_again_and_goes_on_hearing():
-    with servers.mariadb() as server:
+def test_who_was_cut_off_looks_again_and_goes_on_hearing(kind: str):
+    with getattr(servers, kind)() as server:
         prepare(server.url)
         with closing(open_mariadb(server.url)) as one, closing(open_mariadb(server.url)) as other:
             ear = Ear(one, "leader")
@@ -167,6 +172,7 @@ def test_a_ring_over_a_connection_that_died_meanwhile_comes_through(url: str):
         eventually(lambda: asked(url, rung) != before, WAIT_S, "the second one, too")
 
 
+@pytest.mark.parametrize("kind", ["mariadb"])
 def test_rings_are_heard_although_more_jobs_ended_than_the_table_holds(url: str, two):
     one, other = two
     ear = Ear(one, "leader")
@@ -197,6 +203,7 @@ def test_old_rings_are_forgotten(url: str, two, monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("kind", ["mariadb"])
 def test_the_server_waits_longer_than_other_statements_may_take(two, monkeypatch: pytest.MonkeyPatch):
     """Else it is asked many times a second, for ever."""
     sent: list[float] = []
@@ -222,6 +229,7 @@ def test_the_server_waits_longer_than_other_statements_may_take(two, monkeypatch
     assert sent[-1] < time.monotonic() - STATEMENT_TIMEOUT_S, "it asked besides"
 
 
+@pytest.mark.parametrize("kind", ["mariadb"])
 def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(ears, "LIVELY_S", 0.0)
     monkeypatch.setattr(ears, "LOOKS_S", 3.0)
@@ -234,6 +242,7 @@ def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pyt
     assert time.monotonic() - begun_s < 1.0
 
 
+@pytest.mark.parametrize("kind", ["mariadb"])
 def test_bells_are_looked_for_where_the_server_cannot_wait(two, monkeypatch: pytest.MonkeyPatch):
     one, other = two
     known = one._bells._ears._statements

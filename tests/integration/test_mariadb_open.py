@@ -157,10 +157,8 @@ def test_a_server_that_is_not_there_is_told():
 
 
 @pytest.mark.parametrize(("told", "says"), [
-    (("8.0.36", 1 << 24, 1, 0, "ROW"), "MariaDB 10.11"),
-    (("10.6.5-MariaDB", 1 << 24, 1, 0, "ROW"), "MariaDB 10.11"),
-    (("11.4.2-MariaDB", 1 << 20, 1, 0, "ROW"), "max_allowed_packet"),
-    (("10.11.2-MariaDB-log", 1 << 24, 1, 1, "STATEMENT"), "binlog_format"),
+    (("11.4.2-MariaDB", 1 << 20, 1, 0, "ROW", 1), "max_allowed_packet"),
+    (("10.11.2-MariaDB-log", 1 << 24, 1, 1, "STATEMENT", 1), "binlog_format"),
 ])
 def test_a_server_that_does_not_do_is_refused(monkeypatch: pytest.MonkeyPatch, told: tuple[object, ...], says: str):
     with database(prepare_nothing) as url:

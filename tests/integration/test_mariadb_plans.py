@@ -1,4 +1,4 @@
-"""MariaDB accepts each statement; none that acts often reads all jobs, none waits for jobs that it does not name."""
+"""MariaDB and MySQL accept each statement; no frequent one reads all jobs, none waits for jobs it does not name."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ import re
 from contextlib import closing, contextmanager
 
 import pytest
-from mariadbkit import connect, database
+from mariadbkit import KINDS, connect, database
 from pymysql.err import MySQLError
 
 from callboard.backends.store.sql.mariadb import connection as connections
 from callboard.backends.store.sql.mariadb.address import parse_address
-from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
-from callboard.backends.store.sql.mariadb.literals import Listed, Many, Statement
+from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
+from callboard.backends.store.sql.mariadb.literals import Listed, Many, Statement, Written
 
-STATEMENTS = mariadb_dialect().statements
+OF_KIND = {"mariadb": mariadb_dialect().statements, "mysql": mysql_dialect().statements}
+STATEMENTS = OF_KIND["mariadb"]
 JOBS = 12_000
 FEW = 400
 """Rows that a statement may read: a line has 1,000 at least, and sessions hold 40 in all."""
@@ -33,7 +34,7 @@ OWN_VALUES = {
     "changes.complete_all": [Many([0, -1]), Many([1]), 7, 7],
     "damaged.mend": ["mended", "app.work", b"", 0],
     "news.tell": ["j7", 4, None],
-    "leader.hold": [1, "q1", "pool", 1, 7, None, 0, 2, Listed([Many([n, JOBS + n, 0, 1, 1]) for n in (1, 2)])],
+    "leader.hold": [1, "q1", "pool", 1, 7, None, 0, 2, Written(f"ROW(1,{JOBS + 1},0,1,1),ROW(2,0,0,1,1)")],
     "producer.insert": [Listed([Many([0, "q1", "app.work", 0, 7, 7, None, None, b"", "new", None, b"", 1])])],
     "standing.give": [1, "q1", "pool", 1, 7, JOBS + 1, 1],
 }
@@ -77,45 +78,59 @@ RUNS = {
 }
 
 
+@pytest.fixture(scope="module", params=KINDS)
+def kind(request):
+    return request.param
+
+
+def fill(cursor, text: str) -> None:
+    """Run a statement that reads one of MariaDB's sequence tables, which MySQL lacks."""
+    def table(found: re.Match[str]) -> str:
+        numbers = list(range(int(found[1]), int(found[2]) + 1, int(found[3] or 1)))
+        return f"JSON_TABLE('{numbers}', '$[*]' COLUMNS (seq INT PATH '$')) AS numbers"
+
+    cursor.execute(re.sub(r"seq_(\d+)_to_(\d+)(?:_step_(\d+))?", table, text))
+
+
 @contextmanager
-def filled(jobs: int):
+def filled(kind: str, jobs: int):
     """A database with so many jobs, and a cursor that is set up as the store's own."""
-    with database() as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
+    with database(kind=kind) as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
         for text in FILL:
-            cursor.execute(text.format(jobs=jobs))
+            fill(cursor, text.format(jobs=jobs))
         cursor.execute("ANALYZE TABLE " + ", ".join(f"callboard_{table}" for table in (*OF_JOBS, "notes")))
         yield url, cursor
 
 
 @pytest.fixture(scope="module")
-def cursor():
-    with filled(JOBS) as (_, found):
+def cursor(kind: str):
+    with filled(kind, JOBS) as (_, found):
         yield found
 
 
 @pytest.fixture(scope="module", params=[(1, ("ends",)), (1, tuple(RUNS)), (4, tuple(RUNS))], ids=str)
-def cut_up(request):
+def cut_up(request, kind: str):
     """A cursor, and the runs of the only pack: they have one length, and the tables take turns to have them."""
     length, tables = request.param
-    with database() as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
+    with database(kind=kind) as url, closing(connections.connect(parse_address(url))) as raw, raw.cursor() as cursor:
         cursor.execute("""INSERT INTO callboard_packs (pack, due_ms, pushed_ms, at, jobs, priority, id, queue, name,
             options, bodies) VALUES (1, 0, 1, 0, 4096, 0, %s, 'q1', 'app.work', '', '')""", [HEAD])
         for turn, table in enumerate(tables):
             rows = RUNS[table].format(run=f"seq, seq + {length}")
-            cursor.execute(f"INSERT INTO callboard_{table} {rows} "
-                           f"FROM seq_{turn * length}_to_4095_step_{length * len(tables)}")
+            fill(cursor, f"INSERT INTO callboard_{table} {rows} "
+                         f"FROM seq_{turn * length}_to_4095_step_{length * len(tables)}")
         yield cursor, [(tables[at // length % len(tables)], at - at % length, at - at % length + length) for at in PAGE]
 
 
-def of_page(name: str) -> str:
+def of_page(kind: str, name: str) -> str:
     """A statement about the jobs of `PAGE`."""
-    by_id = "VARCHAR" in STATEMENTS[name]
-    return Statement(STATEMENTS[name]).filled([Many([f"{at:04d}{HEAD}" if by_id else 4096 + at for at in PAGE])])
+    by_id = "VARCHAR" in OF_KIND[kind][name]
+    return Statement(OF_KIND[kind][name]).filled([Many([f"{at:04d}{HEAD}" if by_id else 4096 + at for at in PAGE])])
 
 
-def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[str]:
+def parts_of(kind: str, name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[str]:
     """A statement with values of the columns' kinds; limits, sessions and small numbers are always 7."""
-    text = STATEMENTS[name]
+    text = OF_KIND[kind][name]
     values: dict[int, object] = {}
     for place, (limit, column, how, numbered) in enumerate(PLACE.findall(text), 1):
         value = 7 if limit or column in {"state", "session", "idle", "paused"} else texts.get(column, number)
@@ -132,6 +147,7 @@ def parts_of(name: str, number: int = 7, texts: dict[str, str] = TEXTS) -> list[
         values[1] = Many([f"0000{texts['id']}", f"0000{texts['id']}0"] if "VARCHAR" in text else [number * 4096])
     whole = Statement(text).filled(
         OWN_VALUES.get(name) or [values.get(place) for place in range(1, max(values, default=0) + 1)])
+    whole = whole if kind == "mysql" else whole.replace("ROW(", "(")
     return [whole] if text.startswith("BEGIN") else whole.split(";")
 
 
@@ -153,56 +169,55 @@ def run(cursor, parts: list[str]) -> int:
         cursor.execute("ROLLBACK")
 
 
-@pytest.mark.parametrize("name", sorted(STATEMENTS))
-def test_the_server_accepts_it_and_reads_few_rows(cursor, name: str):
-    for number in (7, JOBS // 2):  # at the beginning of an order, and deep within it
-        parts = parts_of(name, number)
-        read = run(cursor, parts)
-        assert read <= FEW or name in LONG | WALKS, parts
+def test_the_server_accepts_each_statement_and_reads_few_rows(kind: str, cursor):
+    read = {(name, number): run(cursor, parts_of(kind, name, number)) for name in sorted(OF_KIND[kind])
+            for number in (7, JOBS // 2)}  # at the beginning of an order, and deep within it
+    assert {key: rows for key, rows in read.items() if rows > FEW and key[0] not in LONG | WALKS} == {}
 
 
 @pytest.mark.parametrize("name", BY_PLACE)
-def test_a_job_is_found_without_reading_the_other_runs_of_its_pack(cut_up, name: str):
+def test_a_job_is_found_without_reading_the_other_runs_of_its_pack(kind: str, cut_up, name: str):
     cursor, _ = cut_up
-    assert run(cursor, [of_page(name)]) <= READS_PER_JOB * len(PAGE)
+    assert run(cursor, [of_page(kind, name)]) <= READS_PER_JOB * len(PAGE)
 
 
-def test_the_run_that_is_found_is_the_one_that_has_the_job(cut_up):
+def test_the_run_that_is_found_is_the_one_that_has_the_job(kind: str, cut_up):
     cursor, runs = cut_up
-    cursor.execute(of_page("finding.rows"))
+    cursor.execute(of_page(kind, "finding.rows"))
     assert sorted(row[4:6] for row in cursor.fetchall()) == [(first, till) for _, first, till in runs]
     for table in RUNS:
-        cursor.execute(of_page(f"finding.lock_{table}"))
+        cursor.execute(of_page(kind, f"finding.lock_{table}"))
         assert list(cursor.fetchall()) == [(1, till) for where, _, till in runs if where == table]
 
 
 @pytest.mark.parametrize("name", sorted(WALKS))
-def test_a_walk_ends_when_it_has_enough(cursor, name: str):
+def test_a_walk_ends_when_it_has_enough(kind: str, cursor, name: str):
     values = {"operator.scan_waits": ["q1", JOBS // 2 * 4096, 7, "q1", "q1 ", "/alone q1", "/alone q1 "],
               "operator.scan_ends": ["q1", JOBS // 2 * 4096, 7, 4],
               "aging.ready_after": [JOBS // 2, JOBS, "q1", "/alone q1", 7, 1]}[name]
-    assert run(cursor, [Statement(STATEMENTS[name]).filled(values)]) <= FEW
+    assert run(cursor, [Statement(OF_KIND[kind][name]).filled(values)]) <= FEW
 
 
 @pytest.mark.parametrize("name", [name for name in sorted(STATEMENTS) if name.startswith("finding.lock_")])
-def test_jobs_are_locked_in_the_order_of_their_packs(cursor, name: str):
+def test_jobs_are_locked_in_the_order_of_their_packs(kind: str, cursor, name: str):
     """What is sorted behind a join goes through a temporary table, and was locked as it came."""
-    (part,) = parts_of(name)
-    cursor.execute("EXPLAIN " + part)
-    assert not [row for row in cursor.fetchall() if row[1] == "PRIMARY" and "temporary" in row[-1]]
+    (part,) = parts_of(kind, name)
+    cursor.execute("EXPLAIN FORMAT = TRADITIONAL " + part)
+    assert not [row for row in cursor.fetchall() if row[1] == "PRIMARY" and "temporary" in (row[-1] or "")]
 
 
 @pytest.mark.parametrize("jobs", [4, 40])
-def test_no_statement_waits_for_jobs_that_it_does_not_name(jobs: int):
+def test_no_statement_waits_for_jobs_that_it_does_not_name(kind: str, jobs: int):
     """Small tables are those that a planner likes to read whole."""
-    with filled(jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
+    with filled(kind, jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
         holder.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         holder.execute("START TRANSACTION")
         for table in OF_JOBS:
             holder.execute(f"SELECT * FROM callboard_{table} FOR UPDATE")  # noqa: S608 - ours
         waiting = []
-        for name in sorted(set(STATEMENTS) - WALKS):
-            parts = [part.replace("session = 7", "session = 8") for part in parts_of(name, 99, TEXTS | {"id": "j99"})]
+        for name in sorted(set(OF_KIND[kind]) - WALKS):
+            parts = [part.replace("session = 7", "session = 8")
+                     for part in parts_of(kind, name, 99, TEXTS | {"id": "j99"})]
             try:
                 run(cursor, parts)
             except MySQLError as error:
@@ -211,26 +226,36 @@ def test_no_statement_waits_for_jobs_that_it_does_not_name(jobs: int):
 
 
 @pytest.mark.parametrize("jobs", [4, 6, 12, 40])
-def test_no_statement_about_some_rows_of_a_small_table_waits_for_the_others(jobs: int):
+def test_no_statement_about_some_rows_of_a_small_table_waits_for_the_others(kind: str, jobs: int):
     """Where it names much of a table by whole keys, the server would rather read all, whichever index it is told."""
-    with filled(jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
+    with filled(kind, jobs) as (url, cursor), closing(connect(url)) as other, other.cursor() as holder:
         for text in ("waits (line, place, pack, till, first) SELECT 'q1', seq, seq, 1, 0",
                      "ends (pack, finished_ms, first, till, state) SELECT seq, seq, 0, 1, 4",
                      "lives (pack, due_ms, place) SELECT seq, seq, 0",
                      ("hands (hand, session, epoch, pack, assigned_ms, taken_ms, first, till, plain, alone, queue, "
                       "pool) SELECT seq, 7, 1, seq, 1, 1, 0, 1, 1, 0, 'q1', 'pool'")):
-            cursor.execute(f"REPLACE INTO callboard_{text} FROM seq_1_to_{jobs}")
+            fill(cursor, f"REPLACE INTO callboard_{text} FROM seq_1_to_{jobs}")
         holder.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         holder.execute("START TRANSACTION")
         for table in OF_JOBS:
             holder.execute(f"SELECT * FROM callboard_{table} WHERE pack = 1 FOR UPDATE")  # noqa: S608 - ours
-        cursor.execute("SET innodb_lock_wait_timeout = 0")
         waiting = []
         for name in sorted(name for name, text in STATEMENTS.items() if re.search(r"pack IN \?|JSON_ARRAY", text)):
             parts = [part.replace("place IN (3,3)", "place IN (0)").replace("(3,3)", "(3,4)")
-                     .replace("(12288)", "(12288,16384)") for part in parts_of(name, 3, TEXTS | {"id": "j3"})]
+                     .replace("(12288)", "(12288,16384)") for part in parts_of(kind, name, 3, TEXTS | {"id": "j3"})]
             try:
                 run(cursor, parts)
             except MySQLError as error:
                 waiting.append((name, error))
         assert waiting == []
+
+
+@pytest.mark.parametrize("kind", ["mysql"], indirect=True)
+def test_no_lock_on_a_list_of_keys_scans_a_small_table(kind: str):
+    locking = [name for name, text in OF_KIND[kind].items() if " IN ?" in text and re.search("^DELETE|UPDATE$", text)]
+    assert len(locking) > 10
+    with filled(kind, 4) as (_, cursor):
+        for name in locking:
+            (part,) = parts_of(kind, name)
+            cursor.execute("EXPLAIN FORMAT = TRADITIONAL " + part.replace(" IN (", " IN ('2','4',"))
+            assert cursor.fetchone()[4] == "range", name

@@ -1,4 +1,4 @@
-"""A MariaDB that speaks TLS alone."""
+"""A MariaDB or MySQL that speaks TLS alone."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 import servers
-from mariadbkit import at, job, tls_server
+from mariadbkit import KINDS, at, job, tls_server
 
 from callboard.backends.store.sql import open_mariadb
 from callboard.core.errors import StoreUnavailable
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-@pytest.fixture(scope="module")
-def tls() -> Iterator[tuple[str, Path]]:
+@pytest.fixture(scope="module", params=KINDS)
+def tls(request) -> Iterator[tuple[str, Path]]:
     """The server's address and the folder with the certificates."""
-    with tls_server() as server:
+    with tls_server(request.param) as server:
         yield server.url, server.folder
 
 
@@ -57,7 +57,7 @@ def test_a_server_of_another_name_is_refused(tls: tuple[str, Path]):
 
 def test_without_encryption_there_is_no_way_in(tls: tuple[str, Path]):
     url, _ = tls
-    with pytest.raises(StoreUnavailable):
+    with pytest.raises(StoreUnavailable, match="ssl_mode"):
         open_mariadb(f"{url}?ssl_mode=disabled")
 
 

@@ -1,4 +1,4 @@
-"""What MariaDB and the way to it can do to a store: lost connections and answers, locks, deadlocks, stopped clients."""
+"""Trouble on MariaDB and MySQL: lost connections and answers, locks, deadlocks, stopped clients."""
 
 from __future__ import annotations
 
@@ -11,23 +11,27 @@ import pytest
 import servers
 from clikit import Place
 from kit import eventually
-from mariadbkit import asked, connect, database, job, line
+from mariadbkit import KINDS, asked, connect, database, job, line
 from servers.mariadbserver import cut, waits_for_lock
 from storesteps import claim, finish_all, node_of, plan
 
-from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb.connection import IDLE_TRANSACTION_S, LOCK_WAIT_S, READ_TIMEOUT_S
-from callboard.core.errors import ClusterUnavailable, PushOutcomeUnknown, StoreUnavailable
+from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 from callboard.core.records import Held, JobState, Outcome, OutcomeKind
 from callboard.core.storing.packs import place_of
 
 WAIT_S = 30.0
 
 
+@pytest.fixture(params=KINDS)
+def kind(request) -> str:
+    return request.param
+
+
 @pytest.fixture
-def url():
-    with database() as found:
+def url(kind: str):
+    with database(kind=kind) as found:
         yield found
 
 
@@ -50,8 +54,8 @@ def test_connections_that_died_while_nobody_used_them_are_replaced(url: str, sto
 
 
 @pytest.mark.slow
-def test_a_server_that_was_killed_is_used_again():
-    with servers.mariadb() as server, closing(open_mariadb(server.url)) as store:
+def test_a_server_that_was_killed_is_used_again(kind: str):
+    with getattr(servers, kind)() as server, closing(open_mariadb(server.url)) as store:
         store.push([job("a")])
         server.kill()
         with pytest.raises(StoreUnavailable, match="can't be reached"):
@@ -62,8 +66,8 @@ def test_a_server_that_was_killed_is_used_again():
 
 
 @pytest.mark.slow
-def test_a_server_that_keeps_silent_is_given_up_in_time():
-    with servers.mariadb() as server, closing(open_mariadb(server.url)) as store:
+def test_a_server_that_keeps_silent_is_given_up_in_time(kind: str):
+    with getattr(servers, kind)() as server, closing(open_mariadb(server.url)) as store:
         store.push([job("a")])
         server.pause()
         try:
@@ -130,6 +134,7 @@ def test_a_closed_store_says_so(store):
         store.push([job("a")])
 
 
+@pytest.mark.parametrize("kind", ["mariadb"])
 def test_each_connection_is_set_up(store):
     with store._database.read() as (connection, _):
         (row,) = connection.run(
@@ -184,7 +189,7 @@ def lock(cursor, table: str, record) -> None:
 
 def deadlocks(url: str) -> int:
     """So far, on this server."""
-    ((_, count),) = asked(url, "SHOW GLOBAL STATUS LIKE 'Innodb_deadlocks'")
+    ((count,),) = asked(url, "SELECT count FROM information_schema.innodb_metrics WHERE name = 'lock_deadlocks'")
     return int(count)
 
 
@@ -319,15 +324,6 @@ def test_connections_that_say_read_only_are_not_kept():
             assert store._database.pool._idle == []
             asked(server.url, "SET GLOBAL read_only = 0")
             assert store.push([job("b")]).new == 1
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(600)  # it may be the first that fetches this server
-def test_mysql_is_refused_by_name():
-    with servers.mysql() as server:
-        for call in (lambda: open_mariadb(server.url), lambda: MariadbCluster(server.url)):
-            with pytest.raises((StoreUnavailable, ClusterUnavailable), match="is MySQL"):
-                call()
 
 
 @pytest.mark.slow

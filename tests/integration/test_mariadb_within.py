@@ -1,4 +1,4 @@
-"""push(connection=) on MariaDB: jobs are part of the caller's own transaction, however it holds the connection."""
+"""push(connection=) on MariaDB and MySQL: jobs are part of the caller's own transaction, however it is held."""
 
 from __future__ import annotations
 
@@ -8,21 +8,27 @@ from contextlib import closing
 import pymysql
 import pytest
 from kit import eventually
-from mariadbkit import asked, connect, database, job
+from mariadbkit import KINDS, asked, connect, database, job
 from sqlalchemy import create_engine, text
 from sqlalchemy.orm import Session
 from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb
 from callboard.core.errors import InvalidArgument, QueueFull
+from callboard.core.notes.values import Put
 from callboard.core.records import JobState
 
 
+@pytest.fixture(params=KINDS)
+def kind(request) -> str:
+    return request.param
+
+
 @pytest.fixture
-def url():
-    with database() as found:
+def url(kind: str):
+    with database(kind=kind) as found:
         asked(found, "DROP TABLE IF EXISTS orders")
-        asked(found, "CREATE TABLE orders (id INT) ENGINE = InnoDB")
+        asked(found, "CREATE TABLE orders (id INT PRIMARY KEY) ENGINE = InnoDB")
         yield found
         asked(found, "DROP TABLE orders")
 
@@ -67,7 +73,7 @@ class ByDjango(ByDriver):
 
 class ByConnection:
     def __init__(self, url):
-        self.engine = create_engine(url.replace("mariadb://", "mariadb+pymysql://"))
+        self.engine = create_engine(url.replace("://", "+pymysql://"))
         self.given = self.made()
         self.commit, self.rollback = self.given.commit, self.given.rollback
 
@@ -101,6 +107,20 @@ def test_jobs_go_with_the_callers_own_rows(url, store, way, ends):
     assert asked(url, "SELECT count(*) FROM orders") == [(int(there),)]
     assert [store.job(name) is not None for name in ("a", "b", "\U0001f680'\\")] == [there] * 3
     assert (store.counts(["q"])[0].ready, store.counts(["q"])[0].delayed) == ((2, 1) if there else (0, 0))
+
+
+@pytest.mark.parametrize("ends", ["rollback", "commit"])
+def test_a_claim_goes_with_the_callers_own_rows_and_is_won_once(url, store, ends):
+    puts = [Put("step", name, data=b"x") for name in ("claimed", "beside")]
+    with closing(ByDriver(url)) as caller, closing(ByDriver(url)) as late:
+        late.raw.cursor().execute("SELECT * FROM callboard_notes")  # its snapshot, at REPEATABLE READ
+        store.push([job("a")], connection=caller.given)
+        assert store.state_within("a", caller.given) is JobState.READY
+        assert store.claim_within(puts, caller.given, rings="flows")
+        assert not store.claim_within(puts, caller.given, rings="flows")
+        getattr(caller, ends)()
+        assert asked(url, "SELECT count(*) FROM callboard_notes") == [(2 if ends == "commit" else 0,)]
+        assert store.claim_within(puts, late.given, rings="flows") is (ends == "rollback")
 
 
 def test_a_refused_push_leaves_the_transaction_as_it_was(url, store):

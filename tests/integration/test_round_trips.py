@@ -59,9 +59,10 @@ def mariadb_port(store: Any) -> int:
     return store._database.pool._idle[-1]._sock.getsockname()[1]
 
 
-CLUSTERS = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster, "redis": open_redis_cluster}
-PORT = {"postgresql": postgresql_port, "mariadb": mariadb_port}
-OPEN = {"postgresql": open_postgresql, "mariadb": open_mariadb}
+CLUSTERS = {"postgresql": PostgresqlCluster, "mariadb": MariadbCluster, "mysql": MariadbCluster,
+            "redis": open_redis_cluster}
+PORT = {"postgresql": postgresql_port, "mariadb": mariadb_port, "mysql": mariadb_port}
+OPEN = {"postgresql": open_postgresql, "mariadb": open_mariadb, "mysql": open_mariadb}
 POOLS = (PoolReport("p", (QueueShare("q", 1), QueueShare("r", 1)), 10, 20),)
 
 
@@ -121,7 +122,7 @@ def job(job_id: str, queue: str, **settings: Any) -> NewJob:
     return NewJob(job_id, "job", queue, b"body", **settings)
 
 
-@pytest.fixture(params=["postgresql", "mariadb"])
+@pytest.fixture(params=["postgresql", "mariadb", "mysql"])
 def proxied(request) -> Iterator[tuple[str, str, Proxy]]:
     """A server's kind, the address of a database of its own through a proxy, and that."""
     kind = request.param

@@ -25,7 +25,8 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 """Who comes first fetches the server, which takes minutes on a slow line."""
 STORES = (("postgresql", "bullseye"), ("postgresql", "trixie"), ("postgresql", "sid"), ("mariadb", "trixie"),
-          ("redis", "6.2"), ("redis", "trixie"), ("valkey", "trixie"), ("valkey", "sid"))
+          ("redis", "6.2"), ("redis", "trixie"), ("valkey", "trixie"), ("valkey", "sid"),
+          ("mysql", "8.0.28"), ("mysql", "9.6.0"))
 CLUSTERS = (*STORES, ("etcd", "trixie"), ("zookeeper", "trixie"))
 _DENIED = ("ACL", "BGREWRITEAOF", "BGSAVE", "CONFIG", "DEBUG", "MIGRATE", "PSYNC", "REPLICAOF", "SAVE", "SHUTDOWN")
 MANAGED = "\n".join(["maxmemory 200mb", "maxmemory-policy volatile-lru",

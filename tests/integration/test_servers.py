@@ -20,7 +20,7 @@ import pytest
 import redis
 import servers
 from kit import ROOT, eventually, require
-from servers import folders, mariadbserver, mysqlserver, packages, shared
+from servers import folders, mariadbserver, packages, redisserver, shared
 from servers.packages import Missing, Recipe
 
 pytestmark = pytest.mark.slow
@@ -249,19 +249,19 @@ def test_what_no_machine_has_is_missing(monkeypatch: pytest.MonkeyPatch) -> None
         packages.find(Recipe("nonesuch", ("nonesuch-server",), ("nonesuch",)))
 
 
-@pytest.mark.parametrize("said", ["Ver 8.4.6 for Linux on x86_64", "Ver 10.11.19-MariaDB for debian-linux-gnu"])
+@pytest.mark.parametrize("said", ["Redis server v=7.0.15", "Valkey server v=8.1.1"])
 def test_a_program_that_only_has_the_server_s_name_is_passed_over(said: str, tmp_path: Path,
                                                                   monkeypatch: pytest.MonkeyPatch) -> None:
-    program = tmp_path / "mysqld"
+    program = tmp_path / "redis-server"
     program.write_text(f"#!/bin/sh\necho '{said}'\n")
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv(packages.FORCE, "local")
-    if "MariaDB" in said:
-        with pytest.raises(Missing, match="mysql: not on this machine"):
-            packages._find(mysqlserver.RECIPE)
+    if "Valkey" in said:
+        with pytest.raises(Missing, match="redis: not on this machine"):
+            packages._find(redisserver.RECIPE)
     else:
-        assert packages._find(mysqlserver.RECIPE)["mysqld"] == str(program)
+        assert packages._find(redisserver.RECIPE)["redis-server"] == str(program)
 
 
 def test_java_finds_each_library_before_one_of_another_release() -> None:

@@ -70,7 +70,7 @@ def prepare_postgresql(url: str) -> None:
     open_postgresql(url).close()
 
 
-PREPARE = {"postgresql": prepare_postgresql, "mariadb": prepare_mariadb}
+PREPARE = {"postgresql": prepare_postgresql, "mariadb": prepare_mariadb, "mysql": prepare_mariadb}
 
 
 @pytest.fixture(params=["READ COMMITTED", "REPEATABLE READ"])

@@ -10,7 +10,7 @@ import psycopg
 import pytest
 import servers
 from kit import eventually
-from mariadbkit import connect, job, prepare_nothing
+from mariadbkit import KINDS, connect, job, prepare_nothing
 from servers import shared
 from storesteps import claim, finish_all, node_of, plan
 
@@ -56,7 +56,7 @@ def check_it_works(url: str, caller) -> None:
         assert cluster.renew(cluster.campaign("boot", 9.0), 9.0)
 
 
-@pytest.fixture(scope="module", params=["mariadb"])
+@pytest.fixture(scope="module", params=KINDS)
 def server(request):
     with getattr(servers, request.param)() as started:
         yield started
@@ -90,11 +90,12 @@ def test_global_variables_do_no_harm(server, set_global, settings: str):
 
 def test_read_only_transactions_are_respected_and_named(server, set_global):
     migrate_store(server.url)
-    set_global("tx_read_only = 1")
+    name = "transaction_read_only" if server.name == "mysql" else "tx_read_only"
+    set_global(f"{name} = 1")
     with closing(open_store(server.url, SystemClock())) as store:
         with pytest.raises(StoreUnavailable, match="read-only"):
             store.push([job("a")])
-        set_global("tx_read_only = 0")
+        set_global(f"{name} = 0")
         assert store.push([job("a")]).new == 1
 
 

@@ -17,7 +17,7 @@ from callboard.stores import migrate_store, open_store
 SIZE = 20_000
 
 
-@pytest.fixture(params=["sqlite", "postgresql", "mariadb"])
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql"])
 def url(request, tmp_path):
     if request.param == "sqlite":
         yield f"sqlite:///{tmp_path}/jobs.db"

@@ -39,7 +39,7 @@ def server(make):
         yield one.url, one.pause, one.resume
 
 
-@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "redis"])
+@pytest.fixture(params=["sqlite", "postgresql", "mariadb", "mysql", "redis"])
 def store(request, tmp_path):
     """A queue, and what has its store hang and go on."""
     place = sqlite(tmp_path) if request.param == "sqlite" else server(getattr(servers, request.param))

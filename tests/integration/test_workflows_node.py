@@ -34,7 +34,7 @@ def jobs():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("store", ["sqlite", "redis", "postgresql", "mariadb"])
+@pytest.mark.parametrize("store", ["sqlite", "redis", "postgresql", "mariadb", "mysql"])
 def test_a_chord_and_a_chain_on_each_store(place, jobs, store):
     database = {"sqlite": lambda: nullcontext(f"sqlite:///{place.folder}/jobs.db"), "redis": shared.redis_database}.get(
         store, lambda: shared.database(store, lambda url: callboard.connect(url).close()))

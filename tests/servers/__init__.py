@@ -17,7 +17,7 @@ from kit import require
 from servers.consulserver import ConsulEnsemble, ConsulOptions, ConsulServer
 from servers.etcdserver import EtcdEnsemble, EtcdLearner, EtcdOptions, EtcdProxy, EtcdServer
 from servers.mariadbserver import MariadbOptions, MariadbServer
-from servers.mysqlserver import MysqlServer
+from servers.mysqlserver import MysqlOptions, MysqlServer
 from servers.nginxserver import NginxServer
 from servers.packages import Missing
 from servers.pgbouncerserver import Pgbouncer, PgbouncerOptions
@@ -104,9 +104,9 @@ def mariadb(**options: object) -> MariadbServer:
     return _made(lambda: MariadbServer(MariadbOptions(**options)))
 
 
-def mysql() -> MysqlServer:
-    """A new MySQL, not yet started."""
-    return _made(MysqlServer)
+def mysql(**options: object) -> MysqlServer:
+    """A new MySQL, not yet started; options: see MysqlOptions."""
+    return _made(lambda: MysqlServer(MysqlOptions(**options)))
 
 
 def nginx(locations: str, **files: str) -> NginxServer:

@@ -2,6 +2,7 @@
 #   export CALLBOARD_TEST_REDIS_URL=redis://127.0.0.1:26379/0
 #   export CALLBOARD_TEST_POSTGRESQL_URL=postgresql://callboard:callboard@127.0.0.1:25432/callboard
 #   export CALLBOARD_TEST_MARIADB_URL=mariadb://root:callboard@127.0.0.1:23306/callboard
+#   export CALLBOARD_TEST_MYSQL_URL=mysql://root:callboard@127.0.0.1:23307/callboard
 #   export CALLBOARD_TEST_ETCD_URL=etcd://127.0.0.1:22379
 #   export CALLBOARD_TEST_ZOOKEEPER_URL=zookeeper://127.0.0.1:22181
 #   export CALLBOARD_TEST_CONSUL_URL=consul://127.0.0.1:28500
@@ -23,6 +24,11 @@ services:
     environment: {MARIADB_ROOT_PASSWORD: callboard, MARIADB_DATABASE: callboard}
     ports: ["127.0.0.1:23306:3306"]
     healthcheck: {test: [CMD, healthcheck.sh, --connect, --innodb_initialized], interval: 1s, retries: 30}
+  mysql:
+    image: mysql:8.4
+    environment: {MYSQL_ROOT_PASSWORD: callboard, MYSQL_DATABASE: callboard}
+    ports: ["127.0.0.1:23307:3306"]
+    healthcheck: {test: [CMD, mysqladmin, ping, --host, 127.0.0.1], interval: 1s, retries: 60}
   consul:
     image: hashicorp/consul:1.15
     command: [agent, -server, -bootstrap, -client, 0.0.0.0, -hcl, "performance { raft_multiplier = 1 }"]

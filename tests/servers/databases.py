@@ -208,7 +208,8 @@ class Mariadb:
         self._asked(url, f"CREATE DATABASE `{name}` CHARACTER SET utf8mb4")
         for table in self._tables(url, template) if template else ():
             self._asked(url, f"CREATE TABLE `{name}`.`{table}` LIKE `{template}`.`{table}`")
-            self._asked(url, f"INSERT INTO `{name}`.`{table}` SELECT * FROM `{template}`.`{table}`")
+            if self._asked(url, f"SELECT 1 FROM `{template}`.`{table}` LIMIT 1"):  # MySQL copies no generated column
+                self._asked(url, f"INSERT INTO `{name}`.`{table}` SELECT * FROM `{template}`.`{table}`")
 
     def _tables(self, url: str, name: str) -> list[str]:
         return [row[0] for row in self._asked(url, f"SHOW TABLES FROM `{name}`")]
@@ -246,3 +247,14 @@ class Mariadb:
         for (table,) in moved:
             self._asked(url, f"ALTER TABLE `{name}`.`{table}` AUTO_INCREMENT = 1")
         return True
+
+
+class Mysql(Mariadb):
+    """Of MySQL."""
+
+    spared: ClassVar[set[int]] = set()
+
+    def _on(self, url: str) -> Any:
+        if url not in self._open:  # else it caches the tables' counters for a day
+            super()._on(url).execute("SET information_schema_stats_expiry = 0")
+        return super()._on(url)

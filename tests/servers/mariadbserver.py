@@ -29,14 +29,13 @@ _SETTINGS = {
     "performance_schema": "0",
     "default_time_zone": "+00:00",
 }
-_HASTY = {"innodb_flush_log_at_trx_commit": "2", "innodb_doublewrite": "0", "innodb_flush_method": "nosync"}
+HASTY = {"innodb_flush_log_at_trx_commit": "2", "innodb_doublewrite": "0", "innodb_flush_method": "nosync"}
 _LOCKS_STAND_S = 0.11
 _LOCK_WAITS = """
-SELECT count(*) FROM information_schema.innodb_lock_waits
-JOIN information_schema.innodb_locks ON lock_id = requested_lock_id
-WHERE locate(concat('`', database(), '`.'), lock_table)
+SELECT count(*) FROM information_schema.innodb_trx JOIN information_schema.processlist ON id = trx_mysql_thread_id
+WHERE trx_state = 'LOCK WAIT' AND db = database()
 """
-_USERS = """\
+USERS = """\
 CREATE DATABASE IF NOT EXISTS `{database}`;
 CREATE USER IF NOT EXISTS '{user}'@'%' IDENTIFIED BY '{password}';
 GRANT ALL ON *.* TO '{user}'@'%' WITH GRANT OPTION;
@@ -133,9 +132,9 @@ class MariadbServer(Server):
         begin(self.folder / "data", program, lambda: self.run([
             program, "--no-defaults", *self._places(), f"--datadir={self.folder / 'data'}",
             "--auth-root-authentication-method=socket", "--skip-test-db", "--skip-name-resolve",
-            f"--innodb_log_file_size={size}", *(f"--{name}={value}" for name, value in _HASTY.items()),
+            f"--innodb_log_file_size={size}", *(f"--{name}={value}" for name, value in HASTY.items()),
         ]), size)
-        self.write("users", _USERS.format(database=self.database, user=self.user, password=self.password))
+        self.write("users", USERS.format(database=self.database, user=self.user, password=self.password))
 
     def _places(self) -> list[str]:
         root = self.programs.root
@@ -145,7 +144,7 @@ class MariadbServer(Server):
         """Its user is made anew at each start, if need be: the password is in a file."""
         settings = {
             **_SETTINGS,
-            **({} if self.options.durable else _HASTY),
+            **({} if self.options.durable else HASTY),
             **(self._galera() if self.options.galera else {}),
             **self.options.settings,
             "port": str(self.port),

@@ -1,9 +1,9 @@
 """Servers that all tests of a run share, started by the first that asks and ended with the run.
 
 Where a run has several processes, its first one has them started (servers/host.py), and `host` is where to ask.
-An address in the environment (CALLBOARD_TEST_REDIS_URL, and likewise _POSTGRESQL_, _MARIADB_, _ETCD_, _CONSUL_,
-_ZOOKEEPER_) goes before a server of our own. There the tests make databases of their own and drop them; of Redis they
-take databases that are empty, of etcd, Consul and ZooKeeper names.
+An address in the environment (CALLBOARD_TEST_REDIS_URL, and likewise _POSTGRESQL_, _MARIADB_, _MYSQL_, _ETCD_,
+_CONSUL_, _ZOOKEEPER_) goes before a server of our own. There the tests make databases of their own and drop them; of
+Redis they take databases that are empty, of etcd, Consul and ZooKeeper names.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from urllib.parse import urlsplit, urlunsplit
 import canaries
 
 import servers
-from servers.databases import Databases, Mariadb, Postgresql, Prepare
+from servers.databases import Databases, Mariadb, Mysql, Postgresql, Prepare
 from servers.host import ask
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _ending = ExitStack()
 _urls: dict[str, str] = {}
 _databases: dict[tuple[str, Prepare], Databases] = {}
-_dialects = {"postgresql": Postgresql, "mariadb": Mariadb}
+_dialects = {"postgresql": Postgresql, "mariadb": Mariadb, "mysql": Mysql}
 _LOCK = "callboard-tests:database:"
 _LOCK_S = 7_200
 host = ""
@@ -33,7 +33,7 @@ host = ""
 
 
 def url(kind: str) -> str:
-    """The address of the shared server of a kind: redis, postgresql, mariadb, etcd, consul, zookeeper.
+    """The address of the shared server of a kind: redis, postgresql, mariadb, mysql, etcd, consul, zookeeper.
 
     A test that kills or stops a server makes its own: `servers.redis()`.
     """
@@ -49,7 +49,7 @@ def database(kind: str, prepare: Prepare, *, fixed: bool = False) -> Iterator[st
     """A database on the shared server, as `prepare(url)` makes it (once), for the caller alone: its address.
 
     Args:
-        kind: postgresql or mariadb.
+        kind: postgresql, mariadb or mysql.
         prepare: a function of a module, for it is known again by its identity.
         fixed: whether its users, the same for all databases so prepared, alter no table; see `Dialect.clean`.
     """

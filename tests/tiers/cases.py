@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 import pytest
 
-STORES = ("memory", "sealed", "sqlite", "postgresql", "mariadb", "redis")
+STORES = ("memory", "sealed", "sqlite", "postgresql", "mariadb", "mysql", "redis")
 CLUSTER_BACKENDS = ("etcd", "consul", "zookeeper")
 """Those that are no store, too."""
 EXECUTORS = ("process", "thread", "asyncio")

@@ -13,6 +13,7 @@ FEATURES = {
     "sqlite": ("sqlite", "/sql/", "_sql_"),
     "postgresql": ("postgresql", "/sql/", "_sql_"),
     "mariadb": ("mariadb", "/sql/", "_sql_"),
+    "mysql": ("mysql", "mariadb", "/sql/", "_sql_"),
     "redis": ("redis",),
     "etcd": ("etcd",),
     "consul": ("consul",),

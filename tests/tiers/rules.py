@@ -23,9 +23,14 @@ def quick(cases: Sequence[Case]) -> set[str]:
     chosen = {case.id for case in cases if case.smoke and not case.mutant}
     functions: dict[str, list[Case]] = {}
     for case in cases:
-        if not (case.slow or case.mutant or case.folder in SLOW_FOLDERS):
+        if not (case.slow or case.mutant or case.folder in SLOW_FOLDERS or _on_mysql(case)):
             functions.setdefault(case.function, []).append(case)
     return chosen | {case.id for of_function in functions.values() for case in _of_matrix(of_function)}
+
+
+def _on_mysql(case: Case) -> bool:
+    """Return whether a case needs MySQL. MariaDB runs most of the same code, and stands for it in `make test`."""
+    return "mysql" in case.runs_on and case.folder not in WHOLE_FOLDERS
 
 
 def _of_matrix(cases: list[Case]) -> list[Case]:

@@ -6,14 +6,15 @@ from importlib.resources import files
 import pytest
 
 from callboard.backends.store.sql.cuts import Table
-from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
+from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.statements import checked_prefix
 from callboard.core.errors import InvalidArgument
 
 PACKAGES = files("callboard.backends.store.sql"), files("callboard.backends.cluster")
-DIALECTS = {"sqlite": sqlite_dialect, "postgresql": postgresql_dialect, "mariadb": mariadb_dialect}
+DIALECTS = {"sqlite": sqlite_dialect, "postgresql": postgresql_dialect, "mariadb": mariadb_dialect,
+            "mysql": mysql_dialect}
 COMPLETED = {"changes.complete_held"}
 FOLDED = {"prune.caller_counts", "prune.drop_caller_counts"}
 POLLED = {"bells.rung", "bells.wait", "bells.drop_old", "bells.drop_all", "bells.woken"}
@@ -33,6 +34,8 @@ LACKS = {
                 *TURNS, *LONE, "board.fronts"},
 }
 """Statements that only others need."""
+LACKS = {name: lacks | {"bells.callers", "producer.last_inserted"} for name, lacks in LACKS.items()} | {
+    "mysql": LACKS["mariadb"] | {"bells.wait"}}
 
 
 def texts():

@@ -1,4 +1,4 @@
-"""The `store` cluster on MariaDB."""
+"""The `store` cluster on MariaDB and MySQL."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class _Link(Link, MariadbStore):
 
 
 class MariadbCluster(ServerCluster):
-    """The cluster in a MariaDB database."""
+    """The cluster in a MariaDB or MySQL database."""
 
     def __init__(
         self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from callboard.backends.ownfiles import files
 
+from .mariadb.flavor import MARIADB, MYSQL
 from .statements import PREFIX
 from .versions import NEEDS_VERSION, SCHEMA_VERSION
 
 
 def schema_text(dialect: str, prefix: str = PREFIX) -> str:
     """A dialect's file with its comments, for tables whose names begin with a checked prefix."""
+    if dialect == "mysql":  # managed services and Group Replication allow only InnoDB
+        text = schema_text("mariadb", prefix).replace("ENGINE = MEMORY", "ENGINE = InnoDB")
+        return text.replace(MARIADB.collation, MYSQL.collation).replace(MARIADB.title, MYSQL.title)
     text = files(__package__ or "").joinpath("schemas", f"{dialect}.sql").read_text(encoding="utf-8")
     return text.format(version=f"{SCHEMA_VERSION:04}", needs=NEEDS_VERSION).replace(PREFIX, prefix)
 
@@ -22,7 +26,7 @@ def schema_statements(dialect: str, prefix: str = PREFIX) -> list[str]:
 
 def script(dialect: str, text: str, schema: str = "") -> str:
     """Statements for an administrator: in one transaction where the database can, and in a checked schema if given."""
-    if dialect == "mariadb":
+    if dialect in {"mariadb", "mysql"}:
         return text
     enter = f"CREATE SCHEMA IF NOT EXISTS {schema};\nSET LOCAL search_path TO {schema};\n" if schema else ""
     return f"BEGIN;\n{enter}\n{text}\nCOMMIT;\n"

@@ -4,7 +4,11 @@ import os
 from urllib.parse import unquote, urlsplit
 
 _at = urlsplit(os.environ["DATABASE"])
-_server = {"ENGINE": "django.db.backends.postgresql", "NAME": _at.path[1:], "USER": unquote(_at.username or ""),
+if _at.scheme == "mysql":
+    import pymysql
+
+    pymysql.install_as_MySQLdb()
+_server = {"ENGINE": f"django.db.backends.{_at.scheme}", "NAME": _at.path[1:], "USER": unquote(_at.username or ""),
            "PASSWORD": unquote(_at.password or ""), "HOST": _at.hostname, "PORT": _at.port,
            "TEST": {"NAME": os.environ.get("TEST_DATABASE")}}
 _folder = os.environ["FOLDER"]

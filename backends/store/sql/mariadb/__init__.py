@@ -1,1 +1,1 @@
-"""The job store on MariaDB: its dialect, connections, bells, errors, and how a database is opened."""
+"""The job store on MariaDB and MySQL. `flavor.py` and the statements in `../mysql/` have the differences."""

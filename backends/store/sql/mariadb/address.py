@@ -1,4 +1,4 @@
-"""What a MariaDB address names: mariadb://USER:PASSWORD@HOST:PORT/DATABASE?ssl_ca=FILE."""
+"""The address of a MariaDB or MySQL database: mariadb://USER:PASSWORD@HOST:PORT/DATABASE?ssl_ca=FILE."""
 
 from __future__ import annotations
 
@@ -15,7 +15,8 @@ from .errors import is_refused
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-SCHEME: Final = "mariadb"
+_TITLES: Final = {"mariadb": "MariaDB", "mysql": "MySQL"}
+"""By scheme. Either scheme works with either server."""
 PORT: Final = 3306
 _FILES: Final = ("ssl_ca", "ssl_cert", "ssl_key")
 _OPTIONS: Final = (*_FILES, "ssl_mode", "socket")
@@ -43,6 +44,7 @@ class MariadbAddress(NamedTuple):
     ssl_ca: str = ""
     ssl_cert: str = ""
     ssl_key: str = ""
+    scheme: str = "mariadb"
 
     def __repr__(self) -> str:
         """Without the password."""
@@ -52,7 +54,7 @@ class MariadbAddress(NamedTuple):
     def name(self) -> str:
         """For messages: no password in it."""
         place = self.socket or f"{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
-        return f"{SCHEME}://{self.user}@{place}/{self.database}"
+        return f"{self.scheme}://{self.user}@{place}/{self.database}"
 
     @property
     def password(self) -> str:
@@ -99,34 +101,37 @@ def parse_address(url: str) -> MariadbAddress:
         InvalidArgument: Raised when a part is missing, or can't be what it is.
         UnknownOption: Raised when it has an option that is none of ours.
     """
+    scheme = "mysql" if url.startswith("mysql:") else "mariadb"
+    title = _TITLES[scheme]
     try:
         parts = urlsplit(url)
         port = parts.port or PORT
         given = dict(parse_qsl(parts.query, keep_blank_values=True, strict_parsing=bool(parts.query)))
     except ValueError:  # its text may show the password
-        raise InvalidArgument("the address of a MariaDB store can't be read: it is "
-                              "mariadb://USER:PASSWORD@HOST:PORT/DATABASE, with %-codes for what is not a letter or "
-                              "digit in user and password") from None
-    if parts.scheme != SCHEME or parts.fragment:
-        raise InvalidArgument("the address of a MariaDB store begins with mariadb:// and has no # in it (write %23)")
+        raise InvalidArgument(f"the address of a {title} store can't be read: it is "
+                              f"{scheme}://USER:PASSWORD@HOST:PORT/DATABASE, with %-codes for what is not a letter "
+                              "or digit in user and password") from None
+    if parts.scheme != scheme or parts.fragment:
+        raise InvalidArgument(f"the address of a {title} store begins with {scheme}:// and has no # in it (write %23)")
     database = unquote(parts.path.removeprefix("/"))
     if not 1 <= len(database) <= _NAME_MAX or "/" in database or "\0" in database:
-        raise InvalidArgument("the address of a MariaDB store names a database: mariadb://USER:PASSWORD@HOST/DATABASE")
-    options = _options(given)
+        raise InvalidArgument(f"the address of a {title} store names a database: "
+                              f"{scheme}://USER:PASSWORD@HOST/DATABASE")
+    options = _options(given, title)
     mode = options.get("ssl_mode", "verify_identity" if options.get("ssl_ca") else "preferred")
     return MariadbAddress(
         parts.hostname or "localhost", port, unquote(parts.username or ""), Login(url, is_refused), database,
-        options.get("socket", ""), mode, *(options.get(name, "") for name in _FILES))
+        options.get("socket", ""), mode, *(options.get(name, "") for name in _FILES))._replace(scheme=scheme)
 
 
-def _options(given: Mapping[str, str]) -> Mapping[str, str]:
+def _options(given: Mapping[str, str], title: str) -> Mapping[str, str]:
     for name, value in given.items():
         if name not in _OPTIONS:
             known = ("table", *_OPTIONS)
-            raise UnknownOption(f"a MariaDB store's address has no option {name!r}{did_you_mean(name, known)}; it has "
+            raise UnknownOption(f"a {title} store's address has no option {name!r}{did_you_mean(name, known)}; it has "
                                 f"{', '.join(known)}")
         if not value or "\0" in value:
-            raise InvalidArgument(f"the option {name} of a MariaDB store's address is empty")
+            raise InvalidArgument(f"the option {name} of a {title} store's address is empty")
     mode = given.get("ssl_mode", "")
     if mode and mode not in _MODES:
         raise InvalidArgument(f"ssl_mode is one of {', '.join(_MODES)}, not {mode!r}")

@@ -113,7 +113,7 @@ class MariadbBells:
     def ringing(self, *topics: str) -> str:
         """The statement that rings elsewhere, for who has a connection at hand."""
         rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._ears.own else self._sender, _NOW))
-                      for topic in topics)
+                      for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
         return statement(self._statements["bells.ring"]).filled((rows,))
 
     def hears(self) -> bool:

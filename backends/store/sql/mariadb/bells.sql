@@ -17,7 +17,7 @@ WHERE q.idle = 1 AND q.paused = 0 AND {part has_ready}
 
 -- name: ring
 INSERT INTO callboard_bells (topic, rung, sender, rung_s) VALUES ?
-ON DUPLICATE KEY UPDATE rung = VALUES(rung), sender = VALUES(sender), rung_s = VALUES(rung_s)
+{upsert rung sender rung_s}
 
 -- name: rung
 SELECT topic, rung, sender FROM callboard_bells WHERE topic {texts ?}
@@ -42,10 +42,7 @@ BEGIN NOT ATOMIC
             LEAVE looks;
         END IF;
         IF v_callers IS NOT NULL AND v_look % ?7 = 0 THEN
-            SET v_callers = (
-                SELECT coalesce(sum(c.ready + c.`delayed`), 0)
-                FROM callboard_queues q STRAIGHT_JOIN callboard_counts c {by PRIMARY}
-                    ON c.queue = q.queue AND c.shard < 0);
+            SET v_callers = ({part pushed_by_callers});
             IF v_callers <> ?6 THEN LEAVE looks; END IF;
         END IF;
     END FOR;

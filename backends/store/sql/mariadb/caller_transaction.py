@@ -1,4 +1,4 @@
-"""A caller's own connection to the database of a MariaDB store."""
+"""A caller's own connection to the database of a MariaDB or MySQL store."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.caller_transaction import LoopConnection, driver_connection
 from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS, Rows
-from callboard.backends.store.sql.mariadb.errors import translate
+from callboard.backends.store.sql.mariadb.errors import code_of, translate
 from callboard.backends.store.sql.mariadb.literals import statement
 from callboard.backends.store.sql.mariadb.loop_caller import CURSORS, send
 from callboard.core.errors import InvalidArgument
@@ -16,6 +16,7 @@ from callboard.core.errors import InvalidArgument
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
+_NO_SAVEPOINT: Final = 1305
 _DRIVERS: Final = {"pymysql": "pymysql.cursors", "MySQLdb": "MySQLdb.cursors"}
 
 
@@ -52,21 +53,27 @@ class CallerConnection:
         return not self._raw.get_autocommit()
 
     def join(self) -> None:
-        """Begin a transaction, where there is none and the driver would with the next statement."""
+        """Set a savepoint. Raises InvalidArgument if the connection is in no transaction."""
+        self.send("SAVEPOINT callboard_push")  # never released: the next one of its name takes its place
         if self.begins_by_itself():
             return
-        ((begins, within),) = self.send("SELECT @@autocommit = 0, @@in_transaction").fetchall()
-        if within:
-            return
-        if not begins:
-            raise InvalidArgument("the connection is in no transaction, and in autocommit mode: begin one first")
-        self.send("START TRANSACTION")
+        try:
+            self.undo()  # MySQL has no @@in_transaction, but a savepoint lasts only within one
+        except Exception as error:
+            if code_of(error) != _NO_SAVEPOINT:
+                raise
+            raise InvalidArgument(
+                "the connection is in no transaction, and in autocommit mode: begin one first") from None
+
+    def undo(self) -> None:
+        """Roll back to the savepoint."""
+        self.send("ROLLBACK TO SAVEPOINT callboard_push")
 
     def send(self, text: str) -> Rows:
         """Run a text without places."""
         self._cursor.execute(text)
         rows = list(self._cursor.fetchall()) if self._cursor.description else []
-        return Rows(len(rows) if self._cursor.description else self._cursor.rowcount, rows)
+        return Rows(len(rows) if self._cursor.description else self._cursor.rowcount, rows, self._cursor.lastrowid or 0)
 
 
 class LoopCaller(CallerConnection):
@@ -113,12 +120,11 @@ def visit(given: object, name: str) -> Generator[CallerConnection]:
     caller = _caller_of(given)
     try:
         caller.join()
-        caller.send("SAVEPOINT callboard_push")  # never released: the next one of its name takes its place
         try:
             yield caller
         except BaseException:
             with suppress(Exception):  # a deadlock has undone all of it
-                caller.send("ROLLBACK TO SAVEPOINT callboard_push")
+                caller.undo()
             raise
     except Exception as error:
         if any(kind.__name__ == "MySQLError" for kind in type(error).__mro__):

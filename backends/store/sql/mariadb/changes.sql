@@ -9,4 +9,4 @@ STRAIGHT_JOIN callboard_packs x {by PRIMARY} ON x.pack = k.pack
 -- The rows are there, and locked. As an INSERT it is one statement for all of them.
 -- name: move
 INSERT INTO callboard_waits (line, place, pack, first, till) VALUES (?, ?, ?, ?, ?)
-ON DUPLICATE KEY UPDATE line = VALUES(line), place = VALUES(place)
+{upsert line place}

@@ -1,2 +1,2 @@
 -- name: drop_expiry
-DELETE g FROM callboard_notes g {by PRIMARY} WHERE g.id = ? AND g.kind = 'expires' AND g.version = ?
+{delete callboard_notes PRIMARY} WHERE g.id = ? AND g.kind = 'expires' AND g.version = ?

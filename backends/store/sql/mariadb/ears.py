@@ -1,4 +1,4 @@
-"""The thread that hears bells: the server itself looks for rings, in one statement that lasts for seconds."""
+"""The listener's thread. MariaDB itself waits for notifications, in one long statement; MySQL is polled."""
 
 from __future__ import annotations
 
@@ -153,6 +153,9 @@ class Ears:
         self._raw = raw = self._connect(_ANSWER_S)
         try:
             connection = MariadbConnection(raw)
+            if "bells.wait" not in self._statements:
+                self._poll(connection)
+                return
             connection.send([_PATIENCE])
             pace = Pace()
             self._look(connection)
@@ -160,14 +163,28 @@ class Ears:
                 if time.monotonic() >= self._polls_until_s and self._wait(connection):
                     continue
                 self.hears = False
-                with self._changed:
-                    lively = time.monotonic() - self._lively_s < POLL_MAX_S
-                    self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively))
+                self._pause(pace)
                 self._look(connection)
         finally:
             self._raw = None
             if raw.open:
                 raw.close()
+
+    def _poll(self, connection: MariadbConnection) -> None:
+        """Make the checks of `bells.wait` from the client, until closed."""
+        pace, callers_s = Pace(), 0.0
+        while not self._closed:
+            self._look(connection)
+            if self._callers is not None and time.monotonic() >= callers_s:
+                callers_s = time.monotonic() + _CALLERS_S
+                self._heed(connection.run(self._statements["bells.callers"]).fetchone()[0])
+            self.hears = True
+            self._pause(pace)
+
+    def _pause(self, pace: Pace) -> None:
+        with self._changed:
+            lively = time.monotonic() - self._lively_s < POLL_MAX_S
+            self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively))
 
     def _listened(self) -> list[str]:
         return [*self._here.topics(), self.own]

@@ -1,4 +1,4 @@
-"""What MariaDB's errors mean for us."""
+"""The errors of MariaDB and MySQL, translated."""
 
 from __future__ import annotations
 
@@ -14,6 +14,10 @@ _NO_PASSWORD: Final = 1698
 _KILLED: Final = 1927
 _SHUTDOWN: Final = 1053
 _AFTER_GONE: Final = 4031  # MySQL's and newer MariaDB's word for a connection that idled too long
+_PASSWORD_EXPIRED: Final = (1820, 1862)
+_OFFLINE: Final = 3032
+_NOT_REPLICATED: Final = 3100
+_TLS_REQUIRED: Final = 3159
 _READ_ONLY: Final = (ER.OPTION_PREVENTS_STATEMENT, 1792, 1836)  # by read_only, transaction_read_only, innodb_read_only
 _GONE: Final = frozenset({
     0, CR.CR_CONN_HOST_ERROR, CR.CR_CONNECTION_ERROR, CR.CR_SERVER_GONE_ERROR, CR.CR_SERVER_LOST,
@@ -44,10 +48,14 @@ _MEANS: Final = {
                           "again once it is back",
     ER.QUERY_INTERRUPTED: "the server stopped a statement that took too long, or somebody did",
     **dict.fromkeys((ER.UNKNOWN_COLLATION, ER.UNKNOWN_SYSTEM_VARIABLE),
-                    "the server is MySQL, or an old MariaDB; callboard needs MariaDB 10.11 or later"),
+                    "the server lacks a feature of MariaDB or MySQL; use one of these two"),
+    **dict.fromkeys(_PASSWORD_EXPIRED, "this user's password has expired; set a new one"),
+    _OFFLINE: "the server is in offline mode; wait, or name the one that takes writes",
+    _NOT_REPLICATED: "the server could not replicate a commit; wait, or name the one that takes writes",
+    _TLS_REQUIRED: "the server requires TLS; remove ssl_mode=disabled from the address",
     CR.CR_SSL_CONNECTION_ERROR: "no encrypted connection: the server offers none, or its certificate is not accepted",
 }
-_TIMES_OUT: Final = 1969
+_TIMES_OUT: Final = (1969, 3024)  # MariaDB's, MySQL's
 _NOT_OURS: Final = frozenset({ER.NO_SUCH_TABLE, ER.BAD_FIELD_ERROR, ER.BAD_TABLE_ERROR, 1932, 4091})
 _DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
                             ER.SPECIFIC_ACCESS_DENIED_ERROR})
@@ -75,7 +83,7 @@ def is_refused(error: BaseException) -> bool:
 
 def is_elsewhere(error: BaseException) -> bool:
     """This server takes no writes, or is cut off. A new connection may lead to the one that serves now."""
-    return code_of(error) in {*_READ_ONLY, ER.UNKNOWN_COM_ERROR}
+    return code_of(error) in {*_READ_ONLY, _NOT_REPLICATED, ER.UNKNOWN_COM_ERROR}
 
 
 def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 - an error each
@@ -86,7 +94,7 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
         return Clash(f"{what}: other transactions were in the way ({said})", cause=error)
     if code in _MEANS:
         return StoreUnavailable(f"{what}: {_MEANS[code]} ({said})", cause=error)
-    if code == _TIMES_OUT:
+    if code in _TIMES_OUT:
         return StoreUnavailable(f"{what}: a statement took too long ({said})", cause=error)
     if is_gone(error):
         return StoreUnavailable(f"{what}: can't be reached, or the connection was lost ({said})", cause=error)

@@ -21,7 +21,7 @@ def send(connection: LoopConnection, text: str) -> Rows:
         async with connection.raw.cursor(cursors.Cursor) as cursor:
             await cursor.execute(text)
             rows = list(await cursor.fetchall()) if cursor.description else []
-            return Rows(len(rows) if cursor.description else cursor.rowcount, rows)
+            return Rows(len(rows) if cursor.description else cursor.rowcount, rows, cursor.lastrowid or 0)
 
     found: Rows = connection.wait(run)
     return found

@@ -10,22 +10,22 @@ INSERT IGNORE INTO callboard_notes (kind, id, version, line, place, data) VALUES
 
 -- name: put
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
-ON DUPLICATE KEY UPDATE version = VALUES(version), line = VALUES(line), place = VALUES(place), data = VALUES(data)
+{upsert version line place data}
 
 -- name: put_heard
 INSERT INTO callboard_notes (kind, id, version, line, place, data)
 SELECT ?1, ?2, ?3, ?4, ?5, coalesce(w.data, ?6) FROM callboard_news w WHERE w.n = ?7
-ON DUPLICATE KEY UPDATE version = VALUES(version), line = VALUES(line), place = VALUES(place), data = VALUES(data)
+ON DUPLICATE KEY UPDATE version = ?3, line = ?4, place = ?5, callboard_notes.data = coalesce(w.data, ?6)
 
 -- name: drop
-DELETE g FROM callboard_notes g {by PRIMARY} WHERE g.kind = ? AND g.id {texts ?}
+{delete callboard_notes PRIMARY} WHERE g.kind = ? AND g.id {texts ?}
 
 -- name: sweep
-DELETE g FROM callboard_notes g {by callboard_notes_line} WHERE g.kind = ? AND g.line = ? AND g.place <= ?
+{delete callboard_notes callboard_notes_line} WHERE g.kind = ? AND g.line = ? AND g.place <= ?
 
 -- name: sweep_lines
-DELETE g FROM callboard_notes g {by callboard_notes_line}
+{delete callboard_notes callboard_notes_line}
 WHERE g.kind = ? AND g.line >= ? AND g.line < ? AND g.place <= ?
 
 -- name: sweep_jobs
-DELETE g FROM callboard_notes g {by callboard_notes_line} WHERE g.kind = ? AND g.line {texts ?}
+{delete callboard_notes callboard_notes_line} WHERE g.kind = ? AND g.line {texts ?}

@@ -1,9 +1,6 @@
 -- name: live_again
-ON DUPLICATE KEY UPDATE
-    attempts = VALUES(attempts), losses = VALUES(losses), doubts = VALUES(doubts), step = VALUES(step),
-    flags = VALUES(flags), due_ms = VALUES(due_ms), error = VALUES(error), history = VALUES(history),
-    epoch = VALUES(epoch), hand = VALUES(hand), hand_place = VALUES(hand_place), outcome = VALUES(outcome),
-    node = VALUES(node), assigned_ms = VALUES(assigned_ms), taken_ms = VALUES(taken_ms), started_ms = VALUES(started_ms)
+{upsert attempts losses doubts step flags due_ms error history
+    epoch hand hand_place outcome node assigned_ms taken_ms started_ms}
 
 -- Of a queue q. For min() the server would read the whole line, and for EXISTS it may read all lines.
 -- name: has_ready
@@ -21,6 +18,10 @@ CASE WHEN p.jobs > 1 THEN length(p.bodies) DIV p.jobs - 2 ELSE length(p.bodies) 
 
 -- name: ready_count
 coalesce((SELECT sum(c.ready) FROM callboard_counts c WHERE c.queue = q.queue), 0)
+
+-- name: pushed_by_callers
+SELECT coalesce(sum(c.ready + c.`delayed`), 0)
+FROM callboard_queues q STRAIGHT_JOIN callboard_counts c {by PRIMARY} ON c.queue = q.queue AND c.shard < 0
 
 -- name: alone_line
 concat('/alone ', q.queue)

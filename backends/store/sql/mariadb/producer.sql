@@ -17,11 +17,11 @@ RETURNING id, pack
 -- name: take_key
 SELECT 1 FROM callboard_keys {by PRIMARY} WHERE unique_key = ?1 FOR UPDATE;
 DELETE FROM callboard_keys WHERE unique_key = ?1 AND until_ms <= ?4;
-INSERT IGNORE INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, ?2, ?3) RETURNING 1
+INSERT IGNORE INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, ?2, ?3)
 
 -- Not locked first: at REPEATABLE READ that locks the gap around a key that nobody holds.
 -- name: take_key_within
-INSERT IGNORE INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, ?2, ?3) RETURNING 1
+INSERT IGNORE INTO callboard_keys (unique_key, id, until_ms) VALUES (?1, ?2, ?3)
 
 -- name: key_holder
 SELECT id FROM callboard_keys WHERE unique_key = ? LOCK IN SHARE MODE

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from contextlib import closing, contextmanager
 from hashlib import sha256
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -14,6 +13,7 @@ from callboard.backends.store import refusals
 from callboard.backends.store.sql.creation import schema_statements
 from callboard.backends.store.sql.mariadb.connection import connect
 from callboard.backends.store.sql.mariadb.errors import code_of, translate
+from callboard.backends.store.sql.mariadb.flavor import MYSQL, Flavor, Timeouts
 from callboard.backends.store.sql.statements import PREFIX
 from callboard.backends.store.sql.versions import Versions, has_tables, readable_versions
 from callboard.core.errors import StoreUnavailable
@@ -25,16 +25,15 @@ if TYPE_CHECKING:
     from callboard.backends.store.sql.mariadb.address import MariadbAddress
     from callboard.backends.store.sql.mariadb.connection import Raw
 
-VERSION_MIN: Final = (10, 11)
-"""The first version that callboard is tested with."""
 PACKET_MIN_BYTES: Final = 8 << 20
 """The server takes messages of at least this size: a job's body of 1 MiB is twice as long in a statement."""
 MIGRATION_TIMEOUT_S: Final = 3_600
 """Large tables take their time."""
 DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
                            ER.SPECIFIC_ACCESS_DENIED_ERROR})
-_VERSION: Final = re.compile(r"(\d+)\.(\d+)\.\d+.*MariaDB", re.IGNORECASE)
-_SERVER: Final = "SELECT @@version, @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@binlog_format"
+_SERVER: Final = (
+    "SELECT @@version, @@max_allowed_packet, @@innodb_flush_log_at_trx_commit, @@log_bin, @@binlog_format, "
+    "@@sync_binlog")
 
 
 class Server(NamedTuple):
@@ -42,13 +41,14 @@ class Server(NamedTuple):
 
     Attributes:
         packet_max_bytes: of one message.
-        durable: commits are on its disk when they return.
+        unsynced: the variable by which commits return before they are on its disk; "" if they are durable.
         galera: it is a node of a cluster that writes everywhere.
     """
 
+    flavor: Flavor
     version: str
     packet_max_bytes: int
-    durable: bool
+    unsynced: str
     galera: bool
 
 
@@ -85,6 +85,15 @@ def version(address: MariadbAddress, prefix: str = PREFIX) -> Versions:
         raise translate(error, address.name) from error
 
 
+def flavor_at(address: MariadbAddress) -> Flavor:
+    """Return the kind of server at an address. Raises StoreUnavailable."""
+    try:
+        with closing(connect(address)) as raw:
+            return raw.flavor
+    except (MySQLError, OSError) as error:
+        raise translate(error, address.name) from error
+
+
 def _ask(raw: Raw, text: str) -> tuple[tuple[Any, ...], ...]:
     with raw.cursor() as cursor:
         cursor.execute(text)
@@ -92,11 +101,7 @@ def _ask(raw: Raw, text: str) -> tuple[tuple[Any, ...], ...]:
 
 
 def _look(raw: Raw, name: str) -> Server:
-    ((version, packet_max_bytes, flush, log_bin, log_format),) = _ask(raw, _SERVER)
-    found = _VERSION.match(version)
-    if found is None or (int(found[1]), int(found[2])) < VERSION_MIN:
-        raise StoreUnavailable(f"job store {name}: the server is {version}; callboard needs MariaDB "
-                               f"{'.'.join(map(str, VERSION_MIN))} or later")
+    ((version, packet_max_bytes, flush, log_bin, log_format, sync_binlog),) = _ask(raw, _SERVER)
     if packet_max_bytes < PACKET_MIN_BYTES:
         raise StoreUnavailable(f"job store {name}: the server takes messages of {packet_max_bytes:,} bytes only; set "
                                f"its max_allowed_packet to {PACKET_MIN_BYTES >> 20}M or more")
@@ -104,7 +109,10 @@ def _look(raw: Raw, name: str) -> Server:
         raise StoreUnavailable(f"job store {name}: the server logs statements, which can't be done for READ COMMITTED; "
                                "set its binlog_format to ROW or MIXED")
     galera = any(value == "ON" for _, value in _ask(raw, "SHOW VARIABLES LIKE 'wsrep_on'"))
-    return Server(version, packet_max_bytes, flush == 1, galera)
+    unsynced = "" if flush == 1 else "innodb_flush_log_at_trx_commit"
+    if raw.flavor is MYSQL and log_bin and sync_binlog != 1:  # its recovery rolls back what the binary log lacks
+        unsynced = unsynced or "sync_binlog"
+    return Server(raw.flavor, version, packet_max_bytes, unsynced, galera)
 
 
 def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
@@ -123,16 +131,8 @@ def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
 
 def connect_patiently(address: MariadbAddress, wait_s: float) -> Raw:
     """A connection for work on tables: its statements take as long as they need, and wait so long for others."""
-    raw = connect(address, MIGRATION_TIMEOUT_S)
     lock_s = round(wait_s) + 30
-    try:
-        _ask(raw, f"SET SESSION max_statement_time = 0, lock_wait_timeout = {lock_s}, innodb_lock_wait_timeout = "
-                  f"{lock_s}, idle_transaction_timeout = {lock_s}, idle_write_transaction_timeout = {lock_s}, "
-                  f"idle_readonly_transaction_timeout = {lock_s}")
-    except BaseException:
-        raw.close()
-        raise
-    return raw
+    return connect(address, MIGRATION_TIMEOUT_S, Timeouts(0, lock_s, lock_s))
 
 
 @contextmanager
@@ -152,7 +152,7 @@ def _create(address: MariadbAddress, wait_s: float, prefix: str) -> None:
         if has_tables(address.name, versions_at(raw, address.name, prefix)):
             return
         try:
-            for statement in schema_statements("mariadb", prefix):
+            for statement in schema_statements(raw.flavor.name, prefix):
                 _ask(raw, statement)
         except MySQLError as error:
             if code_of(error) in DENIED:

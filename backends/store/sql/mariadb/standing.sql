@@ -12,7 +12,7 @@ UPDATE callboard_queues {by PRIMARY} SET standing = ?1 WHERE queue = ?2 AND NOT 
 SELECT s.ttl_s, s.heard_ms FROM callboard_sessions s {by PRIMARY}
 WHERE s.session = ?2 AND s.ended_ms IS NULL AND EXISTS (
     SELECT 1 FROM callboard_store t STRAIGHT_JOIN callboard_queues q {by PRIMARY}
-    WHERE t.one = 1 AND t.epoch = ?1 AND q.queue = ?3 AND q.paused = 0 LOCK IN SHARE MODE SKIP LOCKED)
+    WHERE t.one = 1 AND t.epoch = ?1 AND q.queue = ?3 AND q.paused = 0 {lock key} SKIP LOCKED)
 FOR UPDATE SKIP LOCKED
 
 -- Nothing, where the leader does not wait, the node drains or runs a job alone, or some job would be overtaken.

@@ -28,15 +28,12 @@ UPDATE callboard_bell SET waiting = ?1 WHERE one = 1 AND waiting <> ?1
 -- name: add_counts
 INSERT INTO callboard_counts (queue, shard, `delayed`, ready, assigned, running, failed, finished, completed, cancelled)
 VALUES (?, @@pseudo_thread_id % 32, ?, ?, ?, ?, ?, ?, ?, ?)
-ON DUPLICATE KEY UPDATE
-    `delayed` = `delayed` + VALUES(`delayed`), ready = ready + VALUES(ready), assigned = assigned + VALUES(assigned),
-    running = running + VALUES(running), failed = failed + VALUES(failed), finished = finished + VALUES(finished),
-    completed = completed + VALUES(completed), cancelled = cancelled + VALUES(cancelled)
+{add callboard_counts `delayed` ready assigned running failed finished completed cancelled}
 
 -- What a session got and what it gave back are counted apart: its leader and itself do not wait for each other.
 -- name: add_held
 INSERT INTO callboard_held (session, queue, side, held) VALUES (?1, ?2, ?3 < 0, ?3)
-ON DUPLICATE KEY UPDATE held = held + VALUES(held)
+{add callboard_held held}
 
 -- name: any_ready
 SELECT 1 FROM callboard_counts c JOIN callboard_queues q ON q.queue = c.queue
@@ -46,7 +43,4 @@ WHERE q.paused = 0 GROUP BY c.queue HAVING sum(c.ready) > 0 LIMIT 1
 -- name: add_caller_counts
 INSERT INTO callboard_counts (queue, shard, `delayed`, ready, assigned, running, failed, finished, completed, cancelled)
 VALUES (?, -@@pseudo_thread_id, ?, ?, ?, ?, ?, ?, ?, ?)
-ON DUPLICATE KEY UPDATE
-    `delayed` = `delayed` + VALUES(`delayed`), ready = ready + VALUES(ready), assigned = assigned + VALUES(assigned),
-    running = running + VALUES(running), failed = failed + VALUES(failed), finished = finished + VALUES(finished),
-    completed = completed + VALUES(completed), cancelled = cancelled + VALUES(cancelled)
+{add callboard_counts `delayed` ready assigned running failed finished completed cancelled}

@@ -140,7 +140,7 @@ CREATE TABLE IF NOT EXISTS callboard_sessions (
     version VARCHAR(255) NOT NULL, socket VARCHAR(255) NOT NULL, started_ms BIGINT NOT NULL,
     counter BIGINT NOT NULL, ttl_s DOUBLE NOT NULL,
     opened_ms BIGINT NOT NULL, ended_ms BIGINT, ended_reason VARCHAR(255),
-    live_node VARCHAR(255) AS (IF(ended_ms IS NULL, node, NULL)) PERSISTENT,
+    live_node VARCHAR(255) AS (IF(ended_ms IS NULL, node, NULL)) STORED,
     known LONGTEXT,
     heard_ms BIGINT,
     UNIQUE INDEX callboard_sessions_live (live_node),

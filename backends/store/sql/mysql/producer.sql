@@ -1,0 +1,11 @@
+-- name: insert
+INSERT IGNORE INTO callboard_packs (at, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id,
+    unique_key, bodies, jobs)
+VALUES ?
+
+-- An INSERT of a list of rows reserves all their numbers at once, so its rows come first here.
+-- name: last_inserted
+SELECT id, pack FROM callboard_packs {by PRIMARY} WHERE pack >= last_insert_id() ORDER BY pack LIMIT ?
+
+-- name: lock_queues
+SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} AND {part no_scan paused} ORDER BY queue {lock}
