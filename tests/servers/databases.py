@@ -229,8 +229,8 @@ class Mariadb:
         """One row: its driver reads a hundred of them more slowly than the server cleans the tables."""
         self._asked(url, "SET group_concat_max_len = 1000000")
         return self._asked(url, """
-            SELECT count(*), md5(group_concat(table_name, ' ', column_name, ' ', column_type
-                                              ORDER BY table_name, ordinal_position))
+            SELECT count(*), crc32(group_concat(table_name, ' ', column_name, ' ', column_type
+                                                ORDER BY table_name, ordinal_position))
             FROM information_schema.columns WHERE table_schema = %s""", name)
 
     def clean(self, url: str, name: str, picture: Any, *, fixed: bool) -> bool:
