@@ -12,6 +12,8 @@ POLL_MAX_S: Final = 0.05
 LIVELY_S: Final = 1.0
 """How long after a ring the next one is looked for quickly."""
 _SLOWER: Final = 1.2
+_RESTS: Final = 5
+_REST_MAX_S: Final = 0.25
 
 
 class Pace:
@@ -22,11 +24,14 @@ class Pace:
         self._pause_s = POLL_MIN_S
         self._lively_s = time.monotonic()
 
-    def next_s(self, *, lively: bool) -> float:
-        """Return how long to wait for the next look, after one that found something or did not."""
+    def next_s(self, *, lively: bool, took_s: float = 0.0) -> float:
+        """Return how long to wait for the next look, after one that found something or did not.
+
+        After one that took long the wait is longer, so that polls leave a busy server or machine to the real work.
+        """
         now_s = time.monotonic()
         if lively:
             self._lively_s = now_s
         quick = now_s - self._lively_s < LIVELY_S
         self._pause_s = POLL_MIN_S if quick else min(self._pause_s * _SLOWER, POLL_MAX_S)
-        return self._pause_s
+        return max(self._pause_s, min(took_s * _RESTS, _REST_MAX_S))

@@ -174,17 +174,19 @@ class Ears:
         """Make the checks of `bells.wait` from the client, until closed."""
         pace, callers_s = Pace(), 0.0
         while not self._closed:
+            begun_s = time.monotonic()
             self._look(connection)
+            took_s = time.monotonic() - begun_s
             if self._callers is not None and time.monotonic() >= callers_s:
                 callers_s = time.monotonic() + _CALLERS_S
                 self._heed(connection.run(self._statements["bells.callers"]).fetchone()[0])
             self.hears = True
-            self._pause(pace)
+            self._pause(pace, took_s)
 
-    def _pause(self, pace: Pace) -> None:
+    def _pause(self, pace: Pace, took_s: float = 0.0) -> None:
         with self._changed:
             lively = time.monotonic() - self._lively_s < POLL_MAX_S
-            self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively))
+            self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively, took_s=took_s))
 
     def _listened(self) -> list[str]:
         return [*self._here.topics(), self.own]
