@@ -26,7 +26,7 @@ def test_a_password_goes_to_the_driver_as_it_is_and_is_shown_nowhere():
 
 
 @pytest.mark.parametrize("url", [
-    f"mariadb://me:{SECRET}@h", f"mariadb://me:{SECRET}@h/", f"mariadb://me:{SECRET}@h/a/b", f"mysql://me:{SECRET}@h/a",
+    f"mariadb://me:{SECRET}@h", f"mariadb://me:{SECRET}@h/", f"mariadb://me:{SECRET}@h/a/b", f"oracle://me:{SECRET}@h/a",
     f"mariadb://me:{SECRET}@h:99999/a", f"mariadb://me:{SECRET}@h:x/a", f"mariadb://me:{SECRET}@[::1/a",
     f"mariadb://me:{SECRET}@h/a#b", f"mariadb://me:{SECRET}@h/{'a' * 65}", f"mariadb://me:{SECRET}@h/a?ssl_ca=",
     f"mariadb://me:{SECRET}@h/a?ssl", f"mariadb://me:{SECRET}@h/a?ssl_mode=on",
