@@ -18,8 +18,10 @@ from callboard.core.records import ErrorRecord, JobState
 from callboard.core.running.result import decode_result, is_lost, reference_in
 from callboard.core.storing.storeclock import instant
 from callboard.core.watching.asleep import due_ms_of
+from callboard.reads.family import parent_ids
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from datetime import datetime
 
     from callboard.core.ports import JobStore
@@ -52,6 +54,7 @@ class JobView:
         started_at, finished_at: of its last run; None before.
         node: the one that has it, or had it last.
         large_result_bytes: the size of a result beyond 64 KiB, which `Queue.result` reads; else None.
+        parent: the id of the job that started it, or its workflow, with `job.run` or `job.wait_first`; else None.
     """
 
     id: str
@@ -76,6 +79,7 @@ class JobView:
     finished_at: datetime | None
     node: str | None
     large_result_bytes: int | None = None
+    parent: str | None = None
 
 
 class JobPage(list[JobView]):
@@ -94,7 +98,7 @@ def page_of(store: JobStore, *, state: str | None, queue: str | None, name: str 
     page = JobPage()
     records, page.next = find(store, state=state, queue=queue, name=name, tag=tag, limit=limit, before=before,
                               scan=scan)
-    page.extend(view_of(record) for record in records)
+    page.extend(views_of(store, records))
     return page
 
 
@@ -190,7 +194,13 @@ def _states(state: str | None) -> list[JobState]:
     return [STATES[state]]
 
 
-def view_of(record: JobRecord) -> JobView:
+def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
+    """Return the views of jobs, with their parents."""
+    parents = parent_ids(store, [record.id for record in records])
+    return [view_of(record, parents.get(record.id)) for record in records]
+
+
+def view_of(record: JobRecord, parent: str | None = None) -> JobView:
     """What the store says, which may have been written by another version, or not by callboard at all."""
     body = _body(record)
     error = _error(record)
@@ -204,7 +214,7 @@ def view_of(record: JobRecord) -> JobView:
         pushed_at=instant(record.pushed_ms), due_at=None if due_ms is None else instant(due_ms),
         started_at=None if record.started_ms is None else instant(record.started_ms),
         finished_at=None if record.finished_ms is None else instant(record.finished_ms), node=record.node,
-        large_result_bytes=_large_bytes(record),
+        large_result_bytes=_large_bytes(record), parent=parent,
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.cli.output import instant, moment, say
-from callboard.core.text.printable import json_text, printable
+from callboard.core.text.printable import first_line, json_text, printable
 from callboard.core.watching.history import told_entry
 from callboard.jobviews import shown_value
 
@@ -22,9 +22,10 @@ def say_history(history: History, job: JobRecord) -> None:
     if history.entries or history.left_out:
         say()
     for entry in history.entries:
-        when = "at an unknown time" if entry.at_ms is None else moment(entry.at_ms)
+        when = "at an unknown time" * (entry.state == "done") if entry.at_ms is None else moment(entry.at_ms)
         value = json_text(shown_value(entry.value)) if entry.has_value else ""
         more = entry.child or (value if len(value) <= _VALUE_MAX else f"{value[:_VALUE_MAX]}…")
+        more = first_line(entry.error[1], _VALUE_MAX) if entry.error else more
         told = told_entry(entry, job, instant(entry.until_ms)) + (f": {more}" if more else "")
         say(printable(f"{when:<24}  {entry.what:<5}  {entry.name}  {told}"))
     for sentence in history.left_out:
@@ -37,6 +38,8 @@ def to_dict(history: History) -> dict[str, Any]:
 
 
 def _entry_dict(entry: Entry) -> dict[str, Any]:
+    kind, error = entry.error or (None, None)
     return {"at_ms": entry.at_ms, "at": None if entry.at_ms is None else moment(entry.at_ms), "what": entry.what,
             "name": entry.name, "state": entry.state, "until_ms": entry.until_ms, "run_id": entry.child or None,
-            "value": shown_value(entry.value)}
+            "value": shown_value(entry.value), "failed_attempts": entry.attempts, "error_kind": kind, "error": error,
+            "winner": entry.winner or None}

@@ -22,12 +22,17 @@ EVENTS_MAX: Final = 500
 """Of one job or workflow: each may have 64 KiB."""
 
 
+def read_deeds(store: JobStore, job_id: str) -> list[Did]:
+    """Return a job's steps and waits. Raises CodecError."""
+    return deeds(whole(read_pages(lambda page: store.remembered(job_id, page))))
+
+
 def read_history(store: JobStore, job: JobRecord) -> History:
     """What is sealed or damaged is left out, and said. Raises StoreUnavailable."""
     left_out: list[str] = []
     did: list[Did] | None = None
     try:
-        did = deeds(whole(read_pages(lambda page: store.remembered(job.id, page))))
+        did = read_deeds(store, job.id)
     except CodecError as error:
         left_out.append(f"its steps, sleeps and runs can't be read: {error.message}")
     (notes,) = store.notes([InLine(EVENT, flow_of(job.id), EVENTS_MAX + 1)]).notes

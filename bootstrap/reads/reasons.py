@@ -6,23 +6,28 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from callboard.core.errors import QueueError
+from callboard.core.errors import CodecError, QueueError
 from callboard.core.leading.shelves import shelved
 from callboard.core.limits.gates import BATCH
 from callboard.core.limits.gatewhy import InLine
 from callboard.core.limits.lines import about_of, key_of_line
 from callboard.core.limits.permits import SUCCESSOR
 from callboard.core.limits.successors import key_to_hand_over
-from callboard.core.notes.events import CHILD, For, awaited_at
+from callboard.core.notes.events import For
 from callboard.core.notes.hours import openings
 from callboard.core.records import JobState, Shelves
 from callboard.core.storing.ids import FLOW_NAME, flow_of
 from callboard.core.storing.lines import FOR_GATE
+from callboard.core.watching.family import ChildView, describe_progress
+from callboard.core.watching.sleepers import NAMED_MAX, Sleeper
 from callboard.core.watching.why import Surroundings, why
+from callboard.core.workflows.flowplan import Root
 from callboard.core.workflows.flows import plan_of
 from callboard.reads.backlogs import backlogs_s
+from callboard.reads.family import parent_id, remedy_of, with_progress
+from callboard.reads.histories import read_deeds
 from callboard.reads.keywaits import read_keys
-from callboard.reads.sleepers import LOOKED_AT_MAX, sleeper_of, sleepers_in
+from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
     from callboard.client import Client
@@ -42,12 +47,13 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
     plan = None if flow is None else plan_of(flow)
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
+    failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
     around = Surroundings(now_ms, store.fence(), counts, client.living(), shelves,
                           ends_ms=None if ends_s is None else ends_s * 1000,
                           plan=plan, line=_line_of(store, row),
-                          hours=openings(store, [row.queue]).get(row.queue), asleep=sleeper_of(store, row),
-                          steps_asleep=tuple(steps_asleep), parent=_parent_of(store, row),
-                          follows=_key_ahead_of(store, row))
+                          hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
+                          steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
+                          follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row))
     reason = why(row, around)
     if reason.code == "no_leader" and around.sessions:
         with suppress(QueueError):  # the backend is away: the nodes tell of that
@@ -57,12 +63,16 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     return reason
 
 
-def _parent_of(store: JobStore, row: JobRecord) -> str:
-    """The job that runs this workflow, while it waits for it."""
-    if not row.id.startswith(CHILD) or row.name != FLOW_NAME or row.state is not JobState.WAITING:
-        return ""
-    waiting = awaited_at(store, row.id, LOOKED_AT_MAX)  # its own jobs wait there, too, for its events
-    return next((job_id for job_id, awaited in waiting.items() if awaited.what is For.JOB), "")
+def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
+    """Return what a sleeping job waits for, with its children's progress and its steps' attempts."""
+    if (one := sleeper_of(store, row)) is None:
+        return None
+    if any(each.what is For.TIME for each in one.waits):
+        with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
+            pausing = (did for did in read_deeds(store, row.id) if did.attempts and not did.done)
+            one = one._replace(attempts={did.name: did.attempts for did in pausing})
+    children = [ChildView(each.box, each.name, "waiting") for each in one.waits if each.what is For.JOB][:NAMED_MAX]
+    return one._replace(progress={child.id: describe_progress(child) for child in with_progress(store, children)})
 
 
 def _key_ahead_of(store: JobStore, row: JobRecord) -> str:

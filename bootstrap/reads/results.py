@@ -174,8 +174,7 @@ def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -
     if record.state is JobState.COMPLETED:
         return flow_result(store, record)
     if (cause := cause_of(store, record)) is not None:
-        whole, first = _failure(record), _failure(cause)
-        raise JobFailed(f"{whole.message}; {first.message}", record.id, kind=whole.kind, traceback=first.traceback)
+        raise _step_failure(record, cause)
     return result_of(store, record, store.store_now_ms())
 
 
@@ -223,6 +222,19 @@ def _failure(record: JobRecord) -> JobFailed:
     said = printable_lines(error.message)  # who does not catch it shows it on a terminal
     return JobFailed(f"job {record.id} ({record.name}) {what}: {error.kind}: {said}", record.id,
                      kind=error.kind, traceback=error.traceback)
+
+
+def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
+    """Return a workflow's error, cause first. The job's id in it leads from a failed parent to its child."""
+    from callboard.core.watching.causes import error_of  # noqa: PLC0415 - who only pushes needs none of it
+
+    steps, error = error_of(flow), error_of(cause)
+    said = error.message if error.kind == "JobFailed" else ": ".join(filter(None, (error.kind, error.message)))
+    job = cause.name if cause.id in steps.message else f"job {cause.id} ({cause.name})"
+    how = "was cancelled" if cause.state is JobState.CANCELLED else "failed for good"
+    is_single = steps.message in {"step job failed", "step job was cancelled"}  # as `job.run` wraps one job
+    message = "; ".join(filter(None, (said, f"{job} {how}", "" if is_single else steps.message)))
+    return JobFailed(printable_lines(message), flow.id, kind=steps.kind, traceback=error.traceback)
 
 
 def too_late(store: JobStore, record: JobRecord, timeout: object) -> ResultTimeout:

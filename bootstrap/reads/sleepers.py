@@ -5,20 +5,30 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.errors import CodecError
 from callboard.core.lifecycle import LIVE
-from callboard.core.notes.events import For, awaited_at, awaited_by, event_id
-from callboard.core.notes.jobstates import states_of
+from callboard.core.notes.events import (
+    AWAITED_MAX,
+    Awaited,
+    For,
+    all_awaited_by,
+    answer_in,
+    awaited_at,
+    event_id,
+    waiter_of,
+)
+from callboard.core.notes.jobstates import in_parts, states_of
 from callboard.core.notes.runs import AWAITS, EVENT
-from callboard.core.notes.values import These
-from callboard.core.storing.ids import MEMBER
+from callboard.core.notes.values import InLine, These
+from callboard.core.storing.ids import MEMBER, flow_of
 from callboard.core.watching.asleep import is_asleep
 from callboard.core.watching.sleepers import Sleeper
 from callboard.core.workflows.flowplan import At
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.events import Awaited
+    from callboard.core.notes.values import Note
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.core.workflows.flowplan import StepPlan
@@ -26,11 +36,13 @@ if TYPE_CHECKING:
 LOOKED_AT_MAX: Final = 200
 """Of a workflow's jobs that are under way, and as many of those that wait for its events."""
 _OF_A_STEP_MAX: Final = 20
+_WAITS_MAX: Final = 50  # of each job of a workflow
+_BOXES_MAX: Final = 100  # in one read
 
 
 def sleeper_of(store: JobStore, job: JobRecord) -> Sleeper | None:
     """None: it is not asleep."""
-    return _sleeper(store, job, awaited_by(store, [job.id]).get(job.id)) if is_asleep(job) else None
+    return _sleepers(store, [job], all_awaited_by(store, [job.id], AWAITED_MAX))[0] if is_asleep(job) else None
 
 
 def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[Sleeper]:
@@ -40,14 +52,15 @@ def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[S
         return []
     ids = (step.job_id(flow, place) for step in going.values()
            for place in islice(step.places(At.OPEN, At.AGAIN), _OF_A_STEP_MAX))
-    said = awaited_by(store, list(islice(ids, LOOKED_AT_MAX))) | awaited_at(store, flow, LOOKED_AT_MAX)
+    # Children of its jobs wait for its events, too.
+    asking = (job_id for job_id in awaited_at(store, flow, LOOKED_AT_MAX) if flow_of(job_id) == flow)
+    said = all_awaited_by(store, list({*islice(ids, LOOKED_AT_MAX), *asking}), _WAITS_MAX)
     ours = sorted(job_id for job_id in said if step_name_of(job_id) in going)
-    first: dict[tuple[str, For, str], JobRecord] = {}
+    first: dict[object, JobRecord] = {}
     for job in store.records(ours) if ours else ():
         if is_asleep(job):
-            first.setdefault((step_name_of(job.id), said[job.id].what, said[job.id].name), job)
-    answered = _answered(store, [said[job.id] for job in first.values()])
-    return [Sleeper(job, said[job.id], said[job.id] in answered) for job in first.values()]
+            first.setdefault((step_name_of(job.id), *((one.what, one.name) for one in said[job.id])), job)
+    return _sleepers(store, list(first.values()), said)
 
 
 def step_name_of(job_id: str) -> str:
@@ -55,21 +68,46 @@ def step_name_of(job_id: str) -> str:
     return job_id.partition(MEMBER)[2].partition(MEMBER)[0]
 
 
-def _sleeper(store: JobStore, job: JobRecord, awaited: Awaited | None) -> Sleeper:
-    return Sleeper(job, awaited, awaited is not None and bool(_answered(store, [awaited])))
+def _sleepers(store: JobStore, jobs: Sequence[JobRecord], said: Mapping[str, Sequence[Awaited]]) -> list[Sleeper]:
+    waits = [(job, one) for job in jobs for one in said.get(job.id, ()) if one.what is not For.TIME]
+    ids = list({event_id(one.box, one.name) for _, one in waits if one.what is For.EVENT})
+    events = {note.id: note for part in in_parts(ids) for note in store.notes([These(EVENT, part)]).notes[0]}
+    states = states_of(store, list({one.box for job, one in waits if one.box != flow_of(job.id)}))
+    live = {box for box, state in states.items() if state in LIVE}
+    return [_sleeper(job, said.get(job.id, ()), events, live) for job in jobs]
 
 
-def _answered(store: JobStore, waits: Sequence[Awaited]) -> set[Awaited]:
-    """Those whose event is there, or whose job has ended."""
-    events = {one: event_id(one.box, one.name) for one in waits if one.what is For.EVENT}
-    runs = [one for one in waits if one.what is For.JOB]
-    there = {note.id for note in store.notes([These(EVENT, list(set(events.values())))]).notes[0]} if events else ()
-    states = states_of(store, [one.box for one in runs])
-    return {*(one for one, note_id in events.items() if note_id in there),
-            *(one for one in runs if states.get(one.box) not in LIVE)}
+def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, Note], live: Collection[str]) -> Sleeper:
+    """Name each event once, under the topmost ancestor that still takes it. The job's own box is stored first."""
+    own, shown, answered = flow_of(job.id), dict[tuple[For, str], Awaited](), list[Awaited]()
+    for one in waits:
+        before = shown.setdefault((one.what, one.name), one)
+        if one.what is For.JOB and one.box not in live:
+            answered.append(one)
+        elif one.what is For.EVENT:
+            event = events.get(event_id(one.box, one.name))
+            if event is not None and (one.box == own or _was_sent(event)):
+                answered.append(one)
+            elif event is None and before.box == own and one.box in live:
+                shown[one.what, one.name] = one
+    return Sleeper(job, tuple(shown.values()), next(iter(answered), None))
+
+
+def _was_sent(event: Note) -> bool:
+    """Return False if it only marks another job's deadline, or can't be read."""
+    try:
+        return answer_in(event).result is not None
+    except CodecError:
+        return False
 
 
 def count_sleepers(store: JobStore) -> int:
-    """How many jobs of all queues are asleep, or a few more: a note may outlast its sleep, until its job ends."""
+    """Return how many jobs of all queues are asleep, or were woken and have not run since."""
     lengths = store.notes([], lengths_of=AWAITS).lengths
-    return sum(lengths[box] for box, state in states_of(store, list(lengths)).items() if state in LIVE)
+    boxes = [box for box, state in states_of(store, list(lengths)).items() if state in LIVE]
+    # Most jobs wait for one thing, alone in their own box: those are read by id, a thousand at a time.
+    alone = {note.id for part in in_parts([box for box in boxes if lengths[box] == 1])
+             for note in store.notes([These(AWAITS, part)]).notes[0] if note.line == note.id}
+    others = {waiter_of(note) for part in in_parts([box for box in boxes if box not in alone], _BOXES_MAX)
+              for notes in store.notes([InLine(AWAITS, box) for box in part]).notes for note in notes}
+    return len(alone) + sum(state in LIVE for state in states_of(store, list(others - alone)).values())

@@ -9,11 +9,13 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import CodecError, QueueError
+from callboard.core.lifecycle import LIVE
 from callboard.core.notes.causes import count_on, read_counted
 from callboard.core.records import JobState
 from callboard.core.watching import causes
 from callboard.core.watching.attention import DIED, burst
 from callboard.core.watching.causes import OTHERS, Cause, Count, Counted, added, group_of
+from callboard.reads.family import has_listed_cause, remedies
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -21,6 +23,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.core.watching.causes import Group as Known
+    from callboard.core.watching.family import Remedy
 
 PAGES_MAX: Final = 6
 """Pages of the list that a look waits for. Where the count is further behind, a thread goes on with it."""
@@ -37,11 +40,13 @@ class Group(NamedTuple):
 
     Attributes:
         known: what the list says of them.
+        remedy: what helps the newest one.
         tried: what became of the job that was retried first: "waits", "works" or "failed"; empty: none was.
         doubt: how its number is told, with a place for it: while the list is being counted, that is not sure.
     """
 
     known: Known
+    remedy: Remedy
     tried: str = ""
     doubt: str = "{}"
 
@@ -75,6 +80,7 @@ class Failed(NamedTuple):
         seen: jobs of it that were counted.
         whole: those are all; else it is being counted.
         rare: jobs of causes that are too many and too rare to be told apart, or that can't be read.
+        parents: parent jobs and workflows that only repeat a failure of another group, and so are in none.
     """
 
     groups: tuple[Group, ...]
@@ -82,6 +88,7 @@ class Failed(NamedTuple):
     seen: int
     whole: bool
     rare: int = 0
+    parents: int = 0
 
     @property
     def urgent(self) -> list[Group]:
@@ -102,7 +109,8 @@ class Failures:
         self._gone: set[str] = set()
         self._sums: tuple[Counted | None, dict[str, Count]] = (None, {})
         self._newest: dict[tuple[str, int], JobRecord] = {}
-        self._tried: dict[Cause, tuple[str, int]] = {}
+        self._tried: dict[Cause, tuple[str, int, str]] = {}
+        self._repeats: dict[str, bool] = {}  # by job id, until the list changes
 
     def read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
         """Look at the list, on which the store has just counted so many. Raises StoreUnavailable."""
@@ -122,14 +130,20 @@ class Failures:
         counted, whole = self._so_far or self._counted, self._so_far is None
         if self._sums[0] is not counted:
             self._sums = counted, added(one.counts for one in counted.slices)
+            self._repeats = {}
         sums = {key: one for key, one in self._sums[1].items() if key != OTHERS}
         rare = counted.jobs - sum(one.jobs for one in sums.values())
         doubt = "about {}" if not whole and counted.jobs >= failed else "{} or more" if rare or not whole else "{}"
-        jobs = [job_id for job_id, _ in self._tried.values()]
+        jobs = list({one for job_id, _, retried in self._tried.values() for one in (job_id, retried)})
         records = {record.id: record for record in store.records(jobs)} if jobs else {}
-        groups = tuple(Group(known, self._outcome(known, records), doubt)
-                       for known in self._groups(store, sums, now_ms))
-        return Failed(groups, len(sums), counted.jobs, whole, rare + counted.unread)
+        found = {known: self._newest[known.newest.id, known.newest.finished_ms]
+                 for known in self._groups(store, sums, now_ms)}
+        self._repeats |= {job.id: has_listed_cause(store, job) for job in found.values() if job.id not in self._repeats}
+        own = {known: job for known, job in found.items() if not self._repeats[job.id]}
+        helps = remedies(store, list(own.values()))
+        groups = tuple(Group(known, helps[job.id], self._outcome(known, records), doubt) for known, job in own.items())
+        return Failed(groups, len(sums) - len(found) + len(own), counted.jobs, whole, rare + counted.unread,
+                      sum(known.jobs for known in found if known not in own))
 
     def _count(self, store: JobStore, failed: int, now_ms: int) -> None:
         if failed > 0 and self._believes and (self._looked_ms is None or now_ms - self._looked_ms > _OLD_MS):
@@ -175,18 +189,21 @@ class Failures:
         return [group_of(count, self._newest[name], now_ms) for name, count in counts.items() if name in self._newest]
 
     def _outcome(self, known: Known, records: Mapping[str, JobRecord]) -> str:
-        job_id, at_ms = self._tried.get(known.cause, ("", 0))
+        job_id, at_ms, retried = self._tried.get(known.cause, ("", 0, ""))
         record = records.get(job_id)
         if record is None:
             return ""
         if record.state is JobState.COMPLETED:  # which says nothing of those that failed after it
             return "works" if known.newest.finished_ms <= (record.finished_ms or 0) else ""
-        return "failed" if record.state is JobState.FAILED and (record.finished_ms or 0) >= at_ms else "waits"
+        top = records.get(retried, record)
+        if any(one.state is JobState.FAILED and (one.finished_ms or 0) >= at_ms for one in (record, top)):
+            return "failed"
+        return "waits" if record.state in LIVE or top.state in LIVE else ""
 
-    def tries(self, cause: Cause, job_id: str, now_ms: int) -> None:
-        """This job of the cause is retried before the others."""
+    def tries(self, cause: Cause, job_id: str, now_ms: int, parent: str = "") -> None:
+        """This job of the cause is retried before the others, by itself or through its parent."""
         with self._lock:
-            self._tried = dict([*self._tried.items(), (cause, (job_id, now_ms))][-GROUPS_MAX:])
+            self._tried = dict([*self._tried.items(), (cause, (job_id, now_ms, parent or job_id))][-GROUPS_MAX:])
             self._gone.add(job_id)
 
     def forget(self, job_ids: Sequence[str]) -> None:

@@ -32,20 +32,22 @@ class Row(NamedTuple):
     tone: str
     acts: tuple[Ask, ...]
     href: str
+    undo_href: str
 
 
 def page(look: Look) -> dict[str, Any]:
     """What the template shows."""
     snapshot = look.now
-    groups, number, seen, whole, rare = snapshot.failed
+    groups, number, seen, whole, rare, parents = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
-    sentence = f"{failed:,} job{'s' * (failed != 1)} failed for good, for {reasons}." if failed > 0 else (
+    own = max(1, failed - parents)
+    sentence = f"{own:,} job{'s' * (own != 1)} failed for good, for {reasons}." if failed > 0 else (
         "No job is on the failed list.")
     under = _most(look, groups) if whole else (
         f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
     return {"sentence": sentence, "under": under, "rows": [_row(look, group) for group in groups[:ROWS_MAX]],
-            "more": number - ROWS_MAX, "rare": rare}
+            "more": number - ROWS_MAX, "rare": rare, "parents": parents}
 
 
 def _most(look: Look, groups: Sequence[Group]) -> str:
@@ -68,14 +70,15 @@ def _row(look: Look, group: Group) -> Row:
     return Row(
         group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), group.number,
         strips.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(acts_of(look, group)),
-        look.to.job(group.known.newest.id))
+        look.to.job(group.known.newest.id), look.to.flow(group.remedy.undo) if group.remedy.undo else "")
 
 
 def acts_of(look: Look, group: Group) -> list[Ask]:
     """Retry one; when that went well, the others."""
-    if group.tried == "waits" or not look.may(ORDERS["retry-one"].role):
+    if group.tried == "waits" or group.remedy.compensated or not look.may(ORDERS["retry-one"].role):
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"
     fields = {"cause": group.key, "jobs": str(group.known.jobs), "again": "yes" if group.tried else "",
-              "until": str(group.known.newest.finished_ms)}
+              "until": str(group.known.newest.finished_ms),
+              "parent": "" if group.remedy.retry.id == group.known.newest.id else group.remedy.retry.name}
     return [ORDERS[name].ask(fields)]

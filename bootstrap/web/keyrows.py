@@ -117,4 +117,4 @@ def _forecast(look: Look, view: KeyView, now_ms: int) -> tuple[str, str]:
         return f"empty at {look.times.day(now_ms + round(left * 60_000), now_ms)}", "same"
     if more := growth(fast):
         return f"grows by {more:,} a minute", "worse"
-    return "its pace is not known" if fast is None else "no end in sight", "same"
+    return "too early to say when it is empty" if fast is None else "no end in sight", "same"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from copy import deepcopy
 from itertools import islice
@@ -18,7 +19,7 @@ from callboard.core.notes.debounce import find_job
 from callboard.core.records import JobState, Token
 from callboard.core.storing.history import has_slept
 from callboard.core.storing.ids import flow_of, is_member
-from callboard.core.text.printable import span
+from callboard.core.text.printable import first_line, span
 from callboard.core.watching.asleep import is_asleep, wakes_ms
 from callboard.core.watching.causes import error_of, own_lines
 from callboard.core.watching.forecast import ends_ms
@@ -29,7 +30,7 @@ from callboard.jobviews import shown_body, shown_result, shown_value, view_of
 from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import sleeper_of
-from callboard.web import edited, strips, waits
+from callboard.web import edited, family, strips, waits
 from callboard.web.access import Role
 from callboard.web.axis import marks
 from callboard.web.jobtexts import CALL_MAX, value_text
@@ -57,6 +58,7 @@ EDITING_S: Final = 3_600.0
 _HOURS: Final = "%H:%M:%S", 4
 _DAYS: Final = "%d %b, %H:%M", 2
 """The form of the times on its axis, and how many of them fit."""
+_PARENT: Final = re.compile(r"\. Job \S+ started (?:it|this workflow)")  # a link below the heading says that
 _DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
 """Where the next thing stands that is known to come, in percent of what is right of now."""
@@ -128,7 +130,8 @@ def page(look: Look) -> dict[str, Any]:
     return {
         "title": record.name, "job": look.line(record, limit=TITLE_MAX),
         "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
-        "sentence": _sentence(look, record), "acts": _acts(look, record), "over": over,
+        "sentence": _sentence(look, record), "over": over, **_buttons(look, found),
+        "relatives": family.relatives(look, found), "children": family.child_rows(look, job_id),
         "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(ticks)],
         "marks": marks(look, scale.start_ms, scale.end_ms),
         "pinned": look.times.at(scale.end_ms, form), "runs": _runs(look, record, scale), "error": error,
@@ -170,18 +173,27 @@ def _sentence(look: Look, record: JobRecord) -> str:
             record.state, f"It failed for good {ago}{f' with {error}' if error else ''}.")
     reason = look.reads.get(("why", record.id, look.person.sees),
                             lambda: reason_of(look.client, record, look.now.history))
-    said = waits.without_commands(reason.sentence).removeprefix("it does not wait: ")
+    said = _PARENT.sub("", waits.without_commands(reason.sentence)).removeprefix("it does not wait: ")
     return f"{said[:1].upper()}{said[1:]}{'.' * (not said.endswith('?'))}"
 
 
+def _buttons(look: Look, record: JobRecord) -> dict[str, Any]:
+    """Return the buttons beside the heading; several events get a row each instead."""
+    asleep = look.reads.get(("asleep", record.id), lambda: sleeper_of(look.client.store, record))
+    rows = [] if asleep is None else [waits.question(look, asleep, name, "It")
+                                      for name in asleep.asks(look.now.now_ms)[:ENTRIES_MAX]]
+    single = rows.pop().acts if len(rows) == 1 else ()
+    return {"acts": [*single, *_acts(look, record)], "questions": rows}
+
+
 def _acts(look: Look, record: JobRecord) -> list[Ask]:
-    names: tuple[str, ...] = (("retry", "forget") if record.state is JobState.FAILED else
+    names: tuple[str, ...] = (("forget",) if record.state is JobState.FAILED else
                               () if record.state in _DONE else ("cancel",))
     fields = {"id": record.id, "job": record.id}
-    asleep = look.reads.get(("asleep", record.id), lambda: sleeper_of(look.client.store, record))
+    retry = family.retry_buttons(look, record) if record.state is JobState.FAILED else []
     if record.token is not None and waits_to_retry(record):
         names, fields = ("retry-now", *names), {**fields, "epoch": str(record.token[0]), "seq": str(record.token[1])}
-    return [*waits.answers(look, asleep), *(ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role))]
+    return [*retry, *(ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role))]
 
 
 def _ask_now(fields: Mapping[str, str]) -> Ask:
@@ -201,6 +213,8 @@ def _deed(look: Look, record: JobRecord, entry: Entry) -> Deed:
     said = told_entry(entry, record, "" if entry.until_ms is None else look.times.day(entry.until_ms, look.now.now_ms))
     if entry.has_value:
         said += f": {value_text(_step_value(look, record, entry), CALL_MAX) if look.person.sees else HIDDEN}"
+    if entry.error is not None:
+        said += f": {first_line(entry.error[1], CALL_MAX) if look.person.sees else HIDDEN}"
     when = "" if entry.at_ms is None else look.times.at(entry.at_ms, "%d %b, %H:%M:%S")
     return Deed(when, entry.what, entry.name, said, look.to.flow(entry.child) if entry.child else "")
 

@@ -177,15 +177,17 @@ def _group(look: Look, fields: Fields) -> Group:
 
 def _retry_one(fields: Fields) -> Ask:
     again = "again" if fields.get("again") else "first"
-    return Ask("retry-one", f"Retry one {again}", "", {"cause": field(fields, "cause")})
+    what = f"one {fields['parent']}" if fields.get("parent") else "one"
+    return Ask("retry-one", f"Retry {what} {again}", "", {"cause": field(fields, "cause")})
 
 
 def _try(look: Look, fields: Fields) -> None:
     """The newest one: its arguments are the likeliest to be of use still."""
     group = _group(look, fields)
     newest, now_ms = group.known.newest, look.client.store.store_now_ms()
-    look.order(RetryFailed(newest.id, newest.token))
-    look.kept.failures.tries(group.cause, newest.id, now_ms)
+    job = group.remedy.retry
+    look.order(RetryFailed(job.id, job.token))
+    look.kept.failures.tries(group.cause, newest.id, now_ms, job.id)
 
 
 def _retry_cause(fields: Fields) -> Ask:
@@ -206,10 +208,15 @@ def to_page(page: str) -> Callable[[Links, Fields], str]:
 # Workflows
 
 
+def step_label(name: str) -> str:
+    """Return a step's name for a sentence. Those that callboard gives would read as plain words."""
+    return f"step “{name}”" if name in {"job", "jobs"} else name
+
+
 def _retry_step(fields: Fields) -> Ask:
     """Of one step, or of all that failed."""
     step, steps = fields.get("step", ""), number_in(fields, "steps")
-    what = step or f"{steps:,} steps"
+    what = step_label(step) or f"{steps:,} steps"
     question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
     return Ask("retry-step", f"Retry {what} and go on", question,
                {"flow": field(fields, "flow"), "step": step, "steps": str(steps)}, tone="main")
@@ -243,7 +250,7 @@ def _send(look: Look, fields: Fields) -> None:
     if job is None:
         raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
     one = sleeper_of(store, job)
-    asks = one is not None and one.asks(store.store_now_ms()) == name
+    asks = one is not None and name in one.asks(store.store_now_ms())
     if not asks or not send_event(look.client.queue, job_id, name, ANSWERS[fields["answer"]], look.person.name):
         raise QueueError(f"nothing was sent: job {job_id} does not wait for the event {name[:200]!r} now. It had its "
                          "answer already, its time is over, or it was cancelled; its page says which")
@@ -270,6 +277,14 @@ def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = 
                    str(number) if typed and not one else "", tone)
 
     return ask
+
+
+def _retry(fields: Fields) -> Ask:
+    ask = _of_jobs("retry", "Retry", "Retry {}?", "main")(fields)
+    if not (parent := fields.get("parent")):
+        return ask
+    return ask._replace(label=f"Retry parent {parent}", fields={**ask.fields, "parent": parent},
+                        question=f"Retry job {field(fields, 'id')}? Its failed children are retried with it.")
 
 
 def _to_jobs(to: Links, fields: Fields) -> str:
@@ -302,7 +317,7 @@ ORDERS: Final[dict[str, Order]] = {
     "retry-step": Order(Role.OPERATE, _retry_step, retry_steps, _to_flow),
     "cancel-flow": Order(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
     "send": Order(Role.OPERATE, _answer, _send, _to_asker),
-    "retry": Order(Role.OPERATE, _of_jobs("retry", "Retry", "Retry {}?", "main"), retry, _to_jobs),
+    "retry": Order(Role.OPERATE, _retry, retry, _to_jobs),
     "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
                                                                "stopped.", "fail", typed=True), cancel, _to_jobs),
     "forget": Order(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",

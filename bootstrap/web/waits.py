@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.notes.events import For
 from callboard.core.watching.asleep import wakes_ms
+from callboard.core.watching.sleepers import told_asleep
 from callboard.web.orders import ANSWERS, ORDERS
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from callboard.core.records import JobRecord
     from callboard.core.watching.sleepers import Sleeper
     from callboard.web.look import Look
     from callboard.web.orders import Ask
 
-_REMEDY: Final = re.compile(r"; `callboard (?:send .*?` sends it|[^`]*`(?:(?!\. [A-Z])[^;])*)")
+_REMEDY: Final = re.compile(r"; `callboard (?:send .*?` sends (?:it|an event)|[^`]*`(?:(?!\. [A-Z])[^;])*)")
 """Up to the end of its sentence. An event's name may have any characters."""
 
 
@@ -24,12 +27,29 @@ def without_commands(sentence: str) -> str:
     return _REMEDY.sub("", sentence)
 
 
-def answers(look: Look, one: Sleeper | None, flow: str = "") -> list[Ask]:
-    """Yes and no, where it waits for an event and he may send it; `flow`: they stand on that workflow's page."""
-    name = "" if one is None else one.asks(look.now.now_ms)
-    if one is None or not name or not look.may(ORDERS["send"].role):
+class Question(NamedTuple):
+    """An event that is awaited, and its buttons."""
+
+    sentence: str
+    acts: Sequence[Ask]
+
+
+def answers(look: Look, one: Sleeper, name: str, flow: str = "") -> list[Ask]:
+    """Return yes and no for an event, if the user may send it; `flow`: they stand on that workflow's page."""
+    if not look.may(ORDERS["send"].role):
         return []
     return [ORDERS["send"].ask({"job": one.job.id, "event": name, "answer": word, "flow": flow}) for word in ANSWERS]
+
+
+def question(look: Look, one: Sleeper, name: str, who: str, flow: str = "") -> Question:
+    """Return the sentence and the buttons for one of the events that a job waits for."""
+    if len(one.waits) == 1:
+        sentence = without_commands(told_asleep(one, look.now.now_ms, who)[1])
+    else:
+        until_ms = next(each.until_ms for each in one.waits if (each.what, each.name) == (For.EVENT, name))
+        end = "" if until_ms is None else f" until {look.times.day(until_ms, look.now.now_ms)}"
+        sentence = f"{who} waits for the event {name}{end}"
+    return Question(f"{sentence}.", answers(look, one, name, flow))
 
 
 def until(look: Look, job: JobRecord) -> str:
@@ -42,6 +62,8 @@ def brief(look: Look, one: Sleeper) -> str:
     """What it does, in a few words."""
     if one.answered or one.is_due(look.now.now_ms):
         return "wakes up"
-    if one.awaited is None or one.awaited.what is For.TIME:
+    things = sorted((each for each in one.waits if each.what is not For.TIME), key=lambda each: each.what)
+    if not things:
         return "sleeps"
-    return f"{'awaits' if one.awaited.what is For.EVENT else 'runs'} {one.awaited.name}"
+    more = f" and {len(things) - 1:,} more" * (len(things) > 1)
+    return f"{'awaits' if things[0].what is For.EVENT else 'runs'} {things[0].name}{more}"

@@ -5,19 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument, NotFound
+from callboard.core.notes.sagas import undone_by
 from callboard.core.records import JobState
-from callboard.core.text.printable import span
+from callboard.core.text.printable import first_line, span
 from callboard.core.watching.asleep import is_asleep
 from callboard.core.watching.causes import error_of
-from callboard.core.watching.sleepers import told_asleep
 from callboard.core.workflows.flowplan import At
 from callboard.core.workflows.flows import Stage, plan_of, stages
 from callboard.flowviews import is_flow
 from callboard.jobviews import shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
-from callboard.web import graph, waits
+from callboard.web import family, graph, waits
 from callboard.web.jobtexts import value_text
-from callboard.web.orders import ORDERS, Ask
+from callboard.web.orders import ORDERS, Ask, step_label
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -51,6 +51,7 @@ class Details(NamedTuple):
         shown: steps in the list.
         told: of each of them, the job that says most; without those that were pruned.
         asleep: jobs that sleep or wait.
+        undone: those of the `told` jobs whose compensations have begun.
     """
 
     root: JobRecord
@@ -60,13 +61,7 @@ class Details(NamedTuple):
     shown: Sequence[StepPlan]
     told: Mapping[str, JobRecord]
     asleep: Sequence[Sleeper]
-
-
-class Question(NamedTuple):
-    """An event that is awaited."""
-
-    sentence: str
-    acts: Sequence[Ask]
+    undone: Mapping[str, str]
 
 
 class Row(NamedTuple):
@@ -94,6 +89,7 @@ def page(look: Look) -> dict[str, Any]:
     return {
         "title": name_of(look, found.root), "flow": flow_id, "step": "", "sentence": _sentence(look, found),
         "under": _under(look, found), "acts": _acts(look, found), "questions": _questions(look, found),
+        "relatives": family.relatives(look, found.root),
         "rows": [_row(look, found, step) for step in found.shown], "more": len(found.plan.steps) - len(found.shown),
         "graph": graph.graph(drawn, look.times.at(look.now.now_ms)) if graph.fits(drawn) else "",
     }
@@ -116,7 +112,9 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
     ids = {step.name: step.job_id(flow_id, _telling(step)) for step in shown if step.jobs}
     records = {record.id: record for record in store.records(list(ids.values()))} if ids else {}
     told = {name: records[job_id] for name, job_id in ids.items() if job_id in records}
-    return Details(root, plan, found, _held(plan, found), shown, told, sleepers_in(store, flow_id, plan.steps))
+    failed = [record.id for record in told.values() if record.state is JobState.FAILED]
+    return Details(root, plan, found, _held(plan, found), shown, told, sleepers_in(store, flow_id, plan.steps),
+                   undone_by(store, failed) if failed else {})
 
 
 def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
@@ -133,7 +131,7 @@ def _asking(look: Look, found: Details) -> dict[str, Sleeper]:
     """By the event's name, the first job that waits for it: they all get the same answer."""
     asking: dict[str, Sleeper] = {}
     for one in found.asleep:
-        if name := one.asks(look.now.now_ms):
+        for name in one.asks(look.now.now_ms):
             asking.setdefault(name, one)
     return asking
 
@@ -158,6 +156,10 @@ def _listed(names: Sequence[str]) -> str:
     return " and ".join([", ".join(shown[:-1]), shown[-1]] if len(shown) > 1 else shown)
 
 
+def _steps(names: Sequence[str]) -> str:
+    return _listed([step_label(name) for name in names])
+
+
 def _in(found: Details, *which: Stage) -> list[str]:
     return [name for name, stage in found.stages.items() if stage in which]
 
@@ -169,11 +171,11 @@ def _sentence(look: Look, found: Details) -> str:
     failed, held, going = _in(found, Stage.FAILED), list(found.held), _in(found, Stage.OPEN)
     if failed:
         waits = f", and {_listed(held)} wait{'s' * (len(held) == 1)} for {'it' if len(failed) == 1 else 'them'}"
-        return f"{name}: {_listed(failed)} failed{waits if held else ''}."
+        return f"{name}: {_steps(failed)} failed{waits if held else ''}."
     if events := list(_asking(look, found)):
         return f"{name} waits for the event{'s' * (len(events) != 1)} {_listed(events)}."
     if going:
-        return f"{name}: {_listed(going)} {'is' if len(going) == 1 else 'are'} under way."
+        return f"{name}: {_steps(going)} {'is' if len(going) == 1 else 'are'} under way."
     return f"{name}: the next step begins within a second."
 
 
@@ -191,29 +193,32 @@ def _under(look: Look, found: Details) -> str:
 
 def _acts(look: Look, found: Details) -> list[Ask]:
     """Go on from what failed; cancel the rest."""
+    if _failed_with_parent(look, found):
+        return family.retry_buttons(look, found.root)
     failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
     fields = {"flow": found.root.id, "step": failed[0] if len(failed) == 1 else "", "steps": str(len(failed))}
     names = [*(["retry-step"] if failed else []), *(["cancel-flow"] if found.root.state is JobState.WAITING else [])]
     return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
 
 
+def _failed_with_parent(look: Look, found: Details) -> bool:
+    return family.remedy_for(look, found.root).retry.id != found.root.id
+
+
 def _to_retry(found: Details, step: StepPlan) -> bool:
     """Nothing waits for a step that is done without some of its jobs, as it may."""
-    return step.count(At.FAILED) > 0 and found.stages[step.name] is not Stage.DONE
+    compensated = step.name in found.told and found.told[step.name].id in found.undone
+    return step.count(At.FAILED) > compensated and found.stages[step.name] is not Stage.DONE
 
 
-def _questions(look: Look, found: Details) -> list[Question]:
-    return [Question(f"{waits.without_commands(told_asleep(one, look.now.now_ms, _who(one))[1])}.",
-                     waits.answers(look, one, found.root.id)) for one in _asking(look, found).values()]
-
-
-def _who(one: Sleeper) -> str:
-    return f"Step {step_name_of(one.job.id)}"
+def _questions(look: Look, found: Details) -> list[waits.Question]:
+    return [waits.question(look, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
+            for name, one in _asking(look, found).items()]
 
 
 def _row(look: Look, found: Details, step: StepPlan) -> Row:
     record = found.told.get(step.name)
-    several = sum(_to_retry(found, one) for one in found.plan.steps) > 1
+    several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(look, found)
     retries = several and _to_retry(found, step) and look.may(ORDERS["retry-step"].role)
     fields = {"flow": found.root.id, "step": step.name, "steps": "1"}
     asleep = None if step.count(At.FAILED) else _sleeper(look, found, step)
@@ -245,7 +250,7 @@ def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
     shown = look.shown(record)
     error = error_of(shown)
     if record.state is JobState.FAILED:
-        return f"{error.kind}: {error.message}"[:SAID_MAX].rstrip(": ")
+        return first_line(f"{error.kind}: {error.message}", SAID_MAX).rstrip(": ")
     if record.state is JobState.COMPLETED:
         result = None if step.many else shown_result(view_of(shown))
         return "" if result is None else f"returned {value_text(result, SAID_MAX)}"

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, NotFound
 from callboard.core.lifecycle import LIVE
+from callboard.core.notes.jobstates import in_parts
 from callboard.core.notes.runs import AWAITS, EVENT, TOPIC, WAKES
 from callboard.core.notes.values import ABSENT, NUMBER_MAX, Change, Expect, InLine, Put, These
 from callboard.core.records import JobState
@@ -190,16 +191,21 @@ def awaited_at(store: NoteStore, box: str, limit: int) -> dict[str, Awaited]:
     return _awaited(*store.notes([InLine(AWAITS, box, limit)]).notes)
 
 
-def all_awaited_by(store: NoteStore, job_id: str, limit: int) -> list[Awaited]:
-    """Return the first things that a sleeping job waits for, and its nearest timer."""
-    notes = list(store.notes([These(AWAITS, [job_id])]).notes[0])
-    match notes and _plain(notes[0]):
-        case [_, _, _, int(count), *_] if count > 1:
-            ids = [awaits_id(job_id, number) for number in {*range(1, min(count, limit)), count - 1}]
-            notes += sorted(store.notes([These(AWAITS, ids)]).notes[0], key=lambda note: (len(note.id), note.id))
-        case _:
-            pass
-    return list(filter(None, map(awaited_in, notes)))
+def all_awaited_by(store: NoteStore, job_ids: Sequence[str], limit: int) -> dict[str, list[Awaited]]:
+    """Return the first things that each of these sleeping jobs waits for, and its nearest timer."""
+    notes, ids = list(store.notes([These(AWAITS, job_ids)]).notes[0]), list[str]()
+    for note in notes:
+        match _plain(note):
+            case [_, _, _, int(count), *_] if count > 1:
+                ids += [awaits_id(note.id, number) for number in {*range(1, min(count, limit)), count - 1}]
+            case _:
+                pass
+    notes += [note for part in in_parts(ids) for note in store.notes([These(AWAITS, part)]).notes[0]]
+    found: dict[str, list[Awaited]] = {}
+    for note in sorted(notes, key=lambda note: (len(note.id), note.id)):
+        if (awaited := awaited_in(note)) is not None:
+            found.setdefault(waiter_of(note), []).append(awaited)
+    return found
 
 
 def is_awaited(store: NoteStore, box: str, name: str, now_ms: int) -> bool:

@@ -5,10 +5,12 @@ Beside the steps, under names that no step can have, stand when each was done, a
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import ARRAY_MAX, decode, encode
-from callboard.core.errors import CodecError, PayloadTooLarge
+from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost
+from callboard.core.running.result import decode_result
 from callboard.core.running.steps import OURS, pack_steps, steps_of
 
 if TYPE_CHECKING:
@@ -42,6 +44,7 @@ FORGIVEN: Final = f"{OURS}forgiven"
 """Counts: outcomes with an order, calls, the most notes of one sleep, and attempts that do not count."""
 LAST_WAIT: Final = f"{OURS}last wait"
 """The name of the wait from which the attempts count."""
+_KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo"}
 _ROOMY_BYTES: Final = 64 << 10
 """No entry is so large that it would not fit into a page of this size: behind such a page there is no other."""
 
@@ -67,15 +70,21 @@ class Did(NamedTuple):
     """A line of what a job did.
 
     Attributes:
-        what: step, sleep, event or run.
+        what: step, sleep, event, run, first (`wait_first`) or undo (a compensation).
         begun: of a step only when it was done; 0 where the version that did it kept no time.
-        done: a step or run has its result.
+        done: a step, run or first has its result.
+        attempts: the failed attempts of a step that has its own; `begun.until_ms` is when the next one is due.
+        error: the class name and text of a failure that the job has caught.
+        winner: the key that came first; None: the deadline; empty: it is stored with a large result.
     """
 
     what: str
     name: str
     begun: Begun
     done: bool
+    attempts: int = 0
+    error: tuple[str, str] | None = None
+    winner: str | None = ""
 
 
 def begun_of(data: bytes) -> Begun:
@@ -149,13 +158,58 @@ def _fits(page: Mapping[str, bytes]) -> bool:
 
 def deeds(memory: Mapping[str, bytes]) -> list[Did]:
     """What a job did, in the order in which it came to it. Raises CodecError."""
-    kinds = {SLEEP: "sleep", EVENT: "event", CHILD: "run"}
     found: list[Did] = []
+    attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in memory.items()
+                if data and name.startswith(TRIES)}
     for name, data in memory.items():
-        if prefix := next((one for one in kinds if name.startswith(one)), None):
-            own = name.removeprefix(prefix)
-            found.append(Did(kinds[prefix], own, begun_of(data), done=prefix == CHILD and own in memory))
-        elif not name.startswith(OURS) and CHILD + name not in memory:
+        if name.startswith(OURS):
+            found += _own_entry(memory, name, data) if data else []  # an empty entry was dropped
+        elif _kind_of(memory, name) == "step":
             at = memory.get(DONE_AT + name)
-            found.append(Did("step", name, Begun(0) if at is None else begun_of(at), done=True))
+            found.append(Did("step", name, begun_of(at) if at else Begun(0), done=True, attempts=attempts.get(name, 0)))
     return found
+
+
+def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[Did]:
+    if prefix := next((one for one in _KINDS if entry.startswith(one)), None):
+        name = entry.removeprefix(prefix)
+        done = prefix in (CHILD, FIRST) and name in memory
+        winner = _winner_in(memory[name]) if done and prefix == FIRST else ""
+        return [Did(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
+    if entry.startswith(FAILED):
+        name = _name_in(entry, FAILED)
+        return [Did(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
+    if entry.startswith(TRIES):
+        name, (attempts, due_ms) = _name_in(entry, TRIES), numbers_of(data)
+        if name not in memory and not memory.get(FAILED + entry.removeprefix(TRIES)):
+            return [Did("step", name, Begun(0, due_ms), done=False, attempts=attempts)]
+    return []
+
+
+def _name_in(entry: str, prefix: str) -> str:
+    """Return the name in a call's key, which begins with a number."""
+    return entry.removeprefix(prefix).partition(" ")[2]
+
+
+def _kind_of(memory: Mapping[str, bytes], name: str) -> str:
+    return next((_KINDS[prefix] for prefix in (CHILD, FIRST) if prefix + name in memory), "step")
+
+
+def _winner_in(data: bytes) -> str | None:
+    with suppress(CodecError, ResultLost):  # a large result is not read for a list
+        match decode_result(data):
+            case [str() | None as key, *_]:
+                return key
+            case _:
+                pass
+    return ""
+
+
+def _error_in(data: bytes) -> tuple[str, str]:
+    """Return the class name and text of a stored failure, without rebuilding it."""
+    found: Any = decode(data)
+    match found:
+        case [[str(kind), *_], str(text), *_]:
+            return kind.rpartition(":")[2].rpartition(".")[2], text
+        case _:
+            raise CodecError("a failure that the job has caught can't be read: another program has written it")

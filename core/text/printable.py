@@ -63,6 +63,15 @@ def quoted(value: object) -> str:
     return repr(text[:60])
 
 
+def first_line(text: str, limit: int) -> str:
+    """Return the first line. One beyond the limit ends with an ellipsis, after a whole word if that keeps half."""
+    line = text.partition("\n")[0]
+    if len(line) <= limit:
+        return line
+    end = line.rfind(" ", limit // 2, limit)
+    return f"{line[: limit - 1 if end < 0 else end].rstrip(' ,;:')}…"
+
+
 _DECIMALS_BELOW_S: Final = 10
 _MS_BELOW_S: Final = 0.1
 

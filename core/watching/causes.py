@@ -31,7 +31,7 @@ OTHERS: Final = ""
 """Their key."""
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<")
-_DIGITS: Final = re.compile(r"\d+")
+_VARYING: Final = re.compile(r"\d+|(?<=did not complete, first )[^\s;]+")  # the second: the id of a workflow's job
 _TEXT_MAX: Final = 200
 
 
@@ -209,7 +209,7 @@ def error_of(job: JobRecord) -> ErrorRecord:
 def cause_of(name: str, error: ErrorRecord) -> Cause:
     """What a failed job has in common with others."""
     place = place_of(error.traceback)
-    return Cause(name, error.kind, place or _DIGITS.sub("", error.message)[:_TEXT_MAX], in_code=bool(place))
+    return Cause(name, error.kind, place or _VARYING.sub("", error.message)[:_TEXT_MAX], in_code=bool(place))
 
 
 def place_of(traceback: str) -> str:

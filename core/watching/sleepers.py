@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.notes.events import For
@@ -11,11 +12,13 @@ from callboard.core.text.printable import span
 from callboard.core.watching.asleep import wakes_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from callboard.core.notes.events import Awaited
     from callboard.core.records import JobRecord
 
+NAMED_MAX: Final = 8
+"""Things that one sentence names."""
 _TOLD_MAX: Final = 3
 _CODES: Final = {For.TIME: "asleep", For.EVENT: "event", For.JOB: "run"}
 
@@ -24,25 +27,42 @@ class Sleeper(NamedTuple):
     """A job that is asleep.
 
     Attributes:
-        awaited: None: it has not said, or not so that this version reads it.
-        answered: its event has come, or the job that it runs has ended: the leader is yet to wake it.
+        waits: all that it waits for, each event once; empty: it has not said, or not so that this version reads it.
+        answered: one of them that has come or ended: the leader is yet to wake the job.
+        progress: how far its children are, by their ids.
+        attempts: the failed attempts of steps that pause before their next one, by their names.
     """
 
     job: JobRecord
-    awaited: Awaited | None
-    answered: bool = False
+    waits: Sequence[Awaited] = ()
+    answered: Awaited | None = None
+    progress: Mapping[str, str] = MappingProxyType({})
+    attempts: Mapping[str, int] = MappingProxyType({})
+
+    @property
+    def nearest(self) -> Awaited | None:
+        """The wait with the nearest deadline, else the first one."""
+        return min(self.waits, key=lambda one: (one.until_ms is None, one.until_ms or 0), default=None)
 
     def is_due(self, now_ms: int) -> bool:
         """Whether its time is over."""
-        at_ms = wakes_ms(self.job)
-        until_ms = None if self.awaited is None else self.awaited.until_ms
-        return any(one is not None and one <= now_ms for one in (at_ms, until_ms))
+        ends_ms = (wakes_ms(self.job), *(one.until_ms for one in self.waits))
+        return any(one is not None and one <= now_ms for one in ends_ms)
 
-    def asks(self, now_ms: int) -> str:
-        """The name of the event that would wake it now; empty: none would."""
-        if self.awaited is None or self.awaited.what is not For.EVENT or self.answered or self.is_due(now_ms):
-            return ""
-        return self.awaited.name
+    def asks(self, now_ms: int) -> list[str]:
+        """Return the names of the events that would wake it now."""
+        return [] if self.answered or self.is_due(now_ms) else [one.name for one in self.waits if one.what is For.EVENT]
+
+    def describe(self, awaited: Awaited) -> str:
+        """Return the words for one of its waits."""
+        if awaited.what is For.EVENT:
+            return f"the event {awaited.name}"
+        if awaited.what is For.JOB:
+            progress = self.progress.get(awaited.box)
+            return f"its run {awaited.name!r}" + (f" ({progress})" if progress else "")
+        if awaited.name in self.attempts:
+            return f"attempt {self.attempts[awaited.name] + 1:,} of its step {awaited.name!r}"
+        return f"{'the end of its sleep' if len(self.waits) == 1 else 'its timer'} {awaited.name!r}"
 
 
 def send_command(box: str, name: str) -> str:
@@ -53,22 +73,26 @@ def send_command(box: str, name: str) -> str:
 
 def told_asleep(one: Sleeper, now_ms: int, who: str = "it") -> tuple[str, str]:
     """A word for scripts, and the sentence."""
-    awaited = one.awaited
+    awaited = one.answered or one.nearest
     if awaited is None:
         if one.is_due(now_ms):  # so it is when one with keys was woken
             return "waking", f"{who} has slept or waited, and that is over: the leader lets it go on within seconds"
         at_ms = wakes_ms(one.job)
         end = "until it is woken" if at_ms is None else f"for another {span(at_ms - now_ms)} at most"
         return "asleep", f"{who} sleeps {end}; the store does not say what it waits for"
-    what = {For.TIME: f"the end of its sleep {awaited.name!r}", For.EVENT: f"the event {awaited.name}",
-            For.JOB: f"its run {awaited.name!r}"}[awaited.what]
+    what = one.describe(awaited)
     if one.answered or one.is_due(now_ms):
         how = f"that has {'ended' if awaited.what is For.JOB else 'come'}" if one.answered else "the time is over"
         return "waking", f"{who} waited for {what}, and {how}: the leader wakes it within seconds"
+    if len(one.waits) > 1:
+        kinds = {each.what for each in one.waits}
+        return _CODES[For.EVENT if For.EVENT in kinds else max(kinds)], f"{who} {_several(one, awaited, now_ms)}"
     since = span(max(0, now_ms - awaited.since_ms))
     left = "" if awaited.until_ms is None else span(awaited.until_ms - now_ms)
     expires = _expires(one.job, awaited, now_ms)
-    if awaited.what is For.TIME:
+    if awaited.what is For.TIME and awaited.name in one.attempts:
+        told = f"waits for {what}, which is due in {left}{expires}"
+    elif awaited.what is For.TIME:
         told = f"has slept for {since} ({awaited.name!r}), and wakes up in {left}{expires}"
     elif awaited.what is For.JOB:
         told = (f"has waited for {what} for {since}{expires}; `callboard why {shlex.quote(awaited.box)}` says what "
@@ -78,6 +102,19 @@ def told_asleep(one: Sleeper, now_ms: int, who: str = "it") -> tuple[str, str]:
         told = (f"has waited for {what} for {since}{end}{expires}; `{send_command(awaited.box, awaited.name)}` sends "
                 "it")
     return _CODES[awaited.what], f"{who} {told}"
+
+
+def _several(one: Sleeper, nearest: Awaited, now_ms: int) -> str:
+    things = sorted((each for each in one.waits if each.what is not For.TIME), key=lambda each: each.what) or [nearest]
+    named, more = things[:NAMED_MAX], len(things) - NAMED_MAX
+    *first, last = [*map(one.describe, named), *([f"{more:,} more"] if more > 0 else [])]
+    since = span(max(0, now_ms - min(each.since_ms for each in one.waits)))
+    end = ", without a deadline" if nearest.until_ms is None else (
+        f"; the nearest deadline ({nearest.name!r}) is in {span(nearest.until_ms - now_ms)}")
+    sends = " or ".join(f"`{send_command(each.box, each.name)}`" for each in named if each.what is For.EVENT)
+    children = f"; `callboard job {shlex.quote(one.job.id)}` lists its children" * (things[-1].what is For.JOB)
+    return (f"has waited for {', '.join(first)}{' and ' * bool(first)}{last} for {since}{end}"
+            f"{_expires(one.job, nearest, now_ms)}{f'; {sends} sends an event' * bool(sends)}{children}")
 
 
 def _expires(job: JobRecord, awaited: Awaited, now_ms: int) -> str:

@@ -17,7 +17,9 @@ from callboard.core.limits.gatewhy import told_in_line
 from callboard.core.limits.lines import resting_queue
 from callboard.core.notes import debounce
 from callboard.core.records import JobState, Shelf, Shelves
-from callboard.core.text.printable import span
+from callboard.core.storing.ids import FLOW_NAME, flow_of
+from callboard.core.text.printable import first_line, span
+from callboard.core.watching.family import Remedy, describe_remedy
 from callboard.core.watching.sleepers import told_asleep, told_steps_asleep
 from callboard.core.workflows.flowwhy import told_waiting
 
@@ -54,7 +56,8 @@ class Surroundings:
         hours: of the queue, if it has opening hours.
         asleep: the job itself, where it sleeps or waits for an event or a job.
         steps_asleep: of a workflow, its jobs that do.
-        parent: the id of the job that runs this workflow, and waits for it.
+        parent: the id of the job that started it, or its workflow, as a child.
+        remedy: what helps if it, or its workflow, has failed; the compensations of one that was cancelled.
         follows: the key that the job was sent ahead of, and does not hold yet; empty: none.
     """
 
@@ -72,6 +75,7 @@ class Surroundings:
     steps_asleep: tuple[Sleeper, ...] = ()
     parent: str = ""
     follows: str = ""
+    remedy: Remedy | None = None
 
 
 class Reason(NamedTuple):
@@ -91,7 +95,8 @@ def why(job: JobRecord, around: Surroundings) -> Reason:
     reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
     reason = _prefetched(job, around, reason)
     besides = told_steps_asleep(around.steps_asleep, around.now_ms)
-    besides += f". Job {around.parent} runs this workflow, and waits for its end" if around.parent else ""
+    if around.parent and (around.remedy is None or around.remedy.retry.id != around.parent):
+        besides += f". Job {around.parent} started {'this workflow' if job.name == FLOW_NAME else 'it'}"
     reason = reason._replace(sentence=reason.sentence + besides)
     closed = _outside_hours(job, around) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
     if closed is not None and reason.code != closed.code:
@@ -127,14 +132,15 @@ def _cut_off(job: JobRecord) -> int:
 
 
 def _ended(job: JobRecord, around: Surroundings) -> Reason:
-    when = _ago(job.finished_ms, around)
+    when, remedy = _ago(job.finished_ms, around), around.remedy or Remedy(job)
+    advice = f"; {describe_remedy(job.id, remedy)}" if job.state is JobState.FAILED or remedy.compensated else ""
     told = {
         JobState.COMPLETED: f"it completed {when}, at attempt {job.attempts}",
-        JobState.FAILED: f"it failed for good {when}{_because(job)}; `callboard failed retry {job.id}` makes it "
-                         "ready again",
+        JobState.FAILED: f"it failed for good {when}{_because(job)}",
         JobState.CANCELLED: f"it was cancelled {when}{_because(job)}",
     }
-    return Reason(job.state.name.lower(), f"it does not wait: {told.get(job.state, 'an operator purged or forgot it')}")
+    how = told.get(job.state, "an operator purged or forgot it")
+    return Reason(job.state.name.lower(), f"it does not wait: {how}{advice}")
 
 
 def _delayed(job: JobRecord, around: Surroundings) -> Reason:
@@ -177,7 +183,12 @@ def _asleep(one: Sleeper, around: Surroundings) -> Reason:
 def _waiting(job: JobRecord, around: Surroundings) -> Reason:
     if around.line is not None and resting_queue(around.line.line) is not None:
         return _BY_STATE[JobState.READY](job, around)  # nothing but its queue is in its way
-    told = told_waiting(job.id, around.plan) if around.line is None else told_in_line(around.line, around.now_ms)
+    if around.line is None:
+        remedy, flow = around.remedy, flow_of(job.id)
+        beyond_flow = remedy is not None and (remedy.compensated or flow_of(remedy.retry.id) != flow)
+        told = told_waiting(job.id, around.plan, describe_remedy(flow, remedy) if remedy and beyond_flow else "")
+    else:
+        told = told_in_line(around.line, around.now_ms)
     return _no_leader(job, around) or Reason(*told)
 
 
@@ -373,8 +384,7 @@ def _because(job: JobRecord) -> str:
         error = decode_error(job.error)
     except CodecError:
         return " (its error can't be read)"
-    first = error.message.partition("\n")[0]
-    return f" with {error.kind}: {first[:_MESSAGE_MAX]}"
+    return f" with {error.kind}: {first_line(error.message, _MESSAGE_MAX)}"
 
 
 def _nodes(views: list[SessionView]) -> str:

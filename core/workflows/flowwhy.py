@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from callboard.core.workflows.flowplan import FlowPlan, StepPlan
 
 
-def told_waiting(job_id: str, plan: FlowPlan | None) -> tuple[str, str]:
-    """A word for scripts, and the sentence; plan: the workflow's, if the store has it."""
+def told_waiting(job_id: str, plan: FlowPlan | None, advice: str = "") -> tuple[str, str]:
+    """Return a word for scripts, and the sentence. `advice` replaces that to retry a failed workflow."""
     if plan is None:
         return "no_workflow", (f"it waits for workflow {flow_of(job_id)}, which is gone; the leader cancels it within "
                                "some minutes")
@@ -25,15 +25,17 @@ def told_waiting(job_id: str, plan: FlowPlan | None) -> tuple[str, str]:
     place = plan.place(job_id)
     if place is None:
         return "no_workflow", f"it waits, and workflow {flow_of(job_id)} has no such step"
-    return _member(job_id, plan, found, *place)
+    return _member(job_id, plan, found, place, advice)
 
 
-def _member(job_id: str, plan: FlowPlan, found: Mapping[str, Stage], step: StepPlan, at: int) -> tuple[str, str]:
+def _member(job_id: str, plan: FlowPlan, found: Mapping[str, Stage], place: tuple[StepPlan, int],
+            advice: str) -> tuple[str, str]:
+    step, at = place
     before = [plan.step(name) for name in step.after]
     if found[step.name] is Stage.BLOCKED:
         bad = [one.name for one in before if one is not None and found[one.name] in (Stage.FAILED, Stage.BLOCKED)]
-        return "step_failed", (f"it waits for {_named(bad)}, which did not complete; `callboard failed retry "
-                               f"{flow_of(job_id)}` begins anew what failed, and then goes on")
+        advice = advice or f"`callboard failed retry {flow_of(job_id)}` begins anew what failed, and then goes on"
+        return "step_failed", f"it waits for {_named(bad)}, which did not complete; {advice}"
     if step.anew:
         return "steps", "it waits for steps that are to be done once more, and for those of them that still run"
     if step.each and (column := before[0]) is not None and column.jobs[at] != At.DONE:

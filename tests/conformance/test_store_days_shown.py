@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import html
 import re
 import shlex
@@ -10,18 +11,20 @@ from typing import TYPE_CHECKING
 
 import pytest
 from dayskit import DAY_S, Days
+from kit import eventually
 from webkit import EVIL, Board
 
 import callboard
 from callboard.core.notes.events import event_id
-from callboard.core.notes.runs import AWAITS, EVENT, put_steps
-from callboard.core.notes.values import Change, Put
+from callboard.core.notes.runs import AWAITS, DATA, EVENT, put_steps
+from callboard.core.notes.values import Change, Drop, Put
 from callboard.core.records import JobState
 from callboard.core.watching.asleep import due_ms_of
 from callboard.core.watching.timeline import timeline
 from callboard.healthcheck import HealthChecker
 from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of
+from callboard.reads.sleepers import count_sleepers
 from callboard.web.access import Role
 
 if TYPE_CHECKING:
@@ -157,7 +160,7 @@ def test_a_life_of_weeks_is_told_by_time_and_a_typo_shows(days: Shown):
     child = entries[-1].child
     assert days.why(job_id).code == "run"
     assert f"`callboard why {child}`" in days.why(job_id).sentence
-    assert f"`callboard send {child} stars` sends it. Job {job_id} runs this workflow" in days.why(child).sentence
+    assert f"`callboard send {job_id} stars` sends it. Job {job_id} started this workflow" in days.why(child).sentence
     page = days.page("job", id=job_id)
     for said in ("came, and is not awaited so far: {&#34;by&#34;: &#34;ada&#34;}", "none came in time",
                  "ran until it had to sleep or wait", f'href="/workflow?id={child}"'):
@@ -237,3 +240,172 @@ def test_sleepers_are_no_backlog_and_nothing_is_behind(days: Shown):
     assert "behind" not in heading(days.page("")).removeprefix("No queue is behind.")
     days.queue.push_many([ask.bind() for _ in range(2)])
     assert [(alert.kind, alert.count) for _, alert in checker.check_now()] == [("backlog", 2)]
+
+
+# Parents and children
+
+BAD_PAGES = set()
+
+
+@callboard.job(name="shown.page", max_attempts=1)
+def read_page(number: int):
+    if number in BAD_PAGES:
+        raise ValueError("the page is unreadable")
+
+
+@callboard.job(name="shown.document", max_attempts=1)
+def document(*, undo: bool = False):
+    job = callboard.current_job()
+    if undo:
+        job.compensate("clean up", text.bind(1))
+    job.run("pages", callboard.chord([read_page.bind(number) for number in range(3)], text.bind(1)))
+
+
+@callboard.job(name="shown.folder", max_attempts=1)
+async def folder(*, undo: bool = False):
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(callboard.current_job().arun("document", document.bind(undo=undo)))
+
+
+@callboard.job(name="shown.decide")
+def decide():
+    choices = {"paid": callboard.event("paid"), "left": callboard.event("withdrawn"),
+               "check": callboard.group([text.bind(1), ask.bind("checked")])}
+    return callboard.current_job().wait_first("decision", choices, timeout=3 * DAY_S)[0]
+
+
+@callboard.job(name="shown.order", max_attempts=1)
+def order():
+    return callboard.current_job().run("decide", decide.bind())
+
+
+@callboard.step(max_attempts=3, retry_after=HOUR_S)
+def charge():
+    read_page(1)
+
+
+@callboard.job(name="shown.pay", max_attempts=1)
+def pay():
+    job = callboard.current_job()
+    job.compensate("refund", text.bind(1))
+    try:
+        job.step("voucher", int, "private")
+    except ValueError:
+        job.step("card", charge)
+
+
+@callboard.job(name="shown.wordy", max_attempts=1)
+def wordy():
+    raise ValueError("unreadable " * 30)
+
+
+@pytest.fixture(autouse=True)
+def bad_pages():
+    BAD_PAGES.update({1, 2})
+
+
+def causes(days: Shown) -> list[str]:
+    return re.findall(r'name="cause" value="(\w+)"', days.page("failures"))
+
+
+def test_a_family_is_linked_both_ways_and_names_all_that_it_waits_for(days: Shown):
+    days.queue.push(order.bind(), id="o")
+    days.work()
+    (child,) = days.queue.children("o")
+    (check,) = asyncio.run(days.queue.achildren(child.job_id))
+    assert (child.state, check.name, check.done, check.jobs) == ("delayed", "decision/check", 1, 2)
+    assert [days.queue.job(one).parent for one in ("o", child.id, child.job_id)] == [None, "o", "o"]
+    assert [one.parent for one in days.queue.jobs(name="shown.ask")] == [child.job_id]
+    assert count_sleepers(days.rig.store) == 3
+    said = days.why(child.job_id).sentence
+    assert "the event paid, the event withdrawn and its run 'decision/check' (1 of 2 jobs done) for" in said
+    assert "is in 3 days; `callboard send o paid` or `callboard send o withdrawn` sends" in said
+    assert "`callboard send o checked`" in days.why(check.id).sentence
+    page = days.page("job", id=child.job_id)
+    assert buttons(page) == ["paid: yes", "paid: no", "withdrawn: yes", "withdrawn: no"]
+    assert all(one in page for one in ('href="/job?id=o"', "under way: 1 of 2 jobs done"))
+    assert "callboard" not in heading(page)
+    assert buttons(days.page("workflow", id=child.id)) == buttons(page)
+    days.board.give("send", sure="yes", job=child.job_id, event="withdrawn", answer="yes")
+    assert days.why(child.job_id).code == "waking"
+    days.work()
+    assert (days.result("o"), count_sleepers(days.rig.store)) == ("left", 0)
+    assert "left came first" in days.page("job", id=child.job_id)
+
+
+def test_a_child_without_a_link_is_found_and_an_orphan_names_its_own_id(days: Shown):
+    days.queue.push(order.bind(), id="o")
+    days.work()
+    (child,) = days.queue.children("o")
+    days.rig.store.note([Change([Drop(DATA, f"parent {child.id}")])])
+    assert (days.queue.children("o"), days.queue.job(child.job_id).parent) == ([child], "o")
+    days.queue.cancel("o")
+    assert f"`callboard send {child.id} paid`" in days.why(child.job_id).sentence
+    with pytest.raises(callboard.NotFound):
+        days.queue.children("nobody")
+
+
+def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days: Shown):
+    for job_id in "abc":
+        days.queue.push(folder.bind(), id=job_id)
+        days.work(1)
+    middle = days.queue.children("a")[0].job_id
+    pages = days.queue.children(middle)[0].id
+    assert len(days.queue.failed.list()) == 18
+    assert days.queue.job(middle).error.startswith("ValueError: the page is unreadable; ")
+    for job_id in ("a", middle, pages, f"{pages}~jobs~2", f"{pages}~shown.text"):
+        assert "`callboard failed retry a`" in days.why(job_id).sentence
+    for page in (days.page("job", id=f"{pages}~jobs~1"), days.page("workflow", id=pages)):
+        assert re.findall(">(Retry[^<]*)</button>", page) == ["Retry parent shown.folder"]
+    assert heading(days.page("failures")) == "6 jobs failed for good, for 1 reason."
+    (cause,) = causes(days)
+    BAD_PAGES.clear()
+    days.board.give("retry-one", cause=cause)
+    days.work(1)
+    assert "One was tried: it works." in days.page("failures")
+    days.board.give("retry-cause", cause=cause, jobs="4", until=str(days.rig.store.store_now_ms()), sure="yes")
+    eventually(lambda: "Retry: 2 of 2 done." in days.page("failures"), 30, "the retries")
+    days.work()
+    assert (days.queue.results("abc", 0), days.queue.failed.list()) == ([None] * 3, ())
+
+
+def test_a_parent_is_a_failure_of_its_own_once_its_child_has_left_the_list(days: Shown):
+    days.queue.push(document.bind(), id="d")
+    days.work()
+    assert "JobFailed" not in days.page("failures")
+    BAD_PAGES.clear()
+    days.queue.failed.retry(days.queue.children("d")[0].id)
+    days.work()
+    assert (len(causes(days)), "JobFailed" in days.page("failures")) == (1, True)
+
+
+def test_nobody_is_advised_to_retry_where_compensations_have_begun(days: Shown):
+    days.queue.push(folder.bind(undo=True), id="a")
+    days.work()
+    days.work(HOUR_S)
+    (child,) = days.queue.children("a")
+    pages, undo = days.queue.children(child.job_id)[0].id, f"undo.{child.id}.job"
+    for path, job_id in (("job", "a"), ("job", child.job_id), ("job", f"{pages}~jobs~1"), ("workflow", pages)):
+        said, page = days.why(job_id).sentence, days.page(path, id=job_id)
+        assert ("failed retry" in said, f"`callboard job {undo}`" in said) == (False, True)
+        assert (">Retry" in page, f'href="/workflow?id={undo}"' in page) == (False, True)
+    assert (causes(days), undo in days.page("failures")) == ([], True)
+
+
+def test_the_history_has_caught_failures_attempts_and_compensations(days: Shown):
+    days.queue.push(pay.bind(), id="p")
+    days.work()
+    assert [(one.what, one.name, one.state) for one in days.history("p").entries] == [
+        ("undo", "refund", "registered"), ("step", "voucher", "caught"), ("step", "card", "retrying")]
+    assert days.why("p").sentence.startswith("it waits for attempt 2 of its step 'card', which is due in")
+    assert "caught ValueError: invalid literal" in days.page("job", id="p")
+    assert "caught ValueError: hidden" in days.board_for("read", seeing=Role.OPERATE).page("job", id="p")
+    BAD_PAGES.clear()
+    days.work(DAY_S)
+    assert "done at attempt 2" in days.page("job", id="p")
+
+
+def test_why_cuts_an_error_after_a_word(days: Shown):
+    days.queue.push(wordy.bind(), id="j")
+    days.work()
+    assert " unreadable…; `callboard failed retry j`" in days.why("j").sentence

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import json
 import os
 from pathlib import Path
 
 import pytest
 from browser import board, browsers
 from clikit import Place
+from kit import eventually
 
 pytestmark = pytest.mark.slow
 
 APP = """
+import os
 import callboard
 from callboard import Workflow, event
 
@@ -30,6 +33,22 @@ def browsed_nap():
 def browsed_article():
     flow = Workflow("article").add("chief", event("approved")).add("embargo", browsed_nap.bind())
     callboard.driver().push(flow.add("publish", browsed_nap.bind(), after=["chief", "embargo"]), id="article")
+
+@callboard.job(max_attempts=1)
+def page(number, mended):
+    if number == 7 and not os.path.exists(mended):
+        raise ValueError("the page can't be read")
+
+@callboard.job(max_attempts=1)
+def document(mended):
+    job = callboard.current_job()
+    try:
+        job.step("guess the size", int, "many")
+    except ValueError:
+        job.run("pages", callboard.group([page.bind(number, mended) for number in range(12)]))
+    job.compensate("clean up", page.bind(0, mended))
+    job.wait_first("review", {"yes": event("approved"), "no": event("withdrawn"), "nap": browsed_nap.bind()}, 86_400)
+    raise ValueError("it was withdrawn")
 """
 
 
@@ -64,4 +83,39 @@ def test_a_person_answers_on_the_page_of_a_job_and_of_a_workflow(tmp_path, tmp_p
         browser.click("main button", "approved: yes")
         browser.click("dialog button", "approved: yes")
         browser.until(".steps", "returned true")
+        assert browser.complaints() == []
+
+
+@pytest.mark.timeout(300)
+def test_a_person_follows_a_bad_child_to_its_parent_and_on_to_the_compensations(tmp_path, tmp_path_factory):
+    (tmp_path / "browsed.py").write_text(APP)
+    place = Place(tmp_path)
+    with place.node("--executor", "thread", app="browsed"), board(place, "--role", "operate") as url, \
+            browsers(tmp_path_factory.mktemp("browser")) as make:
+        doc = place.client.push_named("document", {"mended": str(tmp_path / "mended")})
+        eventually(lambda: place.client.queue.job(doc).state == "failed", 60, "the failure")
+        assert "11 of 12 jobs done, 1 did not complete" in place.ok("job", doc)
+        assert f"`callboard failed retry {doc}`" in place.run("failed", "list").err
+        (child,) = json.loads(place.ok("job", doc, "--json"))["children"]
+        assert f"parent    {doc}" in place.ok("job", child["id"])
+        browser = make()
+        browser.open(f"{url}failures")
+        browser.until("h1", "1 job failed for good, for 1 reason.")
+        keep(browser, "family-failures")
+        browser.click(".causes tbody a", "ValueError")
+        browser.until(".relative", doc)
+        keep(browser, "family-child")
+        (tmp_path / "mended").touch()
+        browser.click("main button", "Retry parent document")
+        browser.click("dialog button", "Retry parent document")
+        browser.until("h1", "the event approved, the event withdrawn and its run 'review/nap'")
+        browser.until("#children", "12 of 12 jobs done")
+        keep(browser, "family-parent")
+        assert f"awaits    withdrawn: callboard send {doc} withdrawn" in place.ok("job", doc)
+        browser.click("main button", "withdrawn: yes")
+        browser.click("dialog button", "withdrawn: yes")
+        browser.until(".relative", "No retry helps")
+        keep(browser, "family-compensated")
+        browser.click(".relative a", f"undo.{doc}")
+        browser.until("h1", "compensations is done")
         assert browser.complaints() == []

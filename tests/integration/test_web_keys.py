@@ -66,7 +66,7 @@ def test_each_key_and_family_has_a_line(board):
     assert re.search(r"stripe called by charge and refund 40 for \S+ m?s 0 of 3 grows by 88 a minute Stop…", said)
     assert re.search(r"one at a time for each of 12 keys; account:7 holds 5 up 16 for \S+ m?s 0 empty at", said)
     assert re.search(r"charge pay 30 \S+ 0 refund back 10", text(board.page("work", key="stripe")))
-    assert re.search(r"5 jobs wait for account:7\..* its pace is not known", text(board.page("work", key="account:7")))
+    assert re.search(r"5 jobs wait for account:7\..* too early to say", text(board.page("work", key="account:7")))
     assert "No job waits for nothing." in board.page("work", key="nothing")
 
 

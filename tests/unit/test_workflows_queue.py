@@ -20,7 +20,7 @@ def test_who_waits_learns_the_step_and_what_its_job_said():
     with testing.as_default(testing.memory_queue()) as queue:
         flow_id = queue.push(chain(pay.bind(7), pay.bind(0)))
         testing.drain(queue)
-        with pytest.raises(JobFailed, match=r"step flowqueue.pay failed; .*ValueError: order 7: the card") as raised:
+        with pytest.raises(JobFailed, match=r"^ValueError: order 7: the card.*; step flowqueue.pay failed") as raised:
             queue.result(flow_id, 0)
     assert "in pay" in raised.value.traceback
 

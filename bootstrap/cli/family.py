@@ -1,0 +1,55 @@
+"""A job's parent, children and waits in `callboard job`, and the advice of `callboard failed`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING, Any
+
+from callboard.cli.output import hint, instant, say
+from callboard.core.notes.events import For
+from callboard.core.text.printable import printable
+from callboard.core.watching.family import describe_progress
+from callboard.core.watching.sleepers import send_command
+from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedies, remedy_of
+from callboard.reads.sleepers import sleeper_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+
+def print_family(store: JobStore, job: JobRecord) -> None:
+    """Print a job's parent, the events that it waits for, and its children."""
+    if parent := parent_id(store, job.id):
+        say(printable(f"{'parent':<10}{parent}"))
+    asleep = sleeper_of(store, job)
+    for one in asleep.waits if asleep else ():
+        if one.what is For.EVENT:
+            until = "" if one.until_ms is None else f" until {instant(one.until_ms)}"
+            say(printable(f"{'awaits':<10}{one.name}{until}: {send_command(one.box, one.name)}"))
+    children, more = read_children(store, job.id, SHOWN_MAX)
+    for child in children:
+        how = ": ".join(filter(None, (child.state, describe_progress(child, with_message=True))))
+        say(printable(f"{'child':<10}{child.name}  {how}  {child.job_id or child.id}"))
+    if more:
+        say(f"and {more:,} more: --json lists all")
+
+
+def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
+    """Return the same for JSON, with all waits and children."""
+    asleep = sleeper_of(store, job)
+    waits = [{"what": one.what.name.lower(), "name": one.name, "id": one.box, "since_ms": one.since_ms,
+              "until_ms": one.until_ms} for one in (asleep.waits if asleep else ())]
+    return {"parent": parent_id(store, job.id), "children": [asdict(one) for one in read_children(store, job.id)[0]],
+            "awaits": waits, "compensations": remedy_of(store, job).undo or None}
+
+
+def hint_parents(store: JobStore, jobs: Sequence[JobRecord]) -> None:
+    """Name the parents that have failed with these jobs: a child's retry alone leaves them failed."""
+    parents = {one.retry.id for job_id, one in remedies(store, jobs).items()
+               if one.retry.id != job_id and not one.compensated}
+    for parent in sorted(parents):
+        hint(printable(f"note: job {parent} failed with its child: `callboard failed retry {parent}` retries it, and "
+                       "its failed children"))
