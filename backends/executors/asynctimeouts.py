@@ -37,10 +37,12 @@ class Timeout:
     """
 
     def __init__(self, owner: Timeouts, callback: Any, args: Sequence[Any], due_s: float) -> None:
-        """Belong to the current task. `due_s` is by the loop's clock."""
+        """Belong to the task that it limits. `due_s` is by the loop's clock."""
         self._owner, self._callback, self._args = owner, callback, args
         self.due_s = due_s
-        self.task: Task[Any] | None = sys.modules["asyncio"].current_task()
+        scope = getattr(callback, "__self__", None)  # anybody may reschedule it
+        self.task: Task[Any] | None = (getattr(scope, "_task", None) or getattr(scope, "_host_task", None)
+                                       or sys.modules["asyncio"].current_task())
         self.handle: Any = None
         self.key = ""
         self.names: set[str] = set()
@@ -55,7 +57,7 @@ class Timeout:
     def expire(self) -> None:
         """Fire now, unless the job's scheduler decides when."""
         self.expired = True
-        if self not in self._owner.all or not self._owner.notify():
+        if self.task is None or self not in self._owner.all or not self._owner.notify():
             self.fire()
 
     def fire(self) -> None:

@@ -147,6 +147,7 @@ class Scheduler:
                 if tasks := [task for task in self._unwound if task is not self._main]:
                     await asyncio.wait(tasks, timeout=_UNWIND_S)
         finally:
+            self._timeouts.listeners.pop(self._loop, None)  # a driver that has not begun runs no `finally`
             for task in filter(None, (self._driver, *self._names)):
                 task.cancel()
 
@@ -169,9 +170,9 @@ class Scheduler:
             self._state.broken = broken = error
             self._unwind(lambda: broken)
         finally:
-            del self._timeouts.listeners[self._loop]
+            self._timeouts.listeners.pop(self._loop, None)
             for timeout in self._own_timeouts():
-                if timeout.expired and not self._unwound:
+                if timeout.expired:
                     timeout.fire()
 
     async def _pause(self) -> None:

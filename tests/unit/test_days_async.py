@@ -127,6 +127,16 @@ def test_another_timeout_that_ends_the_attempt_does_not_undo_a_caught_one(lab, b
     assert lab.finish() == "late"
 
 
+def test_a_timeout_that_a_callback_reschedules_still_fires(lab):
+    async def pay():
+        loop = asyncio.get_running_loop()
+        async with asyncio.timeout(None) as limit:
+            loop.call_soon(limit.reschedule, loop.time() + 100)
+            await current_job().areceive("paid")
+
+    assert [lab.start(pay, max_attempts=1), lab.work(100)] == [["asleep"], ["failed"]]
+
+
 def test_reminders_while_one_event_is_awaited(lab):
     async def collect():
         job = current_job()
