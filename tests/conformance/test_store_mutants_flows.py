@@ -222,7 +222,7 @@ def a_leave_is_good_for_any_run(patch: Patch) -> None:
 def who_is_let_in_does_not_count(patch: Patch) -> None:
     """Only those count for a rate that are known to have started."""
     enter = Gates._enter
-    patch.setattr(Gates, "_enter", lambda self, job_id, about, _flags, **more: enter(self, job_id, about, 0, **more))
+    patch.setattr(Gates, "_enter", lambda self, job_id, about, _flags, *more: enter(self, job_id, about, 0, *more))
 
 
 def short_pauses_keep_keys(patch: Patch) -> None:

@@ -46,7 +46,7 @@ def test_the_leader_is_killed_and_the_other_takes_over(place, server):
             eventually((place.folder / "sent.txt").exists, 20.0, "the job ran")
             after = place.until("n1 is gone", lambda s: [n["node"] for n in s["nodes"]] == ["n2"])
             assert after["leader"] == "n2"
-            assert queue_of(after, "emails")["completed"] == 1
+            place.until("its end is stored", lambda s: queue_of(s, "emails")["completed"] == 1)
             assert second.stop() == 0
             assert second.other == [], "grpc writes nothing to stderr"
 
