@@ -126,6 +126,14 @@ class Workers:
         for process in self._started:
             process.send_signal(number)
 
+    def suspend(self) -> None:
+        """Send SIGSTOP and wait for its effect: threads go on until the one that got the signal is scheduled."""
+        self.send_signal(signal.SIGSTOP)
+        for process in self._started:
+            if process.returncode is None:
+                os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        self.check()
+
     def cpu_s(self) -> float:
         """CPU seconds that they have used."""
         return sum(measure.cpu_s(process.pid) for process in self._started)

@@ -167,7 +167,7 @@ class Trial:
         first, units = self._next, pushes * shape.units
         self._next += units
         self._pause.wait(SETTLE_S)
-        workers.send_signal(signal.SIGSTOP)
+        workers.suspend()
         try:
             took_s = self._order("shaped", name=shape.push, first=first, pushes=pushes, units=shape.units,
                                  groups=shape.groups)

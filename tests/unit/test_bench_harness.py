@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -26,6 +27,7 @@ import report
 import trial
 import venvs
 import works
+from kit import eventually, stands_still
 from peers import evidence
 from results import Results, load
 
@@ -181,6 +183,21 @@ def test_slots_that_never_rest_have_the_highest_possible_rate_and_no_more(name, 
     (work,) = [one for one in (*works.WORKS, works.HTTP) if one.name == name]
     ends_ns = [7 + wave * wave_ms * 1_000_000 for wave in range(1, 11) for _ in range(slots)]
     assert measure.rate(ends_ns, work.begun_ns(ends_ns[0], noted_ns)) == most
+
+
+@pytest.mark.linux
+def test_no_thread_of_a_suspended_worker_goes_on(tmp_path):
+    program = ("import os, threading as t\nfor _ in range(10): t.Thread(target=t.Event().wait).start()\n"
+               "print(os.getpid(), flush=True)")
+    workers = processes.Workers([[sys.executable, "-c", program]], dict(os.environ), tmp_path)
+    try:
+        pid = int(eventually((tmp_path / "worker.log").read_text, 60, "its threads have started"))
+        for _ in range(100):
+            workers.suspend()
+            assert stands_still(pid)
+            workers.send_signal(signal.SIGCONT)
+    finally:
+        workers.stop()
 
 
 @pytest.mark.slow
