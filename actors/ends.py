@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from callboard.core.job import progress_message
+from callboard.core.context import progress_message
 from callboard.core.records import Completed
 
 if TYPE_CHECKING:

@@ -28,8 +28,8 @@ from callboard.workflows import Workflow
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
+    from callboard.core.context import JobContext
     from callboard.core.defining.definition import JobDefinition
-    from callboard.core.job import JobContext
     from callboard.core.records import JobRecord, NewJob
 
 

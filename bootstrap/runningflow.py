@@ -37,8 +37,9 @@ if TYPE_CHECKING:
     from collections import Counter
     from collections.abc import Callable, Iterable, Sequence
 
+    from callboard.core.context import JobContext
     from callboard.core.defining.definition import BoundJob
-    from callboard.core.job import Job, JobContext
+    from callboard.core.job import Job
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 

@@ -19,7 +19,7 @@ from callboard.core.registry import registry
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 FLUSH_S: Final = 2.0
 """How long a child that ends may take to send what it has: less than its hooks may."""

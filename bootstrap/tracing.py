@@ -32,8 +32,8 @@ if TYPE_CHECKING:
     from opentelemetry.metrics import Histogram
     from opentelemetry.trace import Span, Tracer
 
+    from callboard.core.context import JobContext
     from callboard.core.defining.hooks import Push
-    from callboard.core.job import JobContext
 
 FLUSH_MS: Final = 4_000
 """How long a child that ends may take to send what it has: less than its hooks may."""

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable
     from contextvars import Context
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
     from callboard.core.registry import Registry
 
 

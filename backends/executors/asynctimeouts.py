@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from asyncio import Task
     from collections.abc import Callable, Sequence
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 _ANYIO: Final = "CancelScope._timeout"
 _CALLBACKS: Final = frozenset({"Timeout._on_timeout", "_release_waiter", "as_completed.<locals>._on_timeout",

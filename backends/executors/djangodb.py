@@ -12,7 +12,7 @@ from callboard.core.registry import registry
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Generator
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 
 _CHECKS_SINCE: Final = 140_000

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.asyncwaits import Scheduler
     from callboard.backends.executors.runstate import Call
     from callboard.backends.executors.waits import Wait
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
     from callboard.core.running.steps import FlowOfRun, Verb
 
 _LAST_S: Final = 1.0

@@ -13,7 +13,7 @@ from callboard.core.job import job_here, lend_job, run_for_job
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 _POOLS: Final = {
     "concurrent.futures.thread": ("ThreadPoolExecutor", ("submit",)),

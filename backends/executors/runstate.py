@@ -19,7 +19,7 @@ from callboard.core.running.steps import step_name, told_twice
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5

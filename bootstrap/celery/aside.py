@@ -14,7 +14,7 @@ from callboard.core.notes.runs import DATA
 from callboard.core.notes.values import Change, Put, These
 
 if TYPE_CHECKING:
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
     from callboard.core.ports import JobStore
 
 ERROR: Final = "error"

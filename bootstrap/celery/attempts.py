@@ -14,7 +14,7 @@ from callboard.core.lifecycle import Event
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
     from callboard.core.ports import JobStore
     from callboard.core.records import ErrorRecord
 

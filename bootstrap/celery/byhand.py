@@ -12,10 +12,11 @@ from callboard.celery.lookup import job_of
 from callboard.celery.raised import as_data
 from callboard.celery.values import plain_or
 from callboard.connections import default_queue
-from callboard.core.job import PROGRESS_MESSAGE_MAX, job_here
+from callboard.core.context import PROGRESS_MESSAGE_MAX
+from callboard.core.job import job_here
 
 if TYPE_CHECKING:
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 _NAME_MAX: Final = 60
 

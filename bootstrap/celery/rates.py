@@ -21,7 +21,7 @@ from callboard.core.notes.values import These
 from callboard.core.records import KeyLimit
 
 if TYPE_CHECKING:
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
     from callboard.core.ports import JobStore
 
 _UNITS_S: Final = {"s": 1, "m": 60, "h": 3_600}

@@ -16,7 +16,7 @@ from callboard.core import errors
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-    from callboard.core.job import JobContext
+    from callboard.core.context import JobContext
 
 
 class TimeLimitExceeded(errors.TimeLimitExceeded):

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from storekit import BOOM, KEEPING, Rig, held
 
-from callboard.core.job import JobContext
+from callboard.core.context import JobContext
 from callboard.core.records import Held, JobState, OutcomeKind, Progress, ProgressView, SessionId, TakenJob, Token
 
 

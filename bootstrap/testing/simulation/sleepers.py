@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.executors.jobsteps import JobSteps
+from callboard.core.context import JobContext
 from callboard.core.errors import Asleep, NotFound, QueueError
-from callboard.core.job import JobContext
 from callboard.core.limits.gatewords import About, pack_about
 from callboard.core.notes import events
 from callboard.core.records import ErrorRecord, JobState, NewJob
