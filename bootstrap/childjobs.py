@@ -13,8 +13,6 @@ from callboard.core.notes.children import parent_of
 from callboard.core.notes.events import CHILD
 from callboard.core.notes.sagas import undo_workflow_id
 from callboard.core.records import RESULT_TTL_S, JobState
-from callboard.core.running.result import packed_in
-from callboard.core.running.taken import as_returned
 from callboard.core.workflows.flowplan import Root
 from callboard.core.workflows.flows import first_plan, plan_of
 from callboard.flowviews import flow_result, step_result
@@ -117,10 +115,3 @@ def result(name: str, child_id: str, record: JobRecord | None) -> Any:
         raise JobFailed(f"job {child_id}, which was pushed as {name!r}, is gone: it was pruned, purged or forgotten "
                         "before this job came back to it", child_id)
     return step_result(store, child_id, plan, link.last_step, bytes) if link.last_step else None
-
-
-def value(remembered: bytes | list[Any] | None) -> Any:
-    """What it returned, of what `result` gave. Raises as `Queue.result`."""
-    if isinstance(remembered, list):
-        return [value(one) for one in remembered]
-    return None if remembered is None else as_returned(packed_in(remembered))

@@ -49,6 +49,7 @@ class JobContext(NamedTuple):
         steps_of: gives what does as `step` says, for this run.
         tenant: whom the job is for; its children inherit that.
         at_most_once: the job never starts twice, so it can't sleep.
+        serial: the job's serial key, if it has one.
     """
 
     job_id: str
@@ -65,6 +66,7 @@ class JobContext(NamedTuple):
     steps_of: Callable[[JobContext], Steps] | None = None
     tenant: Tenant | None = None
     at_most_once: bool = False
+    serial: str | None = None
 
     def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a function once for this job: later attempts get what it returned, and don't call it again.
@@ -194,6 +196,39 @@ class JobContext(NamedTuple):
     def acompensate(self, name: str, what: Any, /, **options: Any) -> Coroutine[Any, Any, None]:
         """As `compensate`, for async jobs. If it is never awaited, the job fails."""
         return self._steps().wait_async("compensate", name, what, options)
+
+    def emit(self, value: object) -> None:
+        """Add a piece to the job's stream, which `queue.stream` reads.
+
+        It returns at once, unless 1 MiB is waiting to be written. The piece belongs to the step that emits it, and is
+        rolled back if that attempt fails. Outside steps it is rolled back when the job runs again.
+
+        Args:
+            value: Plain data of up to 64 KiB. Beyond 16 MiB for the job, a last piece says that the rest is dropped.
+
+        Raises:
+            Unserialisable: The value is not plain data.
+            PayloadTooLarge: The value is too large.
+            StaleToken: The job has been reassigned.
+            StoreUnavailable: The buffer is full, and the store stayed unreachable until the job's timeout. In an
+                event loop this is raised at once: use `aemit`.
+        """
+        self._steps().emit(value)
+
+    async def aemit(self, value: object) -> None:
+        """Add a piece to the job's stream, without blocking the event loop when the buffer is full. See `emit`."""
+        await self._steps().aemit(value)
+
+    @property
+    def state(self) -> dict[str, Any]:
+        """The dict that the jobs of this job's `serial` key share. It is saved once, when the job returns.
+
+        It holds plain data of up to 512 KiB, and is read before the job begins, so async jobs use it too.
+
+        Raises:
+            PermanentError: The job has no serial key, or this is used within a step.
+        """
+        return self._steps().state()
 
     @property
     def workflow(self) -> FlowOfRun:

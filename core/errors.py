@@ -88,6 +88,10 @@ class ResultLost(QueueError):
     """Raised when a job completed and what it returned could not be kept: no plain data, or too large; says why."""
 
 
+class StreamReset(QueueError):
+    """Raised when a stream no longer has the piece that a reader stands behind. Read it again from the start."""
+
+
 class Conflict(QueueError):
     """Raised when an operator's command lost a race or breaks a rule, for example a unique key that is held again."""
 

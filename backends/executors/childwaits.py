@@ -22,6 +22,7 @@ from callboard.core.running import memory
 from callboard.core.running.memory import Begun, pack_numbers
 from callboard.core.running.result import decode_result, encode_returned
 from callboard.core.running.steps import step_name
+from callboard.core.running.taken import child_result, winner_in
 from callboard.core.storing.ids import EVENT_NAME
 
 if TYPE_CHECKING:
@@ -134,7 +135,7 @@ class Child(Checkpoint):
 
     def value(self) -> Any:
         """See `Wait`."""
-        return childjobs().value(decode_result(self.data))
+        return child_result(decode_result(self.data))
 
 
 class First(Checkpoint):
@@ -234,8 +235,7 @@ class First(Checkpoint):
 
     def value(self) -> tuple[str | None, Any]:
         """See `Wait`."""
-        key, is_event, value = decode_result(self.data)
-        return key, decode_result(value) if is_event and value else childjobs().value(value)
+        return winner_in(decode_result(self.data))
 
 
 class Compensation(Wait):

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Generator
+    from collections.abc import AsyncGenerator, Callable, Generator
 
     from callboard.core.context import JobContext
 
@@ -45,6 +45,17 @@ async def django_async_connections(_job: object) -> AsyncGenerator[None]:
         yield
     finally:
         await sync_to_async(_end_request)()
+
+
+async def in_database_thread(function: Callable[[], Any]) -> Any:
+    """Call a blocking function beside the event loop. With Django, that is the thread that has its connections."""
+    if uses_django():
+        from asgiref.sync import sync_to_async  # noqa: PLC0415 - as above
+
+        return await sync_to_async(function)()
+    from asyncio import to_thread  # noqa: PLC0415 - who awaits this has it
+
+    return await to_thread(function)
 
 
 def django_hook(job: JobContext) -> Any:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.executors.runstate import RunState
 from callboard.backends.executors.stepmemory import store_of_jobs
-from callboard.core.errors import PermanentError, TimeLimitExceeded
+from callboard.core.errors import PermanentError, QueueError, TimeLimitExceeded
 from callboard.core.running import memory
 from callboard.core.running.errorgroups import only_sleeps
 from callboard.core.running.result import decode_result
@@ -21,13 +21,17 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator, Mapping, Sequence
 
     from callboard.backends.executors.asyncwaits import Scheduler
+    from callboard.backends.executors.entitystate import EntityState
     from callboard.backends.executors.runstate import Call
+    from callboard.backends.executors.streamwriter import StreamWriter
     from callboard.backends.executors.waits import Wait
     from callboard.core.context import JobContext
     from callboard.core.running.steps import FlowOfRun, Verb
 
 _LAST_S: Final = 1.0
 """For what is being written when the job has reached its time limit: less than it has until it is killed."""
+_STATE_IN_STEP: Final = ("step {!r} uses job.state, and a later run skips the step: give it the values as arguments, "
+                         "and change the state with what it returns")
 
 
 class JobSteps(RunState):
@@ -46,6 +50,7 @@ class JobSteps(RunState):
         self._schedulers: dict[object, Scheduler] = {}
         self._unawaited: list[str] = []
         self._flow: FlowOfRun | None = None
+        self.entity: EntityState | None = None
 
     @contextmanager
     def _calling(self, name: str, threads: int = 0) -> Generator[Call]:
@@ -76,7 +81,10 @@ class JobSteps(RunState):
                     self._waits.block(step)
                 self.commit(step.retrying)
                 self.until_back(self.memory.write)
+                before = None if self.entity is None else self.entity.snapshot()
                 step.attempt()
+                if self.entity is not None and self.entity.snapshot() != before:
+                    self.refuse(_STATE_IN_STEP.format(name))
             self.until_back(partial(step.take, self._waits.seen))
             return step.result()
 
@@ -149,6 +157,53 @@ class JobSteps(RunState):
             self._schedulers[loop] = Scheduler(self, self._waits)
         return self._schedulers[loop]
 
+    # The stream, and the state
+
+    def emit(self, value: object) -> None:
+        """See `Steps`."""
+        stream = self._stream()
+        if stream.is_full:
+            self.until_back(stream.flush)
+        if self._add_piece(stream, value):
+            self.until_back(stream.flush)
+
+    async def aemit(self, value: object) -> None:
+        """See `Steps`."""
+        stream = self._stream()
+        if stream.is_full:
+            await self.until_back_async(stream.flush)
+        if self._add_piece(stream, value):
+            await self.until_back_async(stream.flush)
+
+    def _stream(self) -> StreamWriter:
+        if self._process != os.getpid():
+            raise QueueError("job.emit works in the job's own process, not in a fork: send the value to the job")
+        stream = self.stream or self.open_stream()
+        stream.check()
+        return stream
+
+    def _add_piece(self, stream: StreamWriter, value: object) -> bool:
+        """Return True if it must be written at once: a hook emits after the job's function has ended."""
+        step = self.running_step()
+        stream.emit(None if step is None else step.name, value)
+        return hasattr(self.context.report, "has_ended")
+
+    def load_state(self) -> EntityState:
+        """Read the state of the job's serial key, once. Raises as the store."""
+        from callboard.backends.executors.entitystate import EntityState  # noqa: PLC0415 - see the class
+
+        if self.context.serial is None:
+            self.refuse('job.state belongs to a serial key, and this job has none: give it one, as in '
+                        '@callboard.job(serial="account:{account}")')
+        self.entity = self.entity or EntityState(self.memory, self.context.serial)
+        return self.entity
+
+    def state(self) -> dict[str, Any]:
+        """See `Steps`."""
+        if (step := self.running_step()) is not None:
+            self.refuse(_STATE_IN_STEP.format(step.name))
+        return (self.entity or self.until_back(self.load_state)).value
+
     # The job's workflow
 
     def workflow(self, queue: str) -> FlowOfRun:
@@ -185,17 +240,30 @@ class JobSteps(RunState):
         """Return what to raise in place of the cancel by which a scheduler has ended the job's tasks."""
         return self.ending() if any(one.has_caused(error) for one in self._schedulers.values()) else None
 
-    def returned(self, *, completes: bool) -> None:
-        """End a run whose function has returned. That of a `failed()` hook does not complete the job."""
-        if self.memory.is_saga and self._process == os.getpid():
-            self.until_back(partial(self.memory.tell_leader, returned=completes))
+    def returned(self, result: Callable[[], bytes | None] | None) -> None:
+        """End a run whose function has returned. `result` encodes that; None for a `failed()` hook."""
+        if self._writes_at_return:
+            self.until_back(partial(self._complete, result))
 
-    async def areturned(self, *, completes: bool) -> None:
+    async def areturned(self, result: Callable[[], bytes | None] | None) -> None:
         """Do the same for an async job, and cancel what it has left pending."""
         if self._schedulers:
             await self._scheduler().close(finish_steps=False)
-        if self.memory.is_saga and self._process == os.getpid():
-            await self.until_back_async(partial(self.memory.tell_leader, returned=completes))
+        if self._writes_at_return:
+            await self.until_back_async(partial(self._complete, result))
+
+    @property
+    def _writes_at_return(self) -> bool:
+        return bool(self.memory.is_saga or self.stream or self.entity) and self._process == os.getpid()
+
+    def _complete(self, result: Callable[[], bytes | None] | None) -> None:
+        if self.stream is not None:
+            self.stream.roll_back_unfinished()
+            self.stream.flush()
+        if result is not None and self.entity is not None and (state := self.entity.changed()) is not None:
+            self.entity.save(state, result())
+        if self.memory.is_saga:
+            self.memory.tell_leader(returned=result is not None)
 
     def end(self, error: BaseException) -> None:
         """End a run that has failed or sleeps: let the steps end that threads still do, and store what was done."""
@@ -206,7 +274,7 @@ class JobSteps(RunState):
             if not _at_limit(error):
                 self._let_threads_end()
                 self.until_back(self._write_last)
-        if self.memory.is_dirty:
+        if self._is_dirty:
             last = threading.Thread(target=self._write_if_possible, daemon=True)
             last.start()
             last.join(_LAST_S)
@@ -224,7 +292,7 @@ class JobSteps(RunState):
                 if self.threads:
                     await asyncio.to_thread(self._let_threads_end)
                 await self.until_back_async(self._write_last)
-        if self.memory.is_dirty:
+        if self._is_dirty:
             await asyncio.wait([asyncio.ensure_future(asyncio.to_thread(self._write_if_possible))], timeout=_LAST_S)
 
     def _forget_causes(self, error: BaseException) -> None:
@@ -237,7 +305,7 @@ class JobSteps(RunState):
             self._waits.forgive(0)
 
     def _write_last(self) -> None:
-        self.memory.write()
+        self._write_all()
         if self.memory.is_saga and self.sleeping is None:
             self.memory.tell_leader(returned=False)
 
@@ -247,7 +315,16 @@ class JobSteps(RunState):
 
     def _write_if_possible(self) -> None:
         with suppress(Exception):  # as in `end`
-            self.memory.write()
+            self._write_all()
+
+    @property
+    def _is_dirty(self) -> bool:
+        return self.memory.is_dirty or (self.stream is not None and self.stream.is_dirty)
+
+    def _write_all(self) -> None:
+        self.memory.write()
+        if self.stream is not None:
+            self.stream.flush()
 
     @property
     def undone(self) -> str:
@@ -278,6 +355,12 @@ def steps_of_run(context: JobContext) -> JobSteps:
 def steps_begun(context: JobContext) -> JobSteps | None:
     """The same, if the run has any."""
     return cast("JobSteps | None", getattr(context.report, "steps", None))
+
+
+def steps_at_end(context: JobContext) -> JobSteps | None:
+    """Return the same, and note that the job's function has ended."""
+    vars(context.report)["has_ended"] = True
+    return steps_begun(context)
 
 
 def result_aside(context: JobContext, data: bytes) -> bytes:

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
 
 from callboard.backends.executors.imported import imported
-from callboard.backends.executors.stepmemory import StepMemory
+from callboard.backends.executors.stepmemory import StepMemory, store_of_jobs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.errors import Asleep, PermanentError, StepFailed, StoreUnavailable
 from callboard.core.running import memory
@@ -19,6 +19,7 @@ from callboard.core.running.steps import step_name, told_twice
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
 
+    from callboard.backends.executors.streamwriter import StreamWriter
     from callboard.core.context import JobContext
 
 T = TypeVar("T")
@@ -69,6 +70,7 @@ class Call:
     task: Any = None
     error: Exception | None = field(default=None, repr=False)
     replayed: bool = False
+    in_transaction: bool = False
 
     @property
     def key(self) -> str:
@@ -88,6 +90,7 @@ class RunState:
         misuse: Why the job fails for good.
         broken: The error of the store that has ended an async run.
         concurrent: Several things were awaited at once since the last commit.
+        stream: None until the job emits, or is known to have emitted.
     """
 
     def __init__(self, context: JobContext) -> None:
@@ -102,6 +105,7 @@ class RunState:
         self.misuse: PermanentError | None = None
         self.broken: Exception | None = None
         self.sleeping: Sleeping | None = None
+        self.stream: StreamWriter | None = None
         self._failed: dict[str, list[Call]] = {}
         self._unstored: list[Call] = []
         self._order: dict[str, bytes] = {}  # like those failures, stored only if the job goes on
@@ -121,9 +125,12 @@ class RunState:
 
     def claim(self, name: str) -> Call:
         """Begin a call. Raises if the name is in use, or the run is already refused or asleep."""
-        outer = current_step.get()
         with self.changed:
+            outer = self.running_step()
             self.check_going()
+            if outer is not None and outer.in_transaction:
+                self.refuse(f"{name!r} is within the step {outer.name!r}, which has transaction=, and would stay done "
+                            "after a rollback: call it before or after that step")
             if step_name(name) in self.names:
                 self.refuse(told_twice(name))
             self._undelivered.pop(name, None)
@@ -131,8 +138,7 @@ class RunState:
                 raise error
             self.names.add(name)
             self._reached.add(name)
-            if outer is None or outer.inner is None or outer.state is not self:
-                outer = None
+            if outer is None or outer.inner is None:
                 self.calls += 1
             else:
                 outer.inner.append(name)
@@ -166,6 +172,23 @@ class RunState:
         self.until_back(self.memory.read)
         if self.memory.refusal:
             self.refuse(self.memory.refusal)
+        if self.memory.stream_head and self.stream is None:
+            self.open_stream().add()  # for the rollback of what an earlier run has left unfinished
+
+    def open_stream(self) -> StreamWriter:
+        """Return the writer of the job's stream."""
+        with self.changed:
+            if self.stream is None:
+                from callboard.backends.executors.streamwriter import StreamWriter  # noqa: PLC0415 - few jobs emit
+
+                self.stream = StreamWriter(store_of_jobs(), self.memory)
+                self.memory.before_write = self.stream.flush
+            return self.stream
+
+    def running_step(self) -> Call | None:
+        """Return the step of this run within which the calling code is."""
+        call = current_step.get()
+        return call if call is not None and call.inner is not None and call.state is self else None
 
     # Failures
 
@@ -195,6 +218,8 @@ class RunState:
         with self.changed:
             if self._over:
                 return
+            if self.stream is not None:
+                self.stream.go_on()
             for call in self._unstored:
                 if call.name not in retrying and call.error is not None:
                     self.store_failure(call, call.error)

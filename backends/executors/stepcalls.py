@@ -7,8 +7,10 @@ import random
 import time
 import traceback
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from callboard.backends.executors.djangodb import in_database_thread
 from callboard.backends.executors.runstate import current_step
 from callboard.backends.executors.stepmemory import store_of_jobs
 from callboard.backends.executors.stepvalues import decode_value, encode_value
@@ -26,6 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping, Sequence
 
     from callboard.backends.executors.runstate import Call
+    from callboard.backends.executors.steptransactions import Transaction
     from callboard.backends.executors.waits import Rank, Seen
 
 _SLEEP_MIN_MS: Final = 1_000
@@ -52,6 +55,7 @@ class StepCall(Checkpoint):
         self._function, self._args, self._kwargs = function, args, kwargs
         self._policy = policy_of(function)
         self._timeout_s = None if self._policy is None else self._policy.timeout_s
+        call.in_transaction = self._policy is not None and self._policy.in_transaction
         self._retry_s: float | None = None
         self._attempts = 0
         self.is_new = False
@@ -100,7 +104,7 @@ class StepCall(Checkpoint):
         if self._pause_s:
             time.sleep(self._pause_s)
         with self._attempt() as returned:
-            value = self._call()
+            value = self._transact() if self._is_plain_transaction else self._call()
             if hasattr(value, "__await__"):
                 if hasattr(value, "close"):
                     value.close()
@@ -115,15 +119,50 @@ class StepCall(Checkpoint):
         if self._pause_s:
             await asyncio.sleep(self._pause_s)
         with self._attempt() as returned:
-            limit = asyncio.timeout(self._timeout_s)
-            try:
-                async with limit:
-                    value = self._call()
-                    returned(await value if hasattr(value, "__await__") else value)
-            except TimeoutError as error:
-                if limit.expired():
-                    raise StepTimeout from error
-                raise
+            if self._is_plain_transaction:
+                returned(await in_database_thread(self._transact))
+            else:
+                returned(await (self._transact_async() if self.call.in_transaction else self._call_async()))
+
+    async def _call_async(self) -> Any:
+        import asyncio  # noqa: PLC0415 - who awaits this has it
+
+        limit = asyncio.timeout(self._timeout_s)
+        try:
+            async with limit:
+                value = self._call()
+                return await value if hasattr(value, "__await__") else value
+        except TimeoutError as error:
+            if limit.expired():
+                raise StepTimeout from error
+            raise
+
+    @property
+    def _is_plain_transaction(self) -> bool:
+        return self.call.in_transaction and not inspect.iscoroutinefunction(self._function)
+
+    def _transaction(self) -> Transaction:
+        from callboard.backends.executors.steptransactions import Transaction  # noqa: PLC0415 - few steps have one
+
+        return Transaction(self.call, partial(encode_value, self.name, self._function))
+
+    def _transact(self) -> bytes:
+        transaction = self._transaction()
+        self.state.until_back(transaction.prepare)
+        if transaction.committed is None:
+            with transaction.current():
+                self._call()
+            self.state.until_back(transaction.settle)
+        return transaction.outcome()
+
+    async def _transact_async(self) -> bytes:
+        transaction = self._transaction()
+        await self.state.until_back_async(transaction.prepare)
+        if transaction.committed is None:
+            with transaction.current():
+                await self._call_async()
+            await self.state.until_back_async(transaction.settle)
+        return transaction.outcome()
 
     def _call(self) -> Any:
         returned: list[Any] = []
@@ -144,6 +183,9 @@ class StepCall(Checkpoint):
             yield values.append
         except BaseException as error:
             self.state.end_try(inner, error)
+            if self.state.stream is not None:
+                stopped = isinstance(error, TimeLimitExceeded) and not isinstance(error, StepTimeout)
+                self.state.stream.step_failed(self.name, interrupted=stopped or not isinstance(error, Exception))
             if not isinstance(error, Exception) or self.state.misuse is not None:
                 raise
             self._failed(error)
@@ -155,9 +197,9 @@ class StepCall(Checkpoint):
             if call.outer is not None and call.outer.inner is not None:
                 call.outer.inner += inner
 
-    def _done(self, value: object) -> None:
+    def _done(self, value: Any) -> None:
         try:
-            data = encode_value(self.name, self._function, value)
+            data = value if self.call.in_transaction else encode_value(self.name, self._function, value)
             if self.call.number:  # later runs go through the job's own retries as this one did
                 self.state.commit()
             self.memory.add(self.name, data, timed=True)

@@ -17,19 +17,22 @@ from callboard.core.notes.runs import (
     STEP,
     TOPIC,
     UNDO,
+    memory_in,
     page_id,
     put_saga,
     put_steps,
+    stream_id,
     undone_id,
+    watched_id,
 )
 from callboard.core.notes.values import ABSENT, Change, Expect, InLine, Move, Put, These
-from callboard.core.running.memory import DONE_AT, Begun, numbers_of, read_pages, whole, with_entries
+from callboard.core.running.memory import DONE_AT, Begun, numbers_of, whole, with_entries
 from callboard.core.running.result import RESULT_MAX_BYTES
 from callboard.core.running.steps import OURS, pack_steps, told_compensated
 from callboard.core.storing.ids import flow_of
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Sequence
+    from collections.abc import Callable, Generator, Sequence
 
     from callboard.core.notes.values import Note
     from callboard.core.ports import JobStore
@@ -68,6 +71,8 @@ class StepMemory:
         awaits_version: of the note that says what the job waits for.
         is_saga: the leader has something to do if the job does not complete.
         refusal: why the job must not go on; empty if it may.
+        stream_head: the note of the job's stream, if it has one.
+        before_write: stores what has to be there before a step counts as done.
     """
 
     def __init__(self, job_id: str, token: Token) -> None:
@@ -75,7 +80,8 @@ class StepMemory:
         self._job_id = job_id
         self.run = job_id, token
         self._lock = threading.Lock()
-        self._store_lock = threading.Lock()  # held while the store is asked
+        self._read_lock = threading.Lock()
+        self._write_lock = threading.Lock()
         self._kept: dict[str, bytes] = {}
         self._pages: list[dict[str, bytes]] = []
         self._version = self.awaits_version = ABSENT
@@ -86,24 +92,27 @@ class StepMemory:
         self.boxes = [flow_of(job_id)]
         self.is_read = self.is_saga = False
         self.refusal = ""
+        self.stream_head: Sequence[Note] = ()
+        self.before_write: Callable[[], None] | None = None
 
-    def read(self) -> None:
+    def read(self, store: JobStore | None = None) -> None:
         """Ask the store, once. Raises as that."""
         if self.is_read:
             return
         from callboard.core.notes.children import parent_of  # noqa: PLC0415 - most children run no steps
 
-        with self._store_lock:
-            job_id, store, refused = self._job_id, store_of_jobs(), ABSENT
+        with self._read_lock:
+            job_id, store, refused = self._job_id, store or store_of_jobs(), ABSENT
             while not self.is_read:
                 found = store.notes([InLine(STEP, job_id), These(AWAITS, [job_id]), These(SAGA, [job_id]),
-                                     These(DATA, [undone_id(job_id)])])
+                                     These(DATA, [undone_id(job_id), stream_id(job_id)])])
                 self.read_ms, self._read_ns = found.now_ms, boot_ns()
-                pages, awaits, saga, undone = found.notes
+                pages, awaits, saga, data = found.notes
+                self.stream_head = [note for note in data if note.id == stream_id(job_id)]
                 self._take_pages(pages)
                 self._kept = whole(self._pages)
                 self.awaits_version = awaits[0].version if awaits else ABSENT
-                self.refusal = told_compensated(job_id) if undone else ""
+                self.refusal = told_compensated(job_id) if len(data) > len(self.stream_head) else ""
                 if (link := parent_of(store, job_id)) is not None:
                     self.boxes[1:] = link.boxes
                 if saga:
@@ -116,8 +125,7 @@ class StepMemory:
                 self.is_read = self.is_saga or not saga
 
     def _take_pages(self, notes: Sequence[Note]) -> None:
-        data = {note.id: note.data for note in notes}
-        self._pages = read_pages(lambda page: data.get(page_id(self._job_id, page)))
+        self._pages = memory_in(self._job_id, notes)
         last = page_id(self._job_id, len(self._pages) - 1)
         self._version = next((note.version for note in notes if note.id == last), ABSENT)
 
@@ -175,17 +183,23 @@ class StepMemory:
         """Return True if the store does not have this entry yet."""
         return name in self._new
 
+    def is_stored(self, name: str) -> bool:
+        """Return True if the store has this step's result."""
+        return name in self._kept
+
     def write(self) -> None:
         """Have the store keep what is new, that of other threads, too. Raises as that, and StaleToken."""
         if not self._new:
             return
-        with self._store_lock:
+        with self._write_lock:
             with self._lock:
                 new, also = dict(self._new), list(self._with)
             for name in [name for name, data in new.items() if _is_large(name, data)]:
                 self._put_aside(name, new)
             if not new:  # another thread's write had it
                 return
+            if self.before_write is not None:
+                self.before_write()
             while not self._write_pages(new, also):
                 # An earlier write of this run may have arrived, and its answer not.
                 before = len(self._pages), self._version
@@ -207,7 +221,10 @@ class StepMemory:
             puts.append(put_saga(job_id, _CHECK_MS, b""))
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
                         moves=[one for one in also if isinstance(one, Move)], rings=[TOPIC] * begins_saga)
-        noted = store_of_jobs().note([change], durable=True)
+        unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])
+        noted = store_of_jobs().note([change, unwatched], durable=True)
+        if not noted.done[1]:
+            store_of_jobs().ring(f"job-{job_id}")
         if noted.done[0]:
             self._pages[last:], self._version = pages, noted.version
             self.is_saga |= begins_saga

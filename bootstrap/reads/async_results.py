@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from callboard.backends.storethreads import threads_of
 from callboard.core.errors import StoreUnavailable
-from callboard.core.lifecycle import LIVE
 from callboard.reads.results import (
     LOOK_S,
+    AwaitedStep,
     Outage,
+    check,
     deadline_of,
     ended_of,
-    look,
     parts_of,
     returned_by,
     returned_by_each,
@@ -33,11 +33,12 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None) -> Any:  # noqa: ASYNC109 - as in wait_result, for callers of both
+async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None,  # noqa: ASYNC109 - as in wait_result, for callers of both
+                       step: AwaitedStep | None = None) -> Any:
     """As wait_result, for asyncio: the loop goes on meanwhile, and no thread waits."""
     deadline_s = deadline_of(timeout)
-    record = await _await_end(store, job_id, deadline_s, timeout)
-    return await _with_retries(store, deadline_s, partial(returned_by, store, record))
+    record = await _await_end(store, job_id, deadline_s, timeout, step)
+    return await _with_retries(store, deadline_s, partial(returned_by, store, record)) if step is None else step.value
 
 
 async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
@@ -53,7 +54,8 @@ async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float 
     return results
 
 
-async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object) -> JobRecord:  # noqa: ASYNC109 - as above
+async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
+                     step: AwaitedStep | None = None) -> JobRecord:
     """As wait_end."""
     loop, rung = asyncio.get_running_loop(), asyncio.Event()
     bells: list[Bell] = []
@@ -66,10 +68,13 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
 
     try:
         await threads_of(store).run(listen)
-        while (record := await _with_retries(store, deadline_s, partial(look, store, job_id))).state in LIVE:
+        while True:
+            record, is_over = await _with_retries(store, deadline_s, partial(check, store, job_id, step))
+            if is_over:
+                return record
             left_s = deadline_s - time.monotonic()
             if left_s <= 0:
-                raise await threads_of(store).run(partial(too_late, store, record, timeout))
+                raise await threads_of(store).run(partial(too_late, store, record, timeout, step))
             try:
                 await asyncio.wait_for(rung.wait(), min(LOOK_S, left_s))
             except TimeoutError:
@@ -80,7 +85,6 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
         over.set()
         for bell in bells:
             bell.close()  # at once, for it asks no server, and a thread might never come to it after a cancellation
-    return record
 
 
 async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:

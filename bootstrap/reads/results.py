@@ -6,7 +6,7 @@ import threading
 import time
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from callboard.core.checks import seconds
 from callboard.core.errorrecord import decode_error
@@ -43,12 +43,24 @@ OUTAGE_MAX_S: Final = 60.0
 T = TypeVar("T")
 
 
+class AwaitedStep(Protocol):
+    """A step that is waited for in place of its job's end."""
+
+    name: str
+    value: Any
+
+    def is_there(self, record: JobRecord) -> bool:
+        """Read the step, and return True if it has its value."""
+        ...
+
+
 class Outage:
     """The retries of one read while the store is unavailable."""
 
-    def __init__(self, deadline_s: float) -> None:
+    def __init__(self, deadline_s: float, what: str = "a result") -> None:
         """Allow retries until this instant of time.monotonic, for OUTAGE_MAX_S at most."""
         self._end_s = min(deadline_s, time.monotonic() + OUTAGE_MAX_S)
+        self._what = what
         self._logged = False
 
     def pause_s(self, error: StoreUnavailable) -> float:
@@ -62,7 +74,8 @@ class Outage:
             raise error
         if not self._logged:
             self._logged = True
-            logging.getLogger("callboard").warning("still waiting for a result, for up to %.0f s: %s", left_s, error)
+            logging.getLogger("callboard").warning("still waiting for %s, for up to %.0f s: %s", self._what, left_s,
+                                                   error)
         return min(RETRY_S, left_s)
 
 
@@ -76,13 +89,15 @@ def with_retries(read: Callable[[], T], deadline_s: float) -> T:
             time.sleep(outage.pause_s(error))
 
 
-def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None) -> Any:
+def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None,
+                step: AwaitedStep | None = None) -> Any:
     """What the job returned, waited for.
 
     Args:
         store: the job's store.
         job_id: the job's id.
         timeout: seconds or timedelta; None waits without an end, 0 only looks.
+        step: wait only for this, and return its value.
 
     Raises:
         NotFound: Raised when the store has no job of that id (any more).
@@ -91,13 +106,13 @@ def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None)
         ResultTimeout: Raised when it has not ended in time.
     """
     deadline_s = deadline_of(timeout)
-    record = wait_end(store, job_id, deadline_s, timeout)
-    return with_retries(partial(returned_by, store, record), deadline_s)
+    record = wait_end(store, job_id, deadline_s, timeout, step=step)
+    return with_retries(partial(returned_by, store, record), deadline_s) if step is None else step.value
 
 
 def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
-             until_s: float = float("inf")) -> JobRecord:
-    """Return the job once it has ended.
+             until_s: float = float("inf"), *, step: AwaitedStep | None = None) -> JobRecord:
+    """Return the job once it has ended, or once it has done that step.
 
     Raises:
         NotFound: The store has no such job.
@@ -107,15 +122,23 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
     rung = threading.Event()
     bell = store.listen(f"job-{job_id}", rung.set)  # before the look, so that no end falls between the two
     try:
-        while (record := with_retries(partial(look, store, job_id), deadline_s)).state in LIVE:
+        while True:
+            record, is_over = with_retries(partial(check, store, job_id, step), deadline_s)
+            if is_over:
+                return record
             left_s = min(deadline_s, until_s) - time.monotonic()
             if left_s <= 0:
-                raise too_late(store, record, timeout)
+                raise too_late(store, record, timeout, step)
             rung.wait(min(LOOK_S, left_s))
             rung.clear()
     finally:
         bell.close()
-    return record
+
+
+def check(store: JobStore, job_id: str, step: AwaitedStep | None) -> tuple[JobRecord, bool]:
+    """Return the job, and whether the wait for it or its step is over."""
+    record = look(store, job_id)
+    return record, record.state not in LIVE if step is None else step.is_there(record)
 
 
 def wait_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,
@@ -237,7 +260,7 @@ def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
     return JobFailed(printable_lines(message), flow.id, kind=steps.kind, traceback=error.traceback)
 
 
-def too_late(store: JobStore, record: JobRecord, timeout: object) -> ResultTimeout:
+def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedStep | None = None) -> ResultTimeout:
     """What is raised when the time is over. Reads the store."""
     from callboard.core.notes.hours import openings  # noqa: PLC0415 - time zones, which who only pushes does not need
 
@@ -246,7 +269,8 @@ def too_late(store: JobStore, record: JobRecord, timeout: object) -> ResultTimeo
         hours = openings(store, [record.queue]).get(record.queue)
         if hours is not None and hours.closed and record.state is not JobState.RUNNING:
             state += f", and queue {record.queue} is {hours.told(record.queue)}"
-    return ResultTimeout(f"job {record.id} ({record.name}) has not ended within {timeout} s: it is "
+    what = "ended" if step is None else f"done step {step.name!r}"
+    return ResultTimeout(f"job {record.id} ({record.name}) has not {what} within {timeout} s: it is "
                          f"{state}; `callboard why {record.id}` says what it waits for (with the "
                          "--store of this program, unless that is the default one)", record.id)
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from callboard.core.notes.events import answer_in
 from callboard.core.notes.large import LARGE
-from callboard.core.notes.runs import EVENT, OF_A_JOB, SAGA, UNDO, WAKES
+from callboard.core.notes.runs import EVENT, OF_A_JOB, SAGA, STATE, UNDO, WAKES
 from callboard.core.notes.tags import TAG, TAGGED
 from callboard.core.notes.values import ABSENT, Drop, Note, Put, These
 
@@ -24,8 +24,8 @@ def is_of_a_run(change: Change) -> bool:
     """Whether it only says what a job waits for, sends an event, keeps a result or tags: no order, and no push."""
     if (change.moves and change.run is None) or change.tells or change.jobs or change.hears:
         return False
-    kinds = (*OF_A_JOB, WAKES, LARGE, TAG, TAGGED, SAGA, UNDO)
-    return bool(change.writes or change.moves) and all(one.kind in kinds for one in change.writes)
+    kinds = (*OF_A_JOB, WAKES, LARGE, TAG, TAGGED, SAGA, UNDO, STATE)
+    return bool(change.writes or change.moves or change.expects) and all(one.kind in kinds for one in change.writes)
 
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
 from callboard.core.errors import NotFound, QueueError
 from callboard.core.lifecycle import Event
 from callboard.core.notes.large import files_of
-from callboard.core.notes.runs import DATA, STEP, undone_id
-from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Noted, Put
+from callboard.core.notes.runs import DATA, STATE, STEP, undone_id
+from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Noted, Put, Sweep
 from callboard.core.records import JobState, PushReceipt
 from callboard.core.running.steps import ADDED, OURS, steps_of
 from callboard.standins.heldnotes import HeldFiles, HeldNotes, events_in, is_of_a_run
@@ -136,6 +136,8 @@ class _Unwritten:
         for write in change.writes:
             if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
                 self._tell_done(write.line, write.data)
+            elif not isinstance(write, Sweep) and write.kind == STATE:
+                self._left.tell(f"not saved: the state of {write.id!r}")
         for move in change.moves:
             self._left.tell(f"not {'cancelled' if move.event is Event.CANCEL else 'retried'}: {move.job_id}")
         for box, answer in events_in(change):
@@ -182,6 +184,8 @@ class _Unwritten:
 
 class _Joining(_Unwritten):
     """Before a store that can push in a caller's transaction."""
+
+    is_stand_in = True
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
         del connection

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypedDict, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypedDict
 
 from callboard.core.checks import from_now
 from callboard.core.defining.options import exception_classes, parse_options
@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from datetime import timedelta
 
-F = TypeVar("F", bound="Callable[..., Any]")
 _ATTRIBUTE: Final = "_callboard_step"
 _BACKOFF: Final = Backoff(1.0, factor=2.0, cap_s=60.0)
 
@@ -38,6 +37,7 @@ class StepPolicy(NamedTuple):
     retry_after: Backoff | Callable[[int], object]
     timeout_s: float | None
     permanent: tuple[type[BaseException], ...]
+    in_transaction: bool = False
 
     def pause_s(self, error: Exception, attempt: int, draw: float) -> float | None:
         """Return the pause after a failed attempt, or None if it was the last. `draw` is a random number below 1."""
@@ -51,47 +51,27 @@ class StepPolicy(NamedTuple):
         return from_now(self.retry_after(attempt), "what retry_after returned")
 
 
-@overload
-def step(function: F, /, **options: Unpack[StepOptions]) -> F: ...
-@overload
-def step(**options: Unpack[StepOptions]) -> Callable[[F], F]: ...
-def step(function: Any = None, /, **options: Any) -> Any:
-    """Give a function its own retries for when `job.step` or `job.astep` calls it.
-
-    After its last attempt the step raises `StepFailed`. A direct call of the function is not retried.
-
-    Args:
-        function: A plain or async function.
-        options: Any of those below. Durations are seconds or a timedelta.
-
-    Keyword Args:
-        max_attempts: Attempts in all, 1 to 1,000. Default: 3.
-        retry_after: The pause before the next attempt, a Backoff, or a function of the attempt. Default: a second,
-            doubling up to a minute. During a pause of a second or more, the job holds no slot.
-        timeout: The time limit of each attempt. Default: only the job's own.
-        permanent: Exception classes that are not retried.
-
-    Raises:
-        UnknownOption: An option has no such name.
-        InvalidArgument: A value is out of range.
-    """
+def policy_from(options: dict[str, Any]) -> StepPolicy:
+    """Check the options of `callboard.step`. Raises UnknownOption and InvalidArgument."""
+    begin = options.pop("transaction", None)
+    if begin is not None and (not callable(begin) or hasattr(type(begin), "__enter__")
+                              or hasattr(type(begin), "__aenter__")):
+        raise InvalidArgument("transaction= takes a function that begins a transaction, such as engine.begin or "
+                              f"django.db.transaction.atomic (without parentheses), not a {type(begin).__name__}")
     method = options.pop("retry_after") if callable(options.get("retry_after")) else None
-    parsed = parse_options(options, allowed=tuple(StepOptions.__annotations__), what="@callboard.step")
-    policy = StepPolicy(parsed.max_attempts or 3, method or parsed.backoff or _BACKOFF, parsed.timeout_s,
-                        (PermanentError, *exception_classes(options.get("permanent") or ())))
-    return functools.partial(_with_policy, policy) if function is None else _with_policy(policy, function)
+    parsed = parse_options(options, allowed=(*StepOptions.__annotations__, "transaction"), what="@callboard.step")
+    return StepPolicy(parsed.max_attempts or 3, method or parsed.backoff or _BACKOFF, parsed.timeout_s,
+                      (PermanentError, *exception_classes(options.get("permanent") or ())), begin is not None)
 
 
-def _with_policy(policy: StepPolicy, function: Any) -> Any:
+def with_policy(policy: StepPolicy, function: Any) -> Any:
+    """Return a wrapper of the function that carries the policy."""
     def call(*args: Any, **kwargs: Any) -> Any:
         return function(*args, **kwargs)
 
     async def acall(*args: Any, **kwargs: Any) -> Any:
         return await call(*args, **kwargs)
 
-    if not callable(function):
-        raise InvalidArgument(f"@callboard.step decorates a function, not {function!r}: give its options by name, and "
-                              "the step's name to job.step")
     wrapper = functools.wraps(function)(acall if inspect.iscoroutinefunction(function) else call)
     setattr(wrapper, _ATTRIBUTE, policy)
     return wrapper

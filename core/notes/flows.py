@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.errors import Conflict
 from callboard.core.lifecycle import Event
-from callboard.core.notes.runs import AWAITS, DATA, PROGRESS, SAGA, STEP, WAKES, undone_id
+from callboard.core.notes.runs import AWAITS, DATA, PROGRESS, SAGA, STEP, WAKES, stream_id, undone_id
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
 from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
@@ -157,5 +157,5 @@ def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop |
         *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
         *(Drop(kind, job_id) for job_id in move.anew for kind in (RESULT, AWAITS, PROGRESS)),  # the last write counts
         *(Sweep(STEP, job_id) for job_id in move.anew),
-        *(Drop(DATA, undone_id(job_id)) for job_id in move.anew),
+        *(Drop(DATA, id_of(job_id)) for job_id in move.anew for id_of in (undone_id, stream_id)),
     ]

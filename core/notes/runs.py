@@ -10,11 +10,13 @@ from callboard.core.errors import CodecError
 from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import Change, Put, These
 from callboard.core.records import ProgressView, Token
+from callboard.core.running.memory import read_pages
 from callboard.core.storing.history import has_slept
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from callboard.core.notes.values import Note
     from callboard.core.records import JobRecord, Progress, RunRecord, SessionId
 
 PROGRESS: Final = "progress"
@@ -36,9 +38,11 @@ SAGA: Final = "saga"
 UNDO: Final = "undo"
 RETURNED: Final = b"returned"
 """See `core/notes/sagas.py`."""
+STATE: Final = "state"
+"""See `core/notes/state.py`."""
 TOPIC: Final = "flows"
 """The leader reads calls and sagas with the news of workflows."""
-OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO)
+OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE)
 """Kinds whose data are sealed where there is a payload key, by `JobStore.note` itself."""
 
 
@@ -84,6 +88,22 @@ class RunNotes(NoteStore, Protocol):
 def page_id(job_id: str, page: int) -> str:
     """The id of a page of what a job has done."""
     return f"{job_id} {page}" if page else job_id
+
+
+def memory_in(job_id: str, notes: Sequence[Note]) -> list[dict[str, bytes]]:
+    """Return the pages among a job's `step` notes, one at least. Raises CodecError."""
+    data = {note.id: note.data for note in notes}
+    return read_pages(lambda page: data.get(page_id(job_id, page)))
+
+
+def watched_id(job_id: str) -> str:
+    """Return the id of the `step` note that says that somebody waits for one of the job's steps."""
+    return f"{job_id} watched"
+
+
+def stream_id(job_id: str) -> str:
+    """Return the id of the `data` note that is the head of a job's stream."""
+    return f"stream {job_id}"
 
 
 def put_steps(job_id: str, data: bytes, page: int = 0) -> Put:

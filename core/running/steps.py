@@ -59,6 +59,18 @@ class Steps(Protocol):
         """The same of a coroutine function."""
         ...
 
+    def emit(self, value: object) -> None:
+        """Add a piece to the job's stream."""
+        ...
+
+    async def aemit(self, value: object) -> None:
+        """Do the same in an event loop."""
+        ...
+
+    def state(self) -> dict[str, Any]:
+        """Return the state of the job's serial key."""
+        ...
+
     def workflow(self, queue: str) -> FlowOfRun:
         """The workflow that the job is one of."""
         ...

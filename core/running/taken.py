@@ -39,6 +39,19 @@ def as_returned(one: Packed) -> Any:
     return one.value if annotation is None else _made(one, annotation, f"job {one.job!r} is annotated with here")
 
 
+def child_result(stored: bytes | list[Any] | None) -> Any:
+    """Return what a child returned, from the encoded parts that its parent has stored. Raises as `Queue.result`."""
+    if isinstance(stored, list):
+        return [child_result(one) for one in stored]
+    return None if stored is None else as_returned(packed_in(stored))
+
+
+def winner_in(stored: Any) -> tuple[str | None, Any]:
+    """Return the key and the value in the stored result of `job.wait_first`."""
+    key, is_event, value = stored
+    return key, packed_in(value).value if is_event and value else child_result(value)
+
+
 def as_taken(value: Any, annotation: Any = None) -> Any:
     """An argument that is a `Packed` result, or has some in its lists and dicts, with their values in their places.
 

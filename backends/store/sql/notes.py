@@ -101,7 +101,8 @@ class NotePart(Part):
             if tx.run("notes.claim_if_new", *first).rowcount != 1:
                 return False
             tx.many("notes.put", others)
-            tx.rings.add(rings)
+            if rings:
+                tx.rings.add(rings)
         return True
 
     def state_within(self, job_id: str, connection: object) -> JobState | None:

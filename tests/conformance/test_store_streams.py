@@ -1,0 +1,96 @@
+"""Streams, and the results of single steps, on each store. The rules are in docs/internals/streams.md."""
+
+from __future__ import annotations
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from dayskit import Days
+from kit import eventually
+from storekit import WAIT_S
+
+import callboard
+from callboard import current_job, streams
+from callboard.core.notes.runs import DATA, STEP
+from callboard.core.records import OutcomeKind
+from callboard.queue import Queue
+from callboard.reads import results
+
+GO = threading.Semaphore(0)
+
+
+@pytest.fixture
+def days(rig):
+    return Days(rig)
+
+
+def say(*words):
+    for word in words:
+        current_job().emit(word)
+    if "half" in words:
+        raise ConnectionError
+    return " ".join(words)
+
+
+@callboard.job(name="streams.talk", max_attempts=2, retry_after=0)
+def talk():
+    job = current_job()
+    job.emit(job.attempt)
+    job.step("one", say, "a", "b")
+    job.step("two", say, "half" if job.attempt == 1 else "whole")
+
+
+@callboard.job(name="streams.live")
+def live():
+    job = current_job()
+    for word in "ab":
+        assert GO.acquire(timeout=WAIT_S)
+        job.step(word, say, word)
+    assert GO.acquire(timeout=WAIT_S)
+
+
+def test_a_reader_resumes_behind_any_piece_and_the_stream_goes_with_its_job(days):
+    job_id = days.queue.push(talk.bind())
+    days.work()
+    pieces = list(days.queue.stream(job_id))
+    assert [piece[1:] for piece in pieces] == [
+        (None, 1, False), ("one", "a", False), ("one", "b", False), ("two", "half", False), ("two", None, True),
+        (None, None, True), (None, 2, False), ("two", "whole", False)]
+    for number, piece in enumerate(pieces, 1):
+        assert list(days.queue.stream(job_id, after=piece.id)) == pieces[number:]
+    days.rig.clock.advance(90 * 86_400)
+    days.rig.store.prune(days.rig.epoch, 100)
+    assert not days.rig.store.notes([], lengths_of=DATA).lengths
+    with pytest.raises(callboard.NotFound):
+        list(days.queue.stream(job_id, after=pieces[0].id))
+
+
+def test_readers_are_notified_while_the_job_runs(days, monkeypatch):
+    monkeypatch.setattr(streams, "_next_poll_s", lambda now_s, _: now_s + 3_600)
+    monkeypatch.setattr(results, "LOOK_S", 3_600)
+    job_id, other = days.queue.push(live.bind()), Queue(days.rig.another(), "")
+    pieces = other.stream(job_id, timeout=3 * WAIT_S)
+    with ThreadPoolExecutor() as pool:
+        step = pool.submit(other.result, job_id, 3 * WAIT_S, step="b")
+        eventually(lambda: other.store.notes([], lengths_of=STEP).lengths, WAIT_S, "the step is waited for")
+        run = pool.submit(days.execute, days.take())
+        for word in "ab":
+            piece = pool.submit(next, pieces)
+            GO.release()
+            assert piece.result(WAIT_S).value == word
+        assert step.result(WAIT_S) == "b"
+        GO.release()
+        assert run.result().kind is OutcomeKind.COMPLETED
+    pieces.close()
+
+
+def test_an_old_run_adds_nothing(days):
+    job_id = days.queue.push(talk.bind())
+    old = days.take()
+    days.finish(days.execute(old))
+    new = days.take()
+    ended = days.execute(new)
+    assert b"StaleToken" in days.execute(old).error
+    days.finish(ended)
+    assert len(list(days.queue.stream(job_id))) == 8
