@@ -1,1 +1,1 @@
-"""I/O: one file or folder a technology."""
+"""I/O implementations, with one file or folder per technology."""

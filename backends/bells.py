@@ -1,6 +1,7 @@
-"""Bells within one process: whoever listens to a topic is called back from one thread, never from the ringer's.
+"""In-process notifications ("bells"). One thread, never the notifier's, calls all listeners of a topic.
 
-That is a thread of `Bells`, or one that hears the rings of others and has `Listeners` alone: a hand-over less.
+That is the thread of `Bells`. A thread that receives notifications from other processes can use `Listeners` directly,
+which saves a thread switch.
 """
 
 from __future__ import annotations
@@ -19,16 +20,16 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class Listeners:
-    """Topics and who listens to them; called back by the thread that uses `call`."""
+    """Listeners by topic. Their callbacks run in the thread that uses `call`."""
 
     def __init__(self) -> None:
-        """Nobody listens."""
-        self._next_key = 0  # goes on in a child: the parent's handles close nothing there
+        """Start with no listeners."""
+        self._next_key = 0  # not reset after a fork, so inherited handles close nothing
         self._begin()
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        """In a child: who listens in the parent does not here."""
+        """Drop the parent's listeners in a forked child."""
         self._begin()
 
     def _begin(self) -> None:
@@ -36,7 +37,7 @@ class Listeners:
         self._listeners: dict[str, dict[int, Callable[[], None]]] = {}
 
     def listen(self, topic: str, callback: Callable[[], None]) -> BellHandle:
-        """Have it called at each ring of topic, until the handle is closed; the callback must not block."""
+        """Register a non-blocking callback for a topic, until the handle is closed."""
         with self._wake:
             self._next_key += 1
             self._listeners.setdefault(topic, {})[self._next_key] = callback
@@ -51,12 +52,12 @@ class Listeners:
                 self._listeners.pop(topic, None)
 
     def topics(self) -> set[str]:
-        """What anybody listens to now."""
+        """Return the topics that have listeners."""
         with self._wake:
             return set(self._listeners)
 
     def call(self, *topics: str) -> None:
-        """Call back who listens to these topics."""
+        """Call the listeners of these topics."""
         with self._wake:
             callbacks = [call for topic in topics for call in self._listeners.get(topic, {}).values()]
         for callback in callbacks:
@@ -66,16 +67,16 @@ class Listeners:
                 _LOG.exception("a bell's callback failed; the others are still called")
 
     def clear(self) -> None:
-        """Nobody listens any more."""
+        """Remove all listeners."""
         with self._wake:
             self._listeners.clear()
 
 
 class Bells(Listeners):
-    """Listeners with a thread.
+    """Listeners with their own callback thread.
 
-    Rings of one topic that come while the thread is busy are one call. The thread starts with the first listener, and
-    is a daemon: a program that forgets to close a store still ends.
+    Notifications of one topic that arrive while the thread is busy are coalesced. The thread starts with the first
+    listener. It is a daemon, so a program that forgets to close a store still exits.
     """
 
     def __init__(self, name: str) -> None:
@@ -90,14 +91,14 @@ class Bells(Listeners):
         self._thread: threading.Thread | None = None
 
     def listen(self, topic: str, callback: Callable[[], None]) -> BellHandle:
-        """Call back at each ring of topic, until the handle is closed; the callback must not block."""
+        """Register a non-blocking callback for a topic, until the handle is closed."""
         with self._wake:
             if self._thread is None and not self._closed:
                 self._thread = started(self._run, self._name)
         return super().listen(topic, callback)
 
     def ring(self, topic: str) -> None:
-        """Wake who listens to topic. Never blocks on a callback, never raises."""
+        """Notify a topic's listeners. Never waits for a callback or raises."""
         with self._wake:
             if topic in self._listeners and topic not in self._rung and not self._closed:
                 self._rung[topic] = None
@@ -126,10 +127,10 @@ class Bells(Listeners):
 
 
 class BellHandle:
-    """One listener; `callboard.core.ports.Bell`."""
+    """One subscription. Implements `callboard.core.ports.Bell`."""
 
     def __init__(self, bells: Listeners, topic: str, key: int) -> None:
-        """Remember what to forget."""
+        """Remember the listener to remove on `close`."""
         self._bells = bells
         self._topic = topic
         self._key = key

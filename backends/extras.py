@@ -1,4 +1,4 @@
-"""What to do where a package is missing that only some installations need: callboard's extras.
+"""Error messages for missing optional dependencies (extras).
 
 callboard is on no package index, so an extra can't be installed by callboard's name: that would fail, or install
 somebody else's package. The packages themselves are there, and the installed callboard knows which an extra has.
@@ -28,12 +28,12 @@ def importing_extra(what: str, extra: str) -> Generator[None]:
 
 
 def not_installed(what: str, package: str, extra: str, cause: BaseException | None = None) -> UsageError:
-    """The error to raise: `what` ("an address of Redis needs") a package of this extra that is not there."""
+    """Build the error for a missing package of an extra. `what` starts it, as in "an address of Redis needs"."""
     return UsageError(f"{what} {package}, which is not installed: {install(extra, package)}", cause=cause)
 
 
 def install(extra: str, package: str) -> str:
-    """The command that installs an extra's packages; the package alone where callboard runs from its source."""
+    """Return the pip command for an extra's packages, or for `package` alone if callboard runs from source."""
     from importlib.metadata import PackageNotFoundError, requires  # noqa: PLC0415 - 2 MiB, which no node shall load
     from shlex import quote  # noqa: PLC0415 - as above
 

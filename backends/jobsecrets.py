@@ -1,6 +1,6 @@
-"""What a job's process keeps of its node's secrets: callboard finds them here, and the environment has none.
+"""The node's secrets in a worker process, which are held here and removed from the environment.
 
-So what a job starts, prints or reports to a service for errors has no password in it, and it pushes as if it had.
+A job's subprocesses, output and error reports therefore contain no password, while the job can still push.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
     from collections.abc import MutableMapping
 
 Secrets = Mapping[str, list[str]]
-"""By variable: its value, and what jobs see in its place; empty for nothing."""
+"""For each variable, its value and the masked value that jobs see. If that is empty, the variable is unset."""
 
 _HEAD: Final = re.compile(r"[^/]*//[^/@]*@[^/?]*")
-"""Of an address: scheme, login, and hosts."""
+"""Matches an address's scheme, credentials and hosts."""
 _secrets: dict[str, list[str]] = {}
 _addresses: dict[str, str] = {}
 
 
 def hide(environ: MutableMapping[str, str], secrets: Secrets) -> None:
-    """Put into an environment what jobs may see of these variables."""
+    """Replace these variables in an environment with their masked values."""
     for name, (_, shown) in secrets.items():
         environ.pop(name, None)
         if shown:
@@ -31,7 +31,7 @@ def hide(environ: MutableMapping[str, str], secrets: Secrets) -> None:
 
 
 def keep(secrets: Secrets) -> None:
-    """Remember them for this process and its forks, whose environment was made by `hide`."""
+    """Remember secrets for this process and its forks, whose environment was masked by `hide`."""
     _secrets.update(secrets)
     for secret, shown in secrets.values():
         whole, seen = _HEAD.match(secret), _HEAD.match(shown)
@@ -42,19 +42,19 @@ def keep(secrets: Secrets) -> None:
 
 
 def variable(name: str) -> str:
-    """A variable of the environment, with what was kept of it unless it was set anew; empty where there is none."""
+    """Return an environment variable, unmasked unless it was changed since. Empty if it is unset."""
     given = os.environ.get(name, "")
     secret, shown = _secrets.get(name, ("", given))
     return secret if secret and given == shown else given
 
 
 def environment() -> dict[str, str]:
-    """All variables so."""
+    """Return the whole environment, unmasked as by `variable`."""
     return {name: variable(name) for name in (*os.environ, *_secrets)}
 
 
 def whole_address(address: str) -> str:
-    """An address with its password, of one that the environment shows without it; another path or option may follow."""
+    """Restore the password in a masked address, which may have another path or other options."""
     if address in _addresses:
         return _addresses[address]
     head = _HEAD.match(address)

@@ -1,8 +1,8 @@
-"""Logins that change while a process runs: an address that a file holds is read again when no connection is to be had.
+"""Credential rotation: an address that came from a file is reread when a connection attempt fails.
 
-A password is rotated on the server and in the file, in any order. Connections that are open live on; the next one is
-refused, and finds the new password in the file. Only the login is taken from there: what names another place would be
-another store.
+A password may be changed on the server and in the file in either order. Open connections keep working. The next one is
+refused, and then finds the new password in the file. Only the credentials are taken from it, because another location
+would be another store.
 """
 
 from __future__ import annotations
@@ -20,15 +20,15 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _HEAD: Final = re.compile(r"([^/]*//)(?:([^/@]*)@)?([^/?#]*)")
-"""Of an address: scheme, login, and hosts."""
+"""Matches an address's scheme, credentials and hosts."""
 _REST_MIN_S: Final = 0.5
 _REST_MAX_S: Final = 10.0
-"""Between two tries with a login that was refused: servers lock users and hosts out that try too often."""
+"""The backoff range for refused credentials. Servers lock out users and hosts that try too often."""
 _LOG: Final = logging.getLogger(__name__)
 
 
 class File(NamedTuple):
-    """Where an address came from.
+    """The file from which an address was read.
 
     Attributes:
         name: for messages.
@@ -40,7 +40,7 @@ class File(NamedTuple):
 
 
 _files: Final[dict[str, File]] = {}
-"""By the beginnings of addresses, with their logins; a file's own addresses stay, for who began with an old one."""
+"""Files by address prefix, including credentials. Old prefixes stay for users that started with them."""
 
 
 def came_from(address: str, name: str, read: Callable[[], str]) -> None:
@@ -49,13 +49,13 @@ def came_from(address: str, name: str, read: Callable[[], str]) -> None:
 
 
 def file_of(address: str) -> str:
-    """The file that an address was read from; empty for none."""
+    """Return the name of the file that an address was read from, or an empty string."""
     known = _files.get(_head(address))
     return "" if known is None else known.name
 
 
 def is_same_login(one: str, other: str) -> bool:
-    """Whether two addresses have the same login at the same servers."""
+    """Return True if two addresses have the same credentials and servers."""
     return _head(one) == _head(other)
 
 
@@ -65,20 +65,20 @@ def _head(address: str) -> str:
 
 
 class Login:
-    """That of one address, for all of its connections.
+    """The current credentials of one address, shared by all its connections.
 
     Attributes:
-        address: as it is now.
+        address: The address with the current credentials.
     """
 
     def __init__(self, address: str, is_refusal: Callable[[Exception], bool] = lambda _error: False,
                  renewed: Callable[[str], None] = lambda _address: None) -> None:
-        """Read nothing yet.
+        """Track an address, without reading its file yet.
 
         Args:
-            address: as the process began with it.
-            is_refusal: whether a failure to connect is the login's fault.
-            renewed: called with an address that has another login, before it is used.
+            address: The initial address.
+            is_refusal: Returns True if a connection error is an authentication failure.
+            renewed: Called with an address that has new credentials, before it is used.
         """
         self.address = address
         self._is_refusal = is_refusal
@@ -90,9 +90,9 @@ class Login:
         self._warned = ""
 
     def connect(self, make: Callable[[], T]) -> T:
-        """Connect, by what `address` is then; where that fails and the file has another login, once more.
+        """Connect with the current `address`. If that fails and the file has new credentials, try once more.
 
-        While a refused login rests, what was raised for it is raised again, and the server not asked.
+        During the backoff after a refusal, the same error is raised again without contacting the server.
         """
         used = self.address
         if self._refused is not None and time.monotonic() < self._until_s and not self.look(used):
@@ -116,9 +116,9 @@ class Login:
         return made
 
     def look(self, used: str) -> bool:
-        """Whether there is another login than the one that was used: another thread has found it, or the file has it.
+        """Return True if there are newer credentials than `used`, found by another thread or now in the file.
 
-        A file that can't be read, or is half-written, counts as unchanged: the next failure looks again.
+        An unreadable or half-written file counts as unchanged, and is read again at the next failure.
         """
         with self._lock:
             if self.address != used:
@@ -144,13 +144,13 @@ class Login:
         return True
 
     def _warn(self, what: str) -> None:
-        """Once, however often it is found."""
+        """Log a warning unless it repeats the last one."""
         if what != self._warned:
             self._warned = what
             _LOG.warning("%s", what)
 
     def _note(self, error: Exception) -> None:
-        """Let a login rest that was refused, and say once which file has it."""
+        """Back off after an authentication failure, and log once which file has the credentials."""
         if not self._is_refusal(error):
             return
         if self._refused is None:

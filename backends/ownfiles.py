@@ -1,4 +1,4 @@
-"""Where the SQL and Lua files are that stand beside our modules."""
+"""Access to the SQL and Lua files that ship beside the modules."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 def files(package: str) -> Traversable:
-    """A loaded package's folder, as by importlib.resources, which takes 2 MiB: it loads archives and compression."""
+    """Return a loaded package's folder, avoiding importlib.resources, whose archive support costs 2 MiB."""
     folder = Path(sys.modules[package].__file__ or "").parent
     if folder.is_dir():
         return folder

@@ -22,7 +22,7 @@ _SUFFIX: Final = ".result"
 
 
 def result_files(place: str) -> ResultFiles:
-    """What CALLBOARD_RESULTS names; nothing is asked of it yet.
+    """Return the storage that CALLBOARD_RESULTS names, without accessing it.
 
     Raises:
         UsageError: Raised for a folder that is not absolute, and for an address where fsspec is not installed.
@@ -38,7 +38,7 @@ def result_files(place: str) -> ResultFiles:
 
 
 def _file(name: str) -> str:
-    """Names come from the store: none may lead out of the folder, or to a file that is not ours."""
+    """Return a result's file name. Names come from the store, so reject any that could reach another file."""
     if not is_name(name):
         raise InvalidArgument(f"{name[:60]!r} is no name of a large result")
     return name + _SUFFIX
@@ -71,7 +71,7 @@ class _Folder(_Named):
                 file.write(data)
                 file.flush()
                 os.fsync(file.fileno())
-            with suppress(OSError):  # its name, too; not every system lets a folder be opened or synced
+            with suppress(OSError):  # sync the directory entry too; not every system allows that
                 folder = os.open(self._folder, os.O_RDONLY)
                 try:
                     os.fsync(folder)
@@ -80,7 +80,7 @@ class _Folder(_Named):
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
         with _told("read"), suppress(FileNotFoundError), (self._folder / _file(name)).open("rb") as file:
-            return file.read(min(max_bytes, os.fstat(file.fileno()).st_size))  # it takes as much memory as is asked for
+            return file.read(min(max_bytes, os.fstat(file.fileno()).st_size))  # read() allocates the requested size
         return None
 
     def remove(self, name: str) -> None:
@@ -93,14 +93,14 @@ class _Address(_Named):
         self._address = address
 
     def _at(self, name: str) -> tuple[Any, str]:
-        """The file system, which fsspec keeps for each process and thread, and the path in it."""
+        """Return the file system, which fsspec caches per process and thread, and the path in it."""
         system, folder = import_module("fsspec.core").url_to_fs(self._address)
         return system, f"{folder.rstrip('/')}/{_file(name)}"
 
     def write(self, name: str, data: bytes) -> None:
         with _told("written"):
             system, path = self._at(name)
-            with suppress(PermissionError):  # who may write into a bucket need not be allowed to make it
+            with suppress(PermissionError):  # write access to a bucket need not include creating it
                 system.makedirs(path.rpartition("/")[0], exist_ok=True)
             system.pipe_file(path, data)
 

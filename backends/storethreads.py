@@ -1,8 +1,8 @@
-"""Threads in which asyncio's calls of a store wait.
+"""Thread pools for store calls made from asyncio.
 
-asyncio's own are few, and the program needs them: names of hosts are looked up there. Here a few do the work while the
-store answers. Where nothing has ended for a second, further ones step in, so that calls wait for a store that hangs
-side by side, and not one behind the other.
+asyncio's default executor is small, and the program needs it for DNS lookups. Here a few threads do the work while the
+store responds. If no call has finished for a second, more are added, so that calls to a hung store time out
+concurrently rather than one after another.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 FEW: Final = 8
-"""As many as a store has connections."""
+"""The normal number of threads, equal to a store's number of connections."""
 MORE: Final = 56
 STALL_S: Final = 1.0
-"""After so long without an end, further threads step in."""
+"""Seconds without a finished call after which more threads are added."""
 PATIENCE_S: Final = 9.0
-"""A call that could not begin for so long is given up, if the store has answered nobody meanwhile.
+"""A call that has been queued this long fails, if the store has answered no call meanwhile.
 
-Less than the longest time-out of a store: what begins when those before it have timed out would take as long again.
+It is less than a store's longest timeout, as a call started after its predecessors timed out would take as long again.
 """
 
 
 class _Call(NamedTuple):
-    """What is to be done, and who waits for it."""
+    """A queued call and its future."""
 
     act: Callable[[], Any]
     outcome: Future[Any]
@@ -47,10 +47,10 @@ class _Call(NamedTuple):
 
 
 class StoreThreads:
-    """Those of one store, for any number of event loops. They end with this object, and begin anew in a fork."""
+    """One store's threads, for any number of event loops. They end with this object, and restart after a fork."""
 
     def __init__(self, name: str) -> None:
-        """Start nothing yet. `name`: of the store, for messages."""
+        """Create the pools without starting threads. `name` is the store's, for messages."""
         self._name = name
         self._begin()
         renew_in_children(self)
@@ -66,16 +66,16 @@ class StoreThreads:
         self._ended_s = self._answered_s = time.monotonic()
 
     def after_fork(self) -> None:
-        """In a forked child: the threads are the parent's."""
+        """Replace the parent's pools in a forked child."""
         self._begin()
 
     async def run(self, act: Callable[[], T]) -> T:
-        """Do this in a thread, with the caller's context variables; what it returned or raised.
+        """Call a function in a thread with the caller's context variables, and return or raise its outcome.
 
-        Who is cancelled while it waits for its turn has done nothing; what has begun goes on.
+        A call cancelled while queued never runs. One that has started continues.
 
         Raises:
-            StoreUnavailable: Raised when its turn has not come, for the store answers nobody.
+            StoreUnavailable: The call never started, because the store is not responding.
         """
         call = _Call(partial(copy_context().run, act), Future(), time.monotonic())
         self._waiting.append(call)
@@ -83,7 +83,7 @@ class StoreThreads:
             self._few.submit(self._do_next)
             if not self._watched and len(self._waiting) + self._running > FEW:
                 self._begin_watch()
-        except RuntimeError:  # there is no further thread, or Python ends
+        except RuntimeError:  # no thread can be started, or Python is exiting
             if call.outcome.cancel():
                 raise
         outcome: T = await asyncio.wrap_future(call.outcome)
@@ -97,7 +97,7 @@ class StoreThreads:
         self._more.submit(self._watch)
 
     def _watch(self) -> None:
-        """Until nobody waits for a turn."""
+        """Add threads whenever calls stall, until the queue is empty."""
         while True:
             self._none_waits.wait(STALL_S)
             with self._lock:
@@ -110,7 +110,7 @@ class StoreThreads:
                     self._more.submit(self._do_next)
 
     def _do_next(self) -> None:
-        """Do what has waited longest, if anything is left."""
+        """Run the oldest queued call, if any."""
         try:
             call = self._waiting.popleft()
         except IndexError:
@@ -130,7 +130,7 @@ class StoreThreads:
         except BaseException as error:  # noqa: BLE001 - it is raised where the call is awaited
             self._count(-1, answered=not isinstance(error, StoreUnavailable))
             call.outcome.set_exception(error)
-            del call  # which the error's traceback keeps, and which keeps the error
+            del call  # break the reference cycle through the error's traceback
         else:
             self._count(-1, answered=True)
             call.outcome.set_result(outcome)
@@ -149,7 +149,7 @@ _lock: Final = threading.Lock()
 
 
 def threads_of(store: JobStore) -> StoreThreads:
-    """The threads of this store, which all queues on it share."""
+    """Return the store's threads, which all queues on it share."""
     found = _of_stores.get(store)
     if found is None:
         with _lock:

@@ -1,4 +1,4 @@
-"""Threads that work beside their callers."""
+"""Background threads."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ if TYPE_CHECKING:
 
 
 def started(target: Callable[[], None], name: str) -> threading.Thread:
-    """A daemon thread that runs already: who keeps one can join it, also where the system gave no further one.
+    """Start and return a daemon thread. The caller never holds an unstarted one, which could not be joined.
 
     Raises:
-        RuntimeError: Raised when the system gives no further thread.
+        RuntimeError: The system can't start another thread.
     """
     thread = threading.Thread(target=target, name=name, daemon=True)
     thread.start()

@@ -1,4 +1,4 @@
-"""Wakes a thread that waits for descriptors."""
+"""A wake-up signal for a thread that waits on descriptors."""
 
 from __future__ import annotations
 
@@ -9,37 +9,37 @@ from callboard.backends.system import Ringer
 
 
 class Waker:
-    """`ring` and `close` are for any thread, the rest for who waits."""
+    """A pollable wake-up signal. Any thread may call `ring` and `close`; the rest is for the waiting thread."""
 
     def __init__(self) -> None:
-        """Nobody rang. Raises OSError."""
-        self._lock = threading.Lock()  # else a ring may go to who got the descriptor of one that is closed
+        """Create it unsignalled. Raises OSError."""
+        self._lock = threading.Lock()  # else `ring` could write to a closed and reused descriptor
         self._ringer = Ringer()
         self._closed = False
 
     def fileno(self) -> int:
-        """What can be read once somebody rang."""
+        """Return the descriptor that becomes readable on `ring`."""
         return self._ringer.fd
 
     def ring(self) -> None:
-        """Never blocks, never raises."""
+        """Wake the waiting thread. Never blocks or raises."""
         with self._lock, suppress(OSError):  # full: it wakes anyway
             if not self._closed:
                 self._ringer.ring()
 
     def hear(self) -> None:
-        """The next ring wakes again."""
+        """Clear the signal, so that the next `ring` wakes again."""
         with suppress(OSError):
             self._ringer.hear()
 
     def close(self) -> None:
-        """Harmless when repeated."""
+        """Close the descriptor. Idempotent."""
         with self._lock:
             closed, self._closed = self._closed, True
             if not closed:
                 self._ringer.close()
 
     def after_fork(self) -> None:
-        """In a child, where nobody waits: close it."""
+        """Close the descriptor in a forked child, where no thread waits."""
         self._lock = threading.Lock()  # the old one may belong to a thread that is not here
         self.close()

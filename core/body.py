@@ -1,17 +1,17 @@
-"""A job's body: its arguments and what else only the node that runs it looks at, as msgpack. Opaque to stores.
+"""Job bodies: the arguments and options that only the executing node reads, as msgpack. Opaque to stores.
 
-Plain arguments are `{"a": {name: value}}`. Whatever is more than that has keys of its own, which older nodes pass over:
+Plain arguments are `{"a": {name: value}}`. Everything else has its own key, which older nodes ignore:
 
-| key | |
+| key | content |
 |---|---|
-| `c` | how many arguments came by place, of a function below a decorator (`Callee.bind`) |
-| `y` | the types that arguments are made of plain data again by, by name |
-| `u` | of these, which fields of pydantic's models nobody has set (`core/defining/unset.py`) |
+| `c` | the number of positional arguments of a function under a decorator (`Callee.bind`) |
+| `y` | the types into which arguments are restored from plain data, by argument |
+| `u` | the unset fields of pydantic models among them (`core/defining/unset.py`) |
 | `z` | the time zones of the arguments' datetimes, in order |
-| `i` | of a Job class: what it was made with, where its `__post_init__` changed it; a body itself |
-| `r` | arguments that are what steps of its workflow returned (`core/workflows/inputs.py`) |
-| `p` | of a Celery or Django task: the names of its positional parameters, by which pages mask `args` |
-| `T` | of a workflow: its tags, sealed (`backends/store/sealedtags.py`) |
+| `i` | a Job's constructor arguments, as a nested body, if its `__post_init__` changed them |
+| `r` | arguments that are results of workflow steps (`core/workflows/inputs.py`) |
+| `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
+| `T` | a workflow's encrypted tags (`backends/store/sealedtags.py`) |
 
 The rest are options (`core/defining/options.py`).
 """
@@ -40,32 +40,32 @@ if TYPE_CHECKING:
     from callboard.core.defining.annotations import Annotations
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
-"""Values of these types can be read back once they are encoded; of a dict, that has to be seen."""
-_ELEMENTS_MAX: Final = 1 << 20  # an element takes a byte at least: the limit of bytes is the one that bites
+"""Types that always decode once encoded. Others, such as dicts, have to be checked."""
+_ELEMENTS_MAX: Final = 1 << 20  # an element takes at least a byte, so the byte limit is reached first
 _HOW: Final = frozenset("cyuzir")
 _OPTIONS: Final = {option.body: option for option in CARRIED}
 _ALIKE_MAX: Final = 256
-_NO_LIMIT: Final = 1 << 40  # of a part; the whole has one
+_NO_LIMIT: Final = 1 << 40  # for a part; the whole body is limited
 _CANT: Final = (TypeError, ValueError, OverflowError)
-"""What is raised for values that can't be packed."""
+"""The errors that msgpack raises for values that it can't encode."""
 _PLAIN: Final = b"\x81\xa1a"
-"""How a body begins whose only key is `a`."""
-_SHORT_BYTES: Final = 1_000  # too few to be nested deeper than msgpack reads
+"""The prefix of a body whose only key is `a`."""
+_SHORT_BYTES: Final = 1_000  # too short to exceed msgpack's nesting limit
 _NOTHING: Final[dict[str, Any]] = {}
 _NO_INPUTS: Final[dict[str, Input]] = {}
 
 
 class Body(NamedTuple):
-    """What a job's body holds.
+    """A decoded job body.
 
     Attributes:
-        arguments: plain data, with datetimes in their time zones.
-        options: those that only the node looks at, by their fields.
-        by_place: see `Callee.bind`.
-        types: by argument, of those that are no plain data.
-        first: arguments that the job was made with, if they were others.
-        inputs: arguments that are still to be read, by name.
-        unset: by argument, of those that have fields which nobody has set.
+        arguments: Plain data, with datetimes in their time zones.
+        options: The options that only the node reads, by field name.
+        by_place: The number of positional arguments; see `Callee.bind`.
+        types: The type of each argument that is not plain data.
+        first: The job's constructor arguments, if they differed.
+        inputs: Arguments still to be loaded from step results, by name.
+        unset: The unset fields of each argument that has any.
     """
 
     arguments: dict[str, Any]
@@ -78,12 +78,12 @@ class Body(NamedTuple):
 
 
 def body_packer() -> msgpack.Packer:
-    """For who encodes many bodies one after the other, in one thread."""
+    """Create a packer for encoding many bodies in one thread."""
     return msgpack.Packer(strict_types=True, **SMALL)
 
 
 def carried(options: JobOptions) -> dict[str, Any]:
-    """The options that travel in a job's body, by their keys there."""
+    """Return the options that are stored in a job's body, under their body keys."""
     return {option.body: _plain(value) for option in CARRIED if (value := getattr(options, option.field)) is not None}
 
 
@@ -95,19 +95,19 @@ def _plain(value: Any) -> Any:
 
 def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None = None,
                 packer: Packer | None = None) -> bytes:
-    """A job's body.
+    """Encode a job's body.
 
     Args:
-        job: its name.
-        arguments: by name.
-        more: what else is in it, by key.
-        annotations: of the job's function or class, where that is known.
-        packer: of `body_packer`; a new one unless given.
+        job: The job's name.
+        arguments: Its arguments by name.
+        more: Further body entries by key.
+        annotations: The annotations of its function or class, if known.
+        packer: A packer from `body_packer`. Defaults to a new one.
 
     Raises:
-        InvalidArgument: Raised when an argument is of a wrong type where that is plain.
-        Unserialisable: Raised when an argument can't arrive as it is; names it.
-        PayloadTooLarge: Raised when the body exceeds 1 MiB.
+        InvalidArgument: An argument clearly has the wrong type.
+        Unserialisable: An argument would not survive the round trip. The message names it.
+        PayloadTooLarge: The body exceeds 1 MiB.
     """
     if packer is None:
         packer = body_packer()
@@ -115,7 +115,7 @@ def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
         try:
             data: bytes = packer.pack({"a": arguments, **more})
         except _CANT:
-            pass  # it is looked at below, and named
+            pass  # the slow path below names the bad argument
         else:
             if len(data) <= FRAME_MAX_BYTES:
                 return data
@@ -124,14 +124,15 @@ def encode_body(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
 
 def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annotations: Annotations | None,
                  packer: Packer) -> list[bytes] | None:
-    """What `encode_body` makes of each one's arguments, without a step of Python's for each.
+    """Encode many bodies as `encode_body` would, without its per-job overhead.
 
-    That takes equal names and types in all, which it has found right before. None: it has to look at each of them.
+    All must have the same argument names and types, in a combination that was validated before. Otherwise return None,
+    and the caller must encode them one by one.
     """
     names, kinds = list(every[0]), list(map(type, every[0].values()))
     if annotations is None or (*names, *kinds) not in annotations.alike:
         return None
-    # No dict has a name twice, so a row of all names that repeats the first one's has each one's whole
+    # A dict has no duplicate keys, so if all names in sequence repeat the first dict's, every dict has exactly those
     if (list(chain.from_iterable(every)) != names * len(every)
             or list(map(type, chain.from_iterable(map(dict[str, Any].values, every)))) != kinds * len(every)):
         return None
@@ -146,11 +147,11 @@ def encode_alike(every: Sequence[dict[str, Any]], more: Mapping[str, Any], annot
 
 def _encode_new(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any], annotations: Annotations | None,
                 packer: Packer) -> bytes:
-    """Of arguments that have to be looked at."""
+    """Validate and encode arguments that can't take the fast path."""
     checked = {} if annotations is None else annotations.checked
     kinds, what = tuple(map(type, arguments.values())), f"the arguments of job {job!r}"
     try:
-        data = encode({"a": arguments, **more}, what=what, packer=packer)  # first: what is too large says so, as ever
+        data = encode({"a": arguments, **more}, what=what, packer=packer)  # first, so that excess size is reported
         check_plain(job, arguments, checked)
         if not _SCALARS.issuperset(kinds):
             decode(data, array_max=_ELEMENTS_MAX)
@@ -165,10 +166,10 @@ def _encode_new(job: str, arguments: Mapping[str, Any], more: Mapping[str, Any],
 
 def encode_instance(job: str, arguments: Mapping[str, Any], first: Mapping[str, Any], more: Mapping[str, Any],
                     annotations: Annotations, packer: Packer | None = None) -> bytes:
-    """The body of an instance whose fields are not what it was made with: the node makes it of both.
+    """Encode a Job instance whose fields differ from its constructor arguments. The node rebuilds it from both.
 
-    Arguments and errors are those of encode_body, and `first`: what it was made with. That is sent for a field, too,
-    which can't be sent itself.
+    `first` has the constructor arguments, which also stand in for fields that can't be serialised. The other arguments
+    and the errors are those of `encode_body`.
     """
     sent = dict(arguments)
     for name, value in arguments.items():
@@ -177,13 +178,13 @@ def encode_instance(job: str, arguments: Mapping[str, Any], first: Mapping[str, 
                 encode_body(job, {name: value}, {}, annotations)
             except InvalidArgument:
                 sent[name] = first[name]
-    with contextlib.suppress(Unserialisable):  # then it is made of its fields alone
+    with contextlib.suppress(Unserialisable):  # then it is rebuilt from its fields alone
         more = {**more, "i": _packed(job, first, annotations)}
     return encode_body(job, sent, more, annotations, packer)
 
 
 def _packed(job: str, arguments: Mapping[str, Any], annotations: Annotations | None) -> dict[str, Any]:
-    """Arguments as plain data, and what it takes to read them again."""
+    """Convert arguments to plain data, plus the metadata needed to restore them."""
     known = {} if annotations is None else annotations.types
     plain: dict[str, Any] = {}
     kinds: dict[str, str] = {}
@@ -220,7 +221,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
         except TypeError as error:
             why = error
     lax = _unsendable(value, exact=False)
-    if lax is None:  # as ever: a tuple arrives as a list, a subclass of str as a str
+    if lax is None:  # a tuple arrives as a list, a subclass of str as a str
         return value, "", _NOTHING
     kind = type(value).__name__
     if annotation is None and as_itself(value):
@@ -234,7 +235,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
 
 
 def _unsendable(value: object, *, exact: bool) -> Exception | None:
-    """Why this can't be packed and read back, if it can't."""
+    """Return the error that prevents a value's round trip, or None."""
     packer = ZonedPacker(exact=exact)
     try:
         data = encode([[value]], max_bytes=_NO_LIMIT, what="it", packer=packer)  # as deep as it is in a body
@@ -247,18 +248,18 @@ def _unsendable(value: object, *, exact: bool) -> Exception | None:
 
 
 def may_have_tags(body: bytes) -> bool:
-    """False for nearly each body that has none, and without reading it."""
+    """Check cheaply, without decoding, whether a body may have tags. False positives are rare."""
     return body[:3] != _PLAIN and b"\xa1t" in body
 
 
 def plain_arguments(body: bytes) -> dict[str, Any] | None:
-    """What `read_body` finds in a short body that has nothing but arguments, in a third of the time; else None."""
+    """Decode a short body that has only arguments, three times as fast as `read_body`. Return None for others."""
     if len(body) > _SHORT_BYTES or body[:3] != _PLAIN:
         return None
-    try:  # no length in it may exceed its own, which is within all limits
+    try:  # msgpack bounds each length by the input's size, which is within all limits
         found: Any = msgpack.unpackb(body[3:], timestamp=3, ext_hook=_no_extension)
     except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException):
-        return None  # read_body says why
+        return None  # read_body reports the error
     return found if type(found) is dict else None  # pyright: ignore[reportUnknownVariableType]  # by name
 
 
@@ -267,10 +268,10 @@ def _no_extension(code: int, _data: bytes) -> object:
 
 
 def read_body(body: bytes) -> Body:
-    """What a body holds.
+    """Decode a body.
 
     Raises:
-        CodecError: Raised when it is not a body of ours.
+        CodecError: The body is malformed.
     """
     found: object = decode(body, array_max=_ELEMENTS_MAX)
     if isinstance(found, dict):
@@ -306,6 +307,6 @@ def _read_more(found: dict[str, Any], arguments: dict[str, Any]) -> Body:
 
 
 def decode_body(body: bytes) -> tuple[dict[str, Any], dict[str, str]]:
-    """Arguments and headers of a body. Raises as read_body."""
+    """Return a body's arguments and headers. Raises as `read_body` does."""
     found = read_body(body)
     return found.arguments, found.options.get("headers", {})

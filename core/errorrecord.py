@@ -1,4 +1,4 @@
-"""Why an attempt ended, within bounds, as the bytes that stores keep."""
+"""Truncation, encoding and decoding of an attempt's error record."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from callboard.core.text.printable import storable
 KIND_MAX: Final = 255
 MESSAGE_MAX: Final = 2_000
 TRACEBACK_MAX: Final = 16_000
-"""Limits in characters. Of a message the beginning is kept, of a traceback its frames."""
+"""Limits in characters. Truncation keeps the start of a message and the frames of a traceback."""
 RECORD_MAX_BYTES: Final = 4 * (KIND_MAX + MESSAGE_MAX + TRACEBACK_MAX) + 64
 
 _CUT: Final = "[...]"
@@ -22,7 +22,7 @@ _PART_MIN: Final = 1_500
 
 
 def error_record(kind: str, message: str, traceback: str = "") -> ErrorRecord:
-    """An ErrorRecord within the limits; characters that UTF-8 can't carry are escaped."""
+    """Build an ErrorRecord within the limits, escaping characters that UTF-8 can't encode."""
     return ErrorRecord(_head(kind, KIND_MAX), _head(message, MESSAGE_MAX),
                        shorten_traceback(storable(traceback), TRACEBACK_MAX))
 
@@ -52,7 +52,7 @@ def encode_error(record: ErrorRecord) -> bytes:
 
 
 def decode_error(data: bytes) -> ErrorRecord:
-    """The record in these bytes; fields that a newer version appended are left out. Of a sealed one, that it is sealed.
+    """Decode a record, ignoring fields that a newer version appended. For an encrypted one, return a placeholder.
 
     Raises:
         CodecError: Raised when the bytes are no error record within the limits.

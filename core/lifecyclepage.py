@@ -1,4 +1,4 @@
-"""docs/internals/lifecycle.md, drawn from the table of `core/lifecycle.py`."""
+"""The generator of docs/internals/lifecycle.md from the table in `core/lifecycle.py`."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ the table does not happen: the store refuses it, or leaves the job alone. With a
 
 
 def document() -> str:
-    """The page."""
+    """Return the page as Markdown."""
     head = ["| state | event | next | charges | token |", "|---|---|---|---|---|"]
     lines = [_HEAD, "```mermaid", "stateDiagram-v2", *_arrows(), "```", "", *head]
     for row in rows():
@@ -41,7 +41,7 @@ def _name(row: TableLine) -> str:
 
 
 def _arrows() -> list[str]:
-    """One arrow for each pair of states, with the events that lead along it."""
+    """Return one arrow for each pair of states, labelled with its events."""
     events: dict[tuple[JobState | None, JobState], list[str]] = {}
     for row in rows():
         if row.step is Step.HANDLE and row.then.to is not row.state:

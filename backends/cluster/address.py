@@ -1,4 +1,4 @@
-"""What the addresses of etcd, Consul and ZooKeeper have in common: several servers, and options of ours."""
+"""Address parsing shared by etcd, Consul and ZooKeeper: several servers, and callboard's options."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ _TLS_FILES: Final = ("ca", "cert", "key")
 
 
 class Parts(NamedTuple):
-    """An address that was taken apart, its texts as they stand there.
+    """A parsed address, with its parts as written.
 
     Attributes:
-        system: whose address it is, for messages.
-        scheme: before the colon.
-        login: before the last @; None where there is none.
-        servers: host and port of each; an IPv6 address keeps its brackets.
-        path: from the first slash after them.
-        options: behind the question mark; whoever knows one takes it out.
+        system: The backend's name, for messages.
+        scheme: The part before the colon.
+        login: The part before the last @, or None.
+        servers: Each server's host and port. An IPv6 address keeps its brackets.
+        path: The part from the first slash after the servers.
+        options: The query options. Callers remove those that they recognise.
     """
 
     system: str
@@ -37,10 +37,10 @@ class Parts(NamedTuple):
     options: dict[str, str]
 
     def files(self, *, tls: bool) -> dict[str, str]:
-        """Take the files of TLS out of the options: the last that anybody knows.
+        """Remove and return the TLS file options. Call this after all other options have been removed.
 
         Raises:
-            InvalidArgument: Raised when some other option is left, which `ca`, `cert` and `key` are without TLS.
+            InvalidArgument: An unknown option remains. Without TLS, `ca`, `cert` and `key` are unknown too.
         """
         given = [option for option in _TLS_FILES if tls and option in self.options]
         found: dict[str, str] = {option: self.options.pop(option) for option in given}
@@ -51,19 +51,19 @@ class Parts(NamedTuple):
 
 
 def split_address(url: str, system: str, ports: dict[str, int], *, most: int) -> Parts:
-    """Take SCHEME://[LOGIN@]HOST[:PORT][,HOST2[:PORT2]...][/PATH][?OPTION=VALUE&...] apart.
+    """Parse SCHEME://[LOGIN@]HOST[:PORT][,HOST2[:PORT2]...][/PATH][?OPTION=VALUE&...].
 
-    Not by urllib's urlsplit: in newer Pythons it refuses an IPv6 address behind another server, and some of its errors
-    show the login.
+    urllib's urlsplit is avoided: in newer Pythons it rejects an IPv6 address after another server, and some of its
+    errors show the credentials.
 
     Args:
-        url: the address.
-        system: whose address it should be, for messages.
-        ports: a server's port unless given, by the schemes that there are.
-        most: so many servers at most.
+        url: The address.
+        system: The backend's name, for messages.
+        ports: The default port of each allowed scheme.
+        most: The maximum number of servers.
 
     Raises:
-        InvalidArgument: Raised when it is none; never tells the login.
+        InvalidArgument: The address is malformed. The message never shows the credentials.
     """
     scheme, slashes, rest = url.partition("://")
     if scheme not in ports or not slashes:
@@ -89,5 +89,5 @@ def _server(text: str, system: str, port: int) -> tuple[str, int]:
 
 
 def joined(servers: Collection[tuple[str, int]]) -> str:
-    """HOST:PORT of each, with commas between them."""
+    """Format servers as a comma-separated list of HOST:PORT."""
     return ",".join(f"{host}:{port}" for host, port in servers)

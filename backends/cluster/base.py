@@ -1,4 +1,4 @@
-"""What the cluster backends share: arguments are checked before anything is sent, and one thread follows for all."""
+"""The base of cluster backends: argument validation, and one thread for all watchers and subscribers."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ if TYPE_CHECKING:
 class ClusterBase(ABC):
     """Base of the classes behind `callboard.core.ports.ClusterBackend`, which says what each method does.
 
-    A backend has `nodes`, `leader`, `close`, and the methods below that begin with an underscore: they do the same as
-    those without, and get arguments that were checked.
+    A backend implements `nodes`, `leader`, `close`, and the underscored methods below, which do the work of their
+    public namesakes with validated arguments.
     """
 
     _cluster_id: str
-    """Random, kept where the cluster is."""
+    """A random id, stored in the backend."""
     _follower: Follower
 
     @property
     def cluster_id(self) -> str:
-        """Names the installation."""
+        """The installation's id."""
         return self._cluster_id
 
     def register(self, info: NodeInfo, ttl_s: float) -> None:
@@ -50,7 +50,7 @@ class ClusterBase(ABC):
         self._register(info_of(info), ttl_of(ttl_s, "the membership's ttl"))
 
     def unregister(self, boot_id: str) -> None:
-        """Leave at once."""
+        """End a node's membership at once."""
         self._unregister(key_of(boot_id, "boot id"))
 
     def acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
@@ -67,7 +67,7 @@ class ClusterBase(ABC):
         return self._campaign(key_of(owner, "owner"), ttl_of(ttl_s, "the term's ttl"))
 
     def renew(self, term: Term, ttl_s: float) -> bool:
-        """Keep exactly this term."""
+        """Renew exactly this term."""
         ttl_of(ttl_s, "the term's ttl")
         return is_term(term) and self._renew(term, ttl_s)
 
@@ -91,7 +91,7 @@ class ClusterBase(ABC):
         return self._follower.subscribe(callback, self._newest())
 
     def _listen(self) -> None:  # noqa: B027 - some have none
-        """Hear the bells of other processes from now on, where the backend has some. Called again and again."""
+        """Start receiving other processes' notifications, if the backend has them. Called repeatedly."""
 
     @abstractmethod
     def _newest(self) -> int:
@@ -128,7 +128,7 @@ def too_many_nodes() -> ClusterUnavailable:
 
 
 def too_many_locks() -> ClusterUnavailable:
-    """Return the error of a cluster that counts its locks, and has no room for one more."""
+    """Return the error for a cluster that has reached its limit of locks."""
     return ClusterUnavailable(f"{LOCKS_MAX:,} locks are held, which is the limit")
 
 

@@ -1,4 +1,4 @@
-"""What every cluster backend accepts from its callers, checked before anything is sent."""
+"""Validation of the arguments of cluster backends, before anything is sent."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LOCKS_MAX: Final = 10_000
 
 
 def ttl_of(value: float, what: str, limit_s: float = LEASE_TTL_MAX_S) -> float:
-    """Seconds within 0.05 to limit_s.
+    """Validate a TTL of 0.05 to `limit_s` seconds.
 
     Raises:
         InvalidArgument: Raised when it is anything else.
@@ -31,7 +31,7 @@ def ttl_of(value: float, what: str, limit_s: float = LEASE_TTL_MAX_S) -> float:
 
 
 def key_of(value: str, what: str = "lock key") -> str:
-    """1 to 255 printable characters of any language.
+    """Validate a key of 1 to 255 printable Unicode characters.
 
     Raises:
         InvalidArgument: Raised when it is anything else.
@@ -40,7 +40,7 @@ def key_of(value: str, what: str = "lock key") -> str:
 
 
 def message_of(value: bytes) -> bytes:
-    """A broadcast of at most 64 KiB.
+    """Validate a broadcast of at most 64 KiB.
 
     Raises:
         PayloadTooLarge: Raised when it is longer.
@@ -52,10 +52,10 @@ def message_of(value: bytes) -> bytes:
 
 
 def info_of(info: NodeInfo) -> NodeInfo:
-    """A NodeInfo within limits: name and boot id given, other strings may be empty.
+    """Validate a NodeInfo. Its name and boot id are required, and other strings may be empty.
 
     Raises:
-        InvalidArgument: Raised when it is not.
+        InvalidArgument: A field is missing or out of range.
     """
     text(info.node, "node name", KEY_MAX)
     text(info.boot_id, "boot id", KEY_MAX)
@@ -71,12 +71,12 @@ def info_of(info: NodeInfo) -> NodeInfo:
 
 
 def is_term(term: Term) -> bool:
-    """Whether a backend can have granted this; what can't be is no term in force, and no error."""
+    """Return True if a backend could have granted this term. An invalid one is not an error, just not in force."""
     return 0 < term.number < NUMBER_MAX and _is_key(term.owner) and _is_key(term.handle)
 
 
 def is_lock(token: LockToken) -> bool:
-    """Whether a backend can have given this token."""
+    """Return True if a backend could have issued this token."""
     return 0 < token.number < NUMBER_MAX and _is_key(token.key) and _is_key(token.holder)
 
 

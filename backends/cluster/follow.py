@@ -1,4 +1,4 @@
-"""One thread that follows a cluster backend for subscribers and watchers: woken by bells, backed up by a slow poll."""
+"""The thread that serves a cluster backend's subscribers and watchers, woken by notifications and a slow poll."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 POLL_S: Final = 0.5
-"""How late a change is seen whose bell was lost; of each backend that does not say otherwise."""
+"""The default poll interval, which bounds the delay after a lost notification."""
 REST_S: Final = 10.0
-"""The same where the bells are sure, as far as this process can tell."""
+"""The poll interval while notifications are reliable, as far as this process knows."""
 _MOMENT_S: Final = 0.001
 _BATCH: Final = 200
 _JOIN_S: Final = 5.0
-_NOTHING: Final = object()  # equals no look
+_NOTHING: Final = object()  # differs from every poll result
 
 
 class Source(Protocol):
-    """What there is to follow. Each may raise ClusterUnavailable."""
+    """The backend that a Follower polls. Each method may raise ClusterUnavailable."""
 
     def messages_after(self, number: int, limit: int) -> Sequence[tuple[int, bytes | None]]:
-        """Up to `limit` broadcasts numbered above `number`, in order; None: one that is to be left out."""
+        """Return up to `limit` broadcasts numbered above `number`, in order. A body of None is to be skipped."""
         ...
 
     def look(self) -> tuple[object, float | None]:
-        """What leadership and membership are now, comparable; and seconds until time alone changes them."""
+        """Return a comparable snapshot of leadership and membership, and the seconds until the next expiry."""
         ...
 
 
@@ -40,12 +40,12 @@ class Following:
     """A subscription or watch; `callboard.core.ports.Bell`."""
 
     def __init__(self, follower: Follower, call: Callable[..., None], after: int | None) -> None:
-        """Note what to call.
+        """Create a subscription or watch.
 
         Args:
-            follower: whose it is.
-            call: with each broadcast, or without an argument.
-            after: the number of the last broadcast that it shall not get; None: it watches.
+            follower: Its owner.
+            call: The callback. A subscription's gets each broadcast, and a watch's no argument.
+            after: The number of the last broadcast to skip; None for a watch.
         """
         self.after = after
         self.closed = False
@@ -59,7 +59,7 @@ class Following:
 
 
 class Follower:
-    """Calls back, from its own thread, who subscribed or watches.
+    """A thread that calls subscribers and watchers.
 
     The thread starts with the first of them, and is a daemon: a program that forgets to close still ends.
     """
@@ -67,13 +67,13 @@ class Follower:
     def __init__(
         self, source: Source, name: str, poll_s: float = POLL_S, hears: Callable[[], bool] = lambda: False
     ) -> None:
-        """Follow nothing yet.
+        """Create the follower without starting its thread.
 
         Args:
-            source: what there is to follow.
-            name: the thread's.
-            poll_s: how late a change is seen whose bell was lost.
-            hears: whether a bell tells of each change.
+            source: The backend to poll.
+            name: The thread's name.
+            poll_s: The poll interval, which bounds the delay after a lost notification.
+            hears: Returns True while every change causes a notification.
         """
         self._hears_all = hears
         self._source = source
@@ -84,7 +84,7 @@ class Follower:
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        """In a child: the parent's thread and followers are not here."""
+        """Drop the parent's thread and subscriptions in a forked child."""
         self._begin()
 
     def _begin(self) -> None:
@@ -107,20 +107,20 @@ class Follower:
         return self._add(Following(self, callback, None))
 
     def hear(self, listen: Callable[[str, Callable[[], None]], object]) -> None:
-        """Look when the cluster's bell is rung, from the first call on; it may raise as `listen` does."""
+        """Subscribe to the cluster's notifications, on the first call only. Raises as `listen` does."""
         with self._hearing:
             if not self._hears:
                 self._hears = True
                 listen("cluster", self.ring)
 
     def ring(self) -> None:
-        """Look now."""
+        """Trigger a poll now."""
         with self._wake:
             self._rung = True
             self._wake.notify()
 
     def forget(self, following: Following) -> None:
-        """Call it back no more."""
+        """Remove a subscription or watch."""
         with self._wake:
             self._subscribers = tuple(one for one in self._subscribers if one is not following)
             self._watchers = tuple(one for one in self._watchers if one is not following)
@@ -141,7 +141,7 @@ class Follower:
                 raise ClusterUnavailable("this cluster backend was closed; open another")
             if following.after is None:
                 self._watchers += (following,)
-                self._seen = _NOTHING  # whatever the next look finds is news for the new one
+                self._seen = _NOTHING  # so that the next poll calls the new watcher
             else:
                 self._subscribers += (following,)
             self._rung = True
@@ -162,7 +162,7 @@ class Follower:
                     self._wake.wait(wait_s)
 
     def _round(self) -> float:
-        """Deliver what is new; seconds until the next round is due."""
+        """Deliver new broadcasts and changes, and return the seconds until the next poll."""
         try:
             self._deliver()
             wait_s = self._watch()

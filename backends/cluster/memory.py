@@ -18,19 +18,19 @@ class MemoryCluster(NotesCluster):
     """`callboard.core.ports.ClusterBackend` for the nodes of one process, who all use this object."""
 
     def __init__(self, clock: Clock | None = None) -> None:
-        """Nobody leads, nothing is locked. clock: None is the machine's."""
-        self._store = MemoryStore(clock=clock)  # its own: no act on jobs keeps a renewal waiting
+        """Create an empty cluster. `clock` defaults to the system's."""
+        self._store = MemoryStore(clock=clock)  # a separate store, so that job operations never delay a renewal
         super().__init__("memory", self._store, self._store)
         self._follower = Follower(self, "callboard-memory-cluster")
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="memory", durable="no: it ends with the process", shared="no: one process only", limits=BOUNDS)
 
     def close(self) -> None:
-        """End the thread; every later act raises ClusterUnavailable."""
+        """Stop the thread. Later calls raise ClusterUnavailable."""
         self._closed = True
         self._follower.close()
         self._store.close()

@@ -1,4 +1,4 @@
-"""Nodes' descriptions: to bytes for servers that keep values and know nothing of nodes, and back from what is kept."""
+"""Encoding and decoding of NodeInfo, for servers that store opaque values."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 def pack_info(info: NodeInfo) -> bytes:
-    """The description, checked by `info_of` before."""
+    """Encode a NodeInfo that `info_of` has validated."""
     return encode([info.node, info.boot_id, info.host, info.pid, info.version, info.socket, info.started_ms],
                   max_bytes=INFO_MAX_BYTES, what="a node's description")
 
 
 def unpack_info(data: object) -> NodeInfo | None:
-    """The node that bytes from a server describe; None, and a warning, for what is none of ours."""
+    """Decode a NodeInfo from a server. If it is malformed, log a warning and return None."""
     problem: object = "not a node's description"
     try:
         match decode(data if isinstance(data, bytes) else b"", max_bytes=INFO_MAX_BYTES):
@@ -40,5 +40,5 @@ def unpack_info(data: object) -> NodeInfo | None:
 
 
 def by_name(found: Iterable[NodeInfo | None]) -> tuple[NodeInfo, ...]:
-    """Return the nodes among what was found, in order."""
+    """Drop None values, and sort the nodes by name."""
     return tuple(sorted((info for info in found if info is not None), key=lambda info: (info.node, info.boot_id)))

@@ -1,6 +1,6 @@
-"""The cluster in a job store's own database, whichever that is: terms, locks, members and broadcasts are notes.
+"""The cluster backend on any job store's database: terms, locks, members and broadcasts are key-value entries.
 
-What is decided is in `core/notes/leases.py` and `broadcasts.py`. Here are the reads and writes, and the follower.
+The decisions are in `core/notes/leases.py` and `broadcasts.py`. This module has the reads, writes and polling.
 """
 
 from __future__ import annotations
@@ -34,29 +34,29 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 TIMEOUT_S: Final = 2.0
-"""How long the database may take for an answer; well below the terms' ttl."""
+"""The timeout for a database reply. It is well below a term's TTL."""
 BOUNDS: Final = (
     f"broadcasts: the last {broadcasts.MESSAGES_MAX:,}, 64 MiB or 10 minutes; who is further behind misses some",
     f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
 )
 """The last of the limits in `characteristics`."""
 TRIES_MAX: Final = 100
-"""Of one act. Each that fails has lost against another's, which was done."""
+"""The maximum number of tries of one operation. Each failed try means that another writer succeeded."""
 _PAUSE_MAX_S: Final = 1.0
 _PAUSE_TRIES: Final = 64
-"""A pause lasts up to so many times as long as the try before it: about as many contenders then miss each other."""
+"""The longest backoff, as a multiple of the last try's duration. It spreads about this many contenders."""
 _FIRST_MEMBERS: Final = InLine(MEMBER, limit=8)
-"""Those whose leases end first: a look and a registration cost the same in a large cluster."""
+"""The members that expire first. Reading only these keeps polls and registrations cheap in a large cluster."""
 _TIDY_MAX: Final = 1_000
 _MEMBERS: Final = InLine(MEMBER, limit=2 * NODES_MAX)
-"""All: who joins removes those that are over."""
+"""All members. A joining node removes the expired ones."""
 
 
 class _Read(NamedTuple):
-    """What one read found, in a cluster that is ours and sound.
+    """The result of one read, after checking that the cluster is the same and undamaged.
 
     Attributes:
-        total: of the notes of the kind that was to be counted.
+        total: The number of entries of the kind that was counted.
     """
 
     head: Head
@@ -66,28 +66,31 @@ class _Read(NamedTuple):
 
     @property
     def note(self) -> Note | None:
-        """The one that was asked for first, if it is there."""
+        """The first query's entry, or None."""
         return self.notes[0][0] if self.notes[0] else None
 
 
 class NotesCluster(ClusterBase):
-    """`callboard.core.ports.ClusterBackend` on notes. A subclass opens them, makes the follower, and closes both."""
+    """A `callboard.core.ports.ClusterBackend` on key-value entries ("notes").
+
+    A subclass opens the store, creates the follower, and closes both.
+    """
 
     _preposition: ClassVar[Literal["in", "on"]] = "in"
     _keeps_member: ClassVar[bool] = False
-    """A renewal also prolongs the membership of the leader's node, which saves a server an act."""
+    """True if a renewal also extends the leader's membership, which saves the server a transaction."""
 
     def __init__(self, name: str, acts: NoteStore, renewals: NoteStore, machine: str = "") -> None:
-        """Read which cluster it is; make one where there is none.
+        """Read the cluster's id, creating the cluster if necessary.
 
         Args:
-            name: of the database, for messages, without a password.
-            acts: the notes.
-            renewals: the same notes, on a connection that nothing else keeps busy.
-            machine: the boot that their clock counts from; "" where it is a calendar.
+            name: The database's name for messages, without a password.
+            acts: The key-value store.
+            renewals: The same store, on a connection that nothing else keeps busy.
+            machine: The boot from which the store's clock counts; empty for a wall clock.
 
         Raises:
-            ClusterUnavailable: Raised when the notes can't be reached, or are damaged.
+            ClusterUnavailable: The store is unreachable, or the cluster's entries are damaged.
         """
         self._name = name
         self._acts = acts
@@ -95,7 +98,7 @@ class NotesCluster(ClusterBase):
         self._machine = machine
         self._closed = False
         self._kept = Kept()
-        self._written: tuple[Term, int] | None = None  # the term that was written here last, and its note's version
+        self._written: tuple[Term, int] | None = None  # the last term written here, and its entry's version
         self._cluster_id = ""
         found = self._notes([HEAD], acts)
         if not found.notes[0]:
@@ -107,7 +110,7 @@ class NotesCluster(ClusterBase):
     # Election
 
     def leader(self) -> Term | None:
-        """The term in force now, or None."""
+        """Return the current term, or None."""
         read = self._read(THE_TERM)
         return leases.in_force(read.note, read.now)
 
@@ -139,7 +142,7 @@ class NotesCluster(ClusterBase):
         raise self._contended()
 
     def _prolong(self, term: Term, ttl_s: float, version: int) -> bool:
-        """Renew the term whose note has this version, and with it the membership of its owner."""
+        """Renew the term whose entry has this version, and its owner's membership with it."""
         started_s, mine = time.monotonic(), self._kept
         member = [leases.prolongation(mine.boot_id, mine.version, mine.ttl_s)] if mine.boot_id == term.owner else []
         change = leases.renewal(term._replace(ttl_s=ttl_s), version, self._machine)
@@ -162,10 +165,10 @@ class NotesCluster(ClusterBase):
         raise self._contended()
 
     def _began_to_lead(self) -> None:
-        """A campaign was won: renewals follow."""
+        """Prepare for renewals after a won campaign. Subclasses may override this."""
 
     def _ceased_to_lead(self) -> None:
-        """A term is over: no renewals follow."""
+        """Clean up after a term has ended. Subclasses may override this."""
 
     # Locks
 
@@ -201,7 +204,7 @@ class NotesCluster(ClusterBase):
     # Members
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """Members now, by name; what is none of ours is left out."""
+        """Return the current members sorted by name, skipping malformed ones."""
         read = self._read(_MEMBERS)
         for note in read.notes[0]:
             _warn_if_unreadable(note, "a member")
@@ -214,7 +217,8 @@ class NotesCluster(ClusterBase):
         for _ in self._tries():
             read = self._read(These(MEMBER, (info.boot_id,)), _FIRST_MEMBERS)
             joins = leases.live(read.note, read.now) is None
-            # Only who joins reads all: to count them, and for leases of another boot, or from before a clock's step.
+            # Only a joining node reads all members: to count them, and to remove leases from another boot or from
+            # before a clock jump.
             listed = self._read(_MEMBERS) if joins else read
             others = [note for note in listed.notes[-1] if note.id != info.boot_id]
             over = leases.tidy(MEMBER, others, listed.now)
@@ -257,14 +261,14 @@ class NotesCluster(ClusterBase):
     # For the follower
 
     def messages_after(self, number: int, limit: int) -> Sequence[tuple[int, bytes | None]]:
-        """Up to `limit` broadcasts numbered above `number`; None for one that is too large to be of ours."""
+        """Return up to `limit` broadcasts numbered above `number`, with None for an oversized one."""
         notes = self._read(broadcasts.after(number, limit)).notes[0]
         if any(len(note.data) > BROADCAST_MAX_BYTES for note in notes):
             _LOG.warning("a broadcast in the cluster's notes is over %s bytes: left out", BROADCAST_MAX_BYTES)
         return [(note.place, note.data if len(note.data) <= BROADCAST_MAX_BYTES else None) for note in notes]
 
     def look(self) -> tuple[object, float | None]:
-        """What a watch compares."""
+        """Return the snapshot that watchers compare, and the seconds until the next expiry."""
         read = self._read(THE_TERM, _FIRST_MEMBERS, count=MEMBER)
         first = read.notes[1]
         if len(first) < read.total and leases.tidy(MEMBER, first[-2:], read.now):  # more of them may be over
@@ -282,7 +286,7 @@ class NotesCluster(ClusterBase):
         with guarded(self._preposition):
             try:
                 return store.notes(asks, lengths_of=count)
-            except StoreReset:  # a Redis that has lost writes says so once; the cluster's id tells whether it is ours
+            except StoreReset:  # Redis reports lost writes once; the cluster's id shows if it is still ours
                 return store.notes(asks, lengths_of=count)
 
     def _head(self, found: Found) -> Head:
@@ -299,7 +303,7 @@ class NotesCluster(ClusterBase):
     def _write(
         self, change: Change, *besides: Change, durable: bool = False, store: NoteStore | None = None
     ) -> Noted | None:
-        """Return what the act did, if `change` was carried out."""
+        """Apply changes, and return the result if `change` itself was applied."""
         noted = self._note([change, *besides], store or self._acts, durable=durable)
         if noted is None or not noted.done[0]:
             return None
@@ -308,7 +312,10 @@ class NotesCluster(ClusterBase):
         return noted
 
     def _note(self, changes: Sequence[Change], store: NoteStore, *, durable: bool = False) -> Noted | None:
-        """None: the database has lost writes or is another, and nothing was done; the next read says which."""
+        """Apply changes. Return None, with nothing done, if the database lost writes or was replaced.
+
+        The next read shows which of the two happened.
+        """
         self._refuse_if_closed()
         with guarded(self._preposition):
             try:
@@ -317,7 +324,7 @@ class NotesCluster(ClusterBase):
                 return None
 
     def _tries(self) -> Iterator[None]:
-        """Go round at most TRIES_MAX times, with growing random pauses: contenders would else collide again."""
+        """Yield up to TRIES_MAX times, with jittered exponential backoff so that contenders don't collide again."""
         for tried in range(TRIES_MAX):
             began_s = time.monotonic()
             yield

@@ -1,7 +1,7 @@
 """The cluster on Redis: nodes that reach one server elect, lock and broadcast through it.
 
-Leases count on the server's clock: who holds one trusts it no longer than its own clock says. The numbers that fence
-are as durable as the server's `appendonly` makes them.
+Leases expire by the server's clock, and a holder trusts one no longer than its own clock allows. Fencing numbers are as
+durable as the server's `appendonly` setting makes them.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ if TYPE_CHECKING:
     from callboard.core.notes.store import NoteStore
 
 CONNECTIONS_MAX: Final = 4
-"""For everything but renewals and bells, which have one each."""
+"""The pool size for everything but renewals and notifications, which have one connection each."""
 _OPTIONS: Final = RedisStoreOptions(goes_on=True)
 """After a replica took over that lacks the last writes, the cluster goes on: the store's epochs fence."""
 
 
 class _Notes(RedisStore):
-    """The server's notes."""
+    """The server's key-value entries."""
 
     def apart(self) -> Self:
-        """Return the same on the connection that a store keeps for its heartbeats."""
+        """Return a copy that uses the connection reserved for heartbeats."""
         other = copy(self)
         other._client = self._beats  # noqa: SLF001 - of this class
         return other
@@ -46,14 +46,14 @@ class RedisCluster(NotesCluster):
     _keeps_member = True
 
     def __init__(self, name: str, store: RedisStore, renewals: NoteStore) -> None:
-        """Serve from these notes; see `open_redis_cluster`."""
+        """Use these stores; see `open_redis_cluster`."""
         super().__init__(name, store, renewals)
         self._store = store
         self._follower = Follower(self, "callboard-redis-cluster", hears=store.rings_surely)
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="redis",
             durable=self._store.characteristics.durable,
@@ -76,15 +76,15 @@ class RedisCluster(NotesCluster):
 
 
 def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
-    """Open the cluster on a Redis server; make it where there is none.
+    """Open the cluster on a Redis server, creating it if necessary.
 
     Args:
         url: see `callboard.backends.store.redis.address.parse_address`.
         timeout_s: how long connecting, and each answer, may take.
 
     Raises:
-        InvalidArgument: Raised when the address is none of Redis.
-        ClusterUnavailable: Raised when the server can't be reached, or may not be used; the message says why.
+        InvalidArgument: The address is not a valid Redis address.
+        ClusterUnavailable: The server is unreachable or refuses access. The message says why.
     """
     address = parse_address(url)
     client = RedisClient(address, connect_s=timeout_s, answer_s=timeout_s, most=CONNECTIONS_MAX)

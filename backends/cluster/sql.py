@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 MIGRATION_S: Final = 15.0
-"""How long opening waits for another process that creates or migrates the file."""
+"""The longest wait, when opening, for another process that creates or migrates the file."""
 
 
 class _BootClockNotes(SqliteStore):
-    """The file's notes, by the time since the boot: the store's own clock follows steps of the wall clock."""
+    """The file's key-value entries, timed from boot, because the store's own clock follows wall-clock jumps."""
 
     def __init__(self, path: str, clock: Clock, options: SqlStoreOptions) -> None:
         dialect = sqlite_dialect(options.table_prefix)
@@ -48,7 +48,7 @@ class _BootClockNotes(SqliteStore):
         return round(self._clock.boot_s() * 1000)
 
     def _keep_time(self, tx: Tx) -> None:
-        """The store's anchor is none of the cluster's business."""
+        """Do nothing: the cluster must not update the store's clock anchor."""
 
 
 class SqliteCluster(NotesCluster):
@@ -73,7 +73,7 @@ class SqliteCluster(NotesCluster):
         options = SqlStoreOptions(busy_s=timeout_s, table_prefix=prefix)
         with guarded(), ExitStack() as opened:
             prepare(path, max(timeout_s, MIGRATION_S), prefix)
-            # One object for both: all who write to a file take one turn, whichever connection they have.
+            # One object serves both, since writers to a file are serialised whichever connection they use.
             self._store = _BootClockNotes(path, clock or SystemClock(), options)
             opened.callback(self._store.close)
             super().__init__(path, self._store, self._store, boot_id() if machine is None else machine)
@@ -82,7 +82,7 @@ class SqliteCluster(NotesCluster):
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="store",
             durable="numbers of terms and locks are synced to the disk before they are given; leases end with the boot",
@@ -95,7 +95,7 @@ class SqliteCluster(NotesCluster):
         )
 
     def _listen(self) -> None:
-        """Hear the bells of other processes; without them, the follower's poll must do."""
+        """Subscribe to other processes' notifications, or fall back to polling."""
         try:
             self._follower.hear(self._store.listen)
         except StoreUnavailable as error:

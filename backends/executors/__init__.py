@@ -1,1 +1,1 @@
-"""Executors: what runs the jobs of a pool in child processes."""
+"""Executors, which run a pool's jobs in worker processes ("children"), usually forked by a fork server ("template")."""

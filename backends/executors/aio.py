@@ -28,20 +28,20 @@ def load_asyncio(jobs: Registry) -> None:
 
 
 class AsyncRunner:
-    """Awaits one thing at a time.
+    """A runner for one awaitable at a time on a persistent event loop.
 
-    Tasks that an earlier job has left in the loop go on meanwhile, and whatever they do concerns nobody else.
+    Tasks that an earlier job left in the loop keep running, and their outcome does not affect other jobs.
     """
 
     def __init__(self) -> None:
-        """The loop is made for the first async job."""
+        """Create the runner. Its loop is created for the first async job."""
         self._runner: asyncio.Runner | None = None
         self._task: asyncio.Task[Any] | None = None
         self._limited: str | None = None
         self._job: JobContext | None = None
 
     def run(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
-        """Await it in this context, or in a copy of the caller's; what it returns.
+        """Run an awaitable in this context, or in a copy of the caller's, and return its result.
 
         Raises what it raises, or TimeLimitExceeded where `cancel` stopped it.
         """
@@ -56,12 +56,12 @@ class AsyncRunner:
         task = self._task = loop.create_task(self._await(awaitable), context=context or copy_context())
         task.add_done_callback(lambda _: loop.stop())
         try:
-            while not task.done():  # whoever else stops the loop
+            while not task.done():  # other code may stop the loop too
                 _run(loop)
         finally:
             self._task = None
             if not task.done():
-                self.close()  # something tore the loop's own code apart
+                self.close()  # an exception interrupted the loop's own code
         result, error = (None, asyncio.CancelledError()) if task.cancelled() else task.result()  # before its first step
         if isinstance(error, asyncio.CancelledError) and self._limited is not None:
             raise TimeLimitExceeded(self._limited) from error
@@ -84,7 +84,7 @@ class AsyncRunner:
             only_waiting: do nothing while the job's own code is being executed; for a signal handler, in its thread.
 
         Returns:
-            Whether there was something to be stopped.
+            True if a cancellation was requested.
         """
         task = self._task
         if task is None:
@@ -107,7 +107,7 @@ class AsyncRunner:
 
 
 def _run(loop: asyncio.AbstractEventLoop) -> None:
-    """Until it is stopped. A SystemExit in a task ends the loop's work, and is meant for who awaits that task."""
+    """Run the loop until it is stopped. A task's SystemExit also stops it, but is meant for that task's awaiter."""
     try:
         loop.run_forever()
     except (SystemExit, KeyboardInterrupt):

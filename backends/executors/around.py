@@ -1,4 +1,4 @@
-"""A job's run within the app's `around_job` hooks, in a thread that may block or in an event loop."""
+"""Execution of a job within the app's `around_job` hooks, in a blocking thread or in an event loop."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ if TYPE_CHECKING:
 
 
 class Wait(Protocol):
-    """Blocks the calling thread until something was awaited in its event loop."""
+    """A callable that blocks the calling thread until an awaitable has finished in its event loop."""
 
     def __call__(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
-        """What it returns; raises what it raises. `context`: where it runs, instead of a copy of the caller's."""
+        """Return or raise the awaitable's outcome. It runs in `context`, or else in a copy of the caller's."""
         ...
 
 
 class Around:
-    """Runs jobs within the context managers that these functions make, the first one outermost."""
+    """A wrapper that runs jobs within the hooks' context managers, the first one outermost."""
 
     def __init__(self, functions: Sequence[Callable[..., Any]],
                  leave_fork: Callable[[BaseException | None], None]) -> None:
-        """`leave_fork` ends a process that the job forked, which must not leave the hooks a second time."""
+        """Store the hooks. `leave_fork` ends a process forked by the job, so that it does not exit them again."""
         self._functions = functions
         self._leave_fork = leave_fork
 
     def call(self, run: Run, wait: Wait) -> Any:
-        """Run the job's code in this thread; what it returned, awaited where need be.
+        """Run the job's code in this thread, and return its result, awaited if necessary.
 
         From the first async hook on, an async job shares its task with the hooks.
         """
@@ -62,7 +62,7 @@ class Around:
             return returned
 
     async def wait_for(self, run: Run) -> Any:
-        """Run an async job in the task that calls; what it returned."""
+        """Run an async job in the calling task, and return its result."""
         returned = await self._await_rest(run, None, self._functions)
         run.stay_asleep()
         return returned
@@ -89,7 +89,7 @@ class Around:
 
 
 class _Manager:
-    """One hook's context manager for one run; says whose fault it is when the hook itself raises."""
+    """One hook's context manager for one execution. It attributes the hook's own exceptions to the hook."""
 
     def __init__(self, function: Callable[..., Any], run: Run) -> None:
         self._function = function
@@ -155,7 +155,7 @@ class _Blocking:
         self._context = copy_context()
 
     def __enter__(self) -> None:
-        """What the hook sets in context variables holds for the job, too."""
+        """Enter the hook, and copy the context variables that it set to the job's context."""
         self._wait(self._manager.__aenter__(), self._context)
         for variable, value in self._context.items():
             if variable.get(None) is not value:

@@ -1,4 +1,4 @@
-"""The node's end of a process that was executed to become a child."""
+"""The node's handle on a spawned process that will become a worker process."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ _CHILD: Final = "callboard.backends.executors.spawnchild"
 
 
 class Born:
-    """A process that imports the app, or has done so; it becomes a child once it is told which.
+    """A spawned process that is importing the app or has done so. It becomes a child when it gets its settings.
 
     Attributes:
-        why: the reason why it will never have imported the app, once that is known.
-        tell: gets the stream, the lines that were written to it, and how many were dropped; from any thread.
+        why: The reason why its import failed, once known.
+        tell: A callback for its output: the stream, the lines and the number dropped. Called from any thread.
     """
 
     def __init__(self, host: Hosting, families: Families, tell: Tell) -> None:
-        """Start it. Raises OSError or RuntimeError, and leaves nothing."""
+        """Spawn the process. On OSError or RuntimeError, nothing is left behind."""
         self.imported = False
         self.why = ""
         self.since_s = host.clock.boot_s()
@@ -81,21 +81,21 @@ class Born:
         self.tell(stream, lines, dropped)
 
     def send(self, data: bytes) -> None:
-        """To its standard input, whose end is the node's."""
+        """Write to its standard input, which closes when the node exits."""
         if self.process.stdin is not None:
-            with suppress(OSError, ValueError):  # it has died, which is told
+            with suppress(OSError, ValueError):  # it has died, which is reported elsewhere
                 self.process.stdin.write(data)
                 self.process.stdin.flush()
 
     def abort(self) -> None:
-        """End one that nobody waits for yet."""
+        """Kill and clean up a process that no thread is waiting for yet."""
         self.family.kill()
         self.process.wait()
         self.family.bury()
         self.close()
 
     def close(self) -> None:
-        """It has ended, and is buried."""
+        """Release its resources after it has exited and its descendants are killed."""
         self._families.forget(self.family)
         for pipe in (self.process.stdin, self.process.stdout, self.process.stderr):
             if pipe is not None:
@@ -109,24 +109,24 @@ class Born:
 
 
 class SpawnedLink(ChildLink):
-    """Its output is read from its birth on."""
+    """The link to a spawned child, whose output is read from the moment it starts."""
 
     def __init__(self, ident: int, slots: int, host: Hosting, barrier: Barrier, born: Born) -> None:
-        """Take over what connects the process."""
+        """Take over the process's socket and shared memory."""
         super().__init__(ident, slots, host.pump, barrier, born.files)
         self.born = born
         self._pipes = {}
         self._early: list[bytes] | None = []
 
     def write(self, data: bytes) -> None:
-        """See ChildLink. What is written while it imports the app waits behind its settings."""
+        """Send data as ChildLink does. During the import it is buffered, to follow the settings."""
         if self._early is None:
             super().write(data)
         else:
             self._early.append(data)
 
     def begin(self, settings: ChildSettings) -> None:
-        """It has imported the app: tell it what it is. In the pump's thread, as all writes before it is ready."""
+        """Send the settings once the app is imported. Runs in the I/O thread, like all writes before it is ready."""
         early, self._early = self._early or [], None
         for data in (frame(0, self.ident, list(settings)), *early):
             self.write(data)

@@ -1,8 +1,8 @@
-"""Which threads of a thread child are awake.
+"""The wake-up policy for the threads of a thread child.
 
-Quick jobs are done soonest by one thread: more would only pass the GIL around, and tear the runs of their ends apart.
-So while jobs wait and slots rest, one slot is called, and calls the next when it has a job. But where the others get
-on quickly without it, it only stands by until they don't.
+Quick jobs finish soonest on one thread: more would only contend for the GIL and fragment the ranges of completed jobs.
+So while jobs wait and slots are idle, one slot is woken, and it wakes the next once it has a job. If the others are
+making quick progress without it, it stands by until they slow down.
 """
 
 from __future__ import annotations
@@ -16,28 +16,28 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 QUICK_NS: Final = 40_000
-"""Where jobs begin within this of each other, a further thread takes more than it gives."""
+"""If jobs start within this time of each other, another thread costs more than it gains."""
 QUICK_JOBS_MIN: Final = 8
-"""Fewer say nothing of the next ones."""
+"""The minimum number of jobs from which their speed is judged."""
 _STAND_BY_S: Final = 0.002
 
 
 def silent_bell() -> threading.Lock:
-    """Released to wake who waits for it."""
+    """Return a held lock, which is released to wake the thread that waits on it."""
     bell = threading.Lock()
     bell.acquire()
     return bell
 
 
 class Crew:
-    """For any thread.
+    """The idle threads of a child. Thread-safe.
 
     Attributes:
-        size: threads that there are.
+        size: The total number of threads.
     """
 
     def __init__(self, next_index: Callable[[], int], needless: Callable[[], bool]) -> None:
-        """`next_index`: of the first job that waits, or 0; `needless`: whether a thread is to end."""
+        """Take two callbacks: for the first waiting job's index (or 0), and for whether a thread should exit."""
         self.size = 0
         self._next_index = next_index
         self._needless = needless
@@ -48,7 +48,7 @@ class Crew:
         self._nap = silent_bell()
 
     def call(self) -> None:
-        """See that one comes, if there is something to do: who rested the shortest time is still in the caches."""
+        """Wake one thread if there is work. Pick the most recently active, which is still in the CPU caches."""
         with self._lock:
             if self._resting and not self._called and ((index := self._next_index()) or self._needless()):
                 self._called, self._seen = True, (index, boot_ns())
@@ -56,17 +56,17 @@ class Crew:
                 self._resting.pop().release()
 
     def came(self) -> None:
-        """Who was called has a job, or has found none."""
+        """Report that the woken thread has taken a job or found none, and wake the next."""
         self._called = False
         self.call()
 
     def rest(self, bell: threading.Lock) -> bool:
-        """Wait until there is something to do. Returns True if this thread was called: it must say that it `came`."""
+        """Wait until there is work. Return True if this thread was woken, in which case it must call `came`."""
         with self._lock:
             if self._next_index() or self._needless():
                 return False
             self._resting.append(bell)
-            if self._nap.locked():  # who stands by must not count on this one
+            if self._nap.locked():  # a thread that stands by must not count on this one
                 self._nap.release()
         bell.acquire()
         while self._others_get_on():

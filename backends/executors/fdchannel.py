@@ -32,11 +32,11 @@ class FdChannel:
             self.sock.sendall(data[sent:])
 
     def receive(self, flags: int = 0) -> list[list[Any]] | None:
-        """The frames that have come; None: the peer is gone. Descriptors go to `fds` in order.
+        """Return the received frames, or None if the peer is gone. Descriptors are appended to `fds`.
 
         Raises:
-            BlockingIOError: Raised with MSG_DONTWAIT when nothing has come.
-            CodecError: Raised when the peer sent what is no frame.
+            BlockingIOError: With MSG_DONTWAIT, nothing has arrived.
+            CodecError: The peer sent an invalid frame.
         """
         space = socket.CMSG_SPACE(_FDS_MAX * array.array("i").itemsize)
         try:
@@ -53,7 +53,7 @@ class FdChannel:
         return self._reader.feed(data) if data else None
 
     def arrived(self) -> list[list[Any]] | None:
-        """The frames that are there by now, perhaps none; None: no more will come, or what came is no frame."""
+        """Return the frames available without blocking, or None if the peer is gone or sent invalid data."""
         try:
             return self.receive(socket.MSG_DONTWAIT)
         except BlockingIOError:

@@ -1,4 +1,4 @@
-"""The first steps of a child of a template, on Linux."""
+"""Startup of a child forked by the fork server, on Linux."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Output, template: int,
               inherited: Inherited) -> None:
-    """Be a child until its end. Never returns.
+    """Run as a child until it exits. Never returns.
 
     Args:
         fds: socket, shared memory, stdout, stderr, the node's sign that it stops; taken over.
@@ -48,7 +48,7 @@ def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Outpu
 
 
 def threads() -> int:
-    """Threads of this process, of Python or not."""
+    """Count this process's threads, including native ones."""
     try:
         return len(os.listdir("/proc/self/task"))  # noqa: PTH208 - the number is all that is wanted
     except OSError:

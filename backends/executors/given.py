@@ -1,4 +1,4 @@
-"""The jobs that one child was given, by their places in its ring: one object for each piece of a hand."""
+"""The jobs sent to one child, by their positions in its ring buffer, with one object per piece of an assignment."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ if TYPE_CHECKING:
     from callboard.core.records import Hand, TakenJob
 
 _SAME: Final = re.compile(rb"(?s)\x00+|\x02+|\x05+|\x06+|.").match
-"""As far as one of the states goes that are looked for: QUEUED, COMPLETED, RETURNED, PASSED."""
+"""Matches a sequence of one of the states that are searched for: QUEUED, COMPLETED, RETURNED, PASSED."""
 _QUEUED: Final = int(SlotState.QUEUED)
 _COLLECTED: Final = int(SlotState.COLLECTED)
 
 
 @dataclass(slots=True, eq=False)
 class Piece:
-    """Jobs of a hand that a child got together. Their indices count on, and don't go round the end of the ring.
+    """Jobs of one assignment that were sent together. Their indices are consecutive and don't wrap around the ring.
 
     Attributes:
-        first: the child's index of the first one.
-        expected_s: for each; UNKNOWN where their name never ran here.
-        taken_back: they stay until the child has passed over them.
+        first: The first job's index in the child.
+        expected_s: The expected duration of each; UNKNOWN if their name has never run here.
+        taken_back: They were revoked, and keep their positions until the child has skipped them.
     """
 
     first: int
@@ -43,7 +43,7 @@ class Piece:
 
 @dataclass(slots=True)
 class Span:
-    """So many jobs of a piece, from this index on."""
+    """A range of `jobs` jobs within a piece, starting at index `number`."""
 
     number: int
     piece: Piece
@@ -51,49 +51,49 @@ class Span:
 
     @property
     def token(self) -> Token:
-        """Of the first one."""
+        """The first job's token."""
         piece = self.piece
         token, offset = piece.hand.job.token, self.number - piece.first
         return Token(token[0], token[1] + offset) if offset else token
 
     @property
     def tokens(self) -> TokenRun:
-        """Of all."""
+        """The token range of its jobs."""
         return TokenRun(self.token, self.jobs)
 
     @property
     def job(self) -> TakenJob:
-        """The first one."""
+        """The first job."""
         return self.piece.hand.at(self.number - self.piece.first)
 
     @property
     def hand(self) -> Hand:
-        """All."""
+        """Its jobs, as an assignment."""
         offset = self.number - self.piece.first
         return self.piece.hand.part(offset, offset + self.jobs)
 
 
 def in_order(spans: Iterable[Span]) -> list[Span]:
-    """By their indices."""
+    """Sort spans by index."""
     return sorted(spans, key=attrgetter("number"))
 
 
 class Given:
-    """Which piece each place of the ring belongs to.
+    """The map from ring positions to pieces.
 
     Attributes:
-        next: no job has had this index, or a higher one.
+        next: The next job index. Neither it nor any higher one has been used.
     """
 
     def __init__(self, ring: memoryview) -> None:
-        """All places are free."""
+        """Mark all positions as free."""
         self.next = 1
         self._ring = ring
         self._pieces: list[Piece | None] = [None] * RING
         ring[:] = bytes([_COLLECTED]) * RING
 
     def room(self, jobs: int) -> int:
-        """Move `next` to a free place; for how many of these there is room from there on."""
+        """Advance `next` to a free position, and return how many of `jobs` fit from there."""
         pieces = self._pieces
         while pieces[self.next & MASK] is not None:  # a long job keeps its place while the ring goes round
             self.next += 1
@@ -104,7 +104,7 @@ class Given:
         return next(compress(range(jobs), wanted), len(wanted))
 
     def add(self, piece: Piece) -> None:
-        """It begins at `next`, and there is room for it."""
+        """Add a piece, which must start at `next` and fit."""
         at, jobs = piece.first & MASK, piece.jobs
         if jobs == 1:
             self._pieces[at], self._ring[at] = piece, _QUEUED
@@ -114,7 +114,7 @@ class Given:
         self.next += jobs
 
     def free(self, index: int, jobs: int) -> None:
-        """The child writes to these places no more."""
+        """Free positions to which the child no longer writes."""
         at = index & MASK
         if jobs == 1:
             self._pieces[at], self._ring[at] = None, _COLLECTED
@@ -123,23 +123,23 @@ class Given:
             self._ring[at : at + jobs] = bytes([_COLLECTED]) * jobs
 
     def take_back(self, span: Span) -> None:
-        """Their places stay taken."""
+        """Mark jobs as revoked. Their positions stay occupied."""
         at, piece = span.number & MASK, span.piece
         ghost = Piece(piece.first, piece.jobs, piece.hand, piece.expected_s, piece.timeout_s, taken_back=True)
         self._pieces[at : at + span.jobs] = [ghost] * span.jobs
 
     def one(self, index: int) -> Span | None:
-        """The job of this index, if it has its place still."""
+        """Return the job with this index, or None if it no longer has a position."""
         piece = self._pieces[index & MASK]
         return Span(index, piece) if piece is not None and 0 <= index - piece.first < piece.jobs else None
 
     def each(self) -> list[Span]:
-        """All that were not taken back, one by one, in order."""
+        """Return each job that was not revoked, in order."""
         return in_order(Span(piece.first & ~MASK | at, piece) for at, piece in enumerate(self._pieces)
                         if piece is not None and not piece.taken_back)
 
     def find(self, token: Token) -> Span | None:
-        """The job with this token, unless it was taken back."""
+        """Return the job with this token, or None if it is absent or revoked."""
         for piece in set(self._pieces):
             if piece is not None and not piece.taken_back and piece.hand.tokens.among({token}):
                 index = piece.first + token.seq - piece.hand.job.token.seq
@@ -148,7 +148,7 @@ class Given:
         return None
 
     def spans(self, states: bytes, state: int) -> Iterator[tuple[int, Piece, int]]:
-        """The jobs that have this state in a copy of the ring, as many together as can be: a Span's fields."""
+        """Yield the longest ranges of jobs that have this state in a copy of the ring, as a Span's fields."""
         pieces = self._pieces
         at = states.find(state)
         while at >= 0:

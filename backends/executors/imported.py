@@ -1,4 +1,4 @@
-"""Modules that a child does not load itself, and has to see to where a job has."""
+"""Access to modules that a child does not import itself, but must clean up after if a job did."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 
 def imported(name: str) -> Any:
-    """The module, if its import is over; else None.
+    """Return a module if it is fully imported, or else None.
 
     A module is in `sys.modules` from the beginning of its import on, which may be under way in another job's thread.
     """

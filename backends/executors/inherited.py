@@ -1,7 +1,7 @@
 """Connections that the app opened while it was imported: children of one template must not share them.
 
-Two processes that use one connection get each other's answers. So the template closes what it knows before it has
-children, in such a way that each child connects anew when it needs to; of the rest the node warns.
+Two processes on one connection get each other's replies. So before forking, the template closes the connections of
+known libraries in a way that lets each child reconnect on demand. The node warns about the rest.
 """
 
 from __future__ import annotations
@@ -27,22 +27,22 @@ _NAMED_MAX: Final = 20
 
 
 class Inherited:
-    """What the import left open in this process."""
+    """The connections that the app's import left open in this process."""
 
     def __init__(self) -> None:
-        """Nothing was looked at yet."""
+        """Start with no known connections."""
         self._to_reopen: list[Callable[[], None]] = []
         self._files: set[str] = set()
         self._cut: set[int] = set()
 
     def close(self, own: Iterable[int]) -> list[str]:
-        """In the template, once it has imported the app: close what is known.
+        """Close the connections of known libraries. The template calls this after importing the app.
 
         Args:
             own: descriptors of the executor itself.
 
         Returns:
-            What children will share all the same: addresses, and names of SQLite files.
+            The addresses and SQLite files of connections that children will still share.
         """
         with os.scandir("/proc/self/fd") as entries:
             numbers = {int(entry.name) for entry in entries} - {*own}
@@ -55,12 +55,12 @@ class Inherited:
         return sorted({*filter(None, map(_peer_of, numbers - self._cut)), *self._files})[:_NAMED_MAX]
 
     def reopen(self) -> None:
-        """In a child, before its first job: connect what can't do so by itself. Raises what the driver raises."""
+        """Reconnect, before a child's first job, connections that can't do so themselves. Raises driver errors."""
         for reopen in self._to_reopen:
             reopen()
 
     def _close_known(self) -> None:
-        """In the order of the closers: sessions before their pools, pools before the connections in them."""
+        """Close known objects in the closers' order: sessions before their pools, pools before their connections."""
         closers = {kind: (rank, close) for rank, (kind, close) in enumerate(self._closers())}
         of_kind: dict[type, tuple[int, Close] | None] = {}
         found: list[tuple[int, Close, Any]] = []
@@ -78,7 +78,7 @@ class Inherited:
                 sys.stderr.write(f"{type(thing).__name__} could not be closed after the import: {in_a_line(error)}\n")
 
     def _closers(self) -> Iterator[tuple[type, Close]]:
-        """Classes of the libraries that are loaded, and how to close their instances so that they can be used again."""
+        """Yield the classes of loaded libraries, each with a function that closes an instance but keeps it reusable."""
         if (orm := sys.modules.get("sqlalchemy.orm")) is not None:
             yield orm.Session, _end_session
         if (sqlalchemy := sys.modules.get("sqlalchemy.engine")) is not None:
@@ -103,7 +103,7 @@ class Inherited:
             self._to_reopen.append(connection.connect)
 
     def _cut_psycopg(self, connection: Any) -> None:
-        """Closed it could not be used again; so only the network's part ends."""
+        """Shut down only the socket, because a closed psycopg connection can't be reused."""
         if not connection.closed:
             self._cut.add(connection.fileno())
             with closing(socket.socket(fileno=os.dup(connection.fileno()))) as copy:
@@ -124,7 +124,7 @@ def _is_sqlite(number: int) -> bool:
 
 
 def _peer_of(number: int) -> str:
-    """Whom a stream is connected to, as people write it; empty for all else, and for pairs within this process."""
+    """Return a stream socket's peer address as text. Empty for other descriptors and for socket pairs."""
     with suppress(OSError):
         if not stat.S_ISSOCK(os.fstat(number).st_mode):
             return ""
@@ -145,7 +145,7 @@ def _end_session(session: Any) -> None:
 
 
 def _invalidate(connection: Any) -> None:
-    """It connects again at its next use."""
+    """Invalidate a SQLAlchemy connection, so that it reconnects on its next use."""
     if not connection.closed and not connection.invalidated:
         if connection.in_transaction():
             connection.rollback()

@@ -26,7 +26,7 @@ _TEMPLATE: Final = "callboard.backends.executors.template"
 
 def start_template(variables: Mapping[str, str],
                    secrets: Secrets) -> tuple[subprocess.Popen[bytes], socket.socket, int]:
-    """Start it from the calling thread, whose end is its signal to end.
+    """Start the template. It is signalled to exit when the calling thread ends.
 
     Returns its process, our end of its socket, and the reading end of its output. Raises OSError, and nothing is left
     open then.

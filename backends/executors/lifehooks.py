@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from callboard.backends.executors.around import Wait
 
 START_MAX_S: Final = 120
-"""A child whose on_child_start hooks take longer is replaced; where it stood goes to its output."""
+"""The time limit for on_child_start hooks. A child that exceeds it prints its stack and is replaced."""
 
 
 class HookFailed(Exception):
@@ -49,7 +49,7 @@ def start_child(wait: Wait, limit_s: float | None = START_MAX_S) -> None:
 
 
 def stop_child(wait: Wait, failed: Callable[[HookFailed], None]) -> None:
-    """Do all that is to be done at the end, whatever one of them raises: hooks, exit handlers of jobs, the log."""
+    """Run the stop hooks, jobs' exit handlers and the logging shutdown, even if a hook raises."""
     for function in hooks.child_stop:
         try:
             _call("on_child_stop", function, wait)
@@ -62,12 +62,12 @@ def stop_child(wait: Wait, failed: Callable[[HookFailed], None]) -> None:
 
 
 def forget_exit_handlers() -> None:
-    """In a forked child: what was registered by the app's import is its template's to do."""
+    """Clear inherited exit handlers in a forked child. Those from the app's import belong to the template."""
     atexit._clear()  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]  # as multiprocessing does it
 
 
 def flush_logs() -> None:
-    """Before forks: what a handler holds back would be written by each child."""
+    """Flush log handlers before forking, or every child would write their buffered records."""
     logging = sys.modules.get("logging")
     if logging is None:
         return
@@ -86,5 +86,5 @@ def _call(kind: str, function: Callable[[], Any], wait: Wait) -> None:
 
 
 def print_cause(error: HookFailed) -> None:
-    """To the child's output, where the events have it."""
+    """Print a hook's traceback to the child's output, from which it reaches the events."""
     traceback.print_exception(error.__cause__)

@@ -1,8 +1,8 @@
-"""The jobs of a pool that wait outside of its children, and those that a child keeps a slot for.
+"""A pool's pending jobs ("line"), which wait outside its children, and the jobs for which a child reserves a slot.
 
-A job that may have killed a node may do so again as soon as it starts. Its own mark tells then that it had started; but
-a careful job beside it, marked and not started yet, would be charged for nothing. So a pool tries suspects one by one:
-the next careful job is marked when the one before has ended, or has run for a while.
+A suspect job, one that may have killed a node, may do so again as soon as it starts. Its start mark then shows that it
+ran, but another `careful` job that was marked and not yet started would be charged wrongly. So a pool tries suspects
+one at a time: the next `careful` job is marked only after the previous one has ended or run for a while.
 """
 
 from __future__ import annotations
@@ -19,81 +19,81 @@ if TYPE_CHECKING:
     from callboard.core.records import Hand, TakenJob, Token
 
 SUSPECT_S: Final = 0.2
-"""A suspect that has run for so long is none any more: what kills at once has done it by then."""
+"""Seconds after which a running job is no longer suspect. One that kills at once has done so by then."""
 
 Waiting: TypeAlias = "tuple[Hand, float, float]"
 """Jobs for a child, with what each is expected to take and its time limit, in seconds."""
 
 
 class Kept(dict["Token", Waiting]):
-    """Careful jobs that one child has a slot kept free for, until they are admitted.
+    """The `careful` jobs for which one child reserves a slot until they are admitted.
 
     Attributes:
-        running: careful jobs that it has been given.
-        suspect: the one among these and those, while it has not run for a while.
+        running: The number of `careful` jobs already sent to the child.
+        suspect: The reserved or running job that is still suspect, if any.
     """
 
     def __init__(self) -> None:
-        """Nothing is kept."""
+        """Start with no reservations."""
         super().__init__()
         self.running = 0
         self.suspect: Token | None = None
 
     def keep(self, waiting: Waiting) -> None:
-        """Keep a slot free for it."""
+        """Reserve a slot for a job."""
         job = waiting[0].job
         self[job.token] = waiting
         if job.suspect:
             self.suspect = job.token
 
     def admit(self, token: Token) -> Waiting:
-        """It is given to the child now. Raises KeyError when nothing is kept for it."""
+        """Remove and return a job that is now sent to the child. Raises KeyError if it has no reservation."""
         self.running += 1
         return self.pop(token)
 
     def ended(self, job: TakenJob) -> None:
-        """A job of the child has ended, or was taken back."""
+        """Record that one of the child's jobs has ended or was revoked."""
         if job.careful:
             self.running -= 1
             self.trust(job.token)
 
     def trust(self, token: Token) -> None:
-        """It is no suspect, or no more."""
+        """Stop treating a job as suspect."""
         if self.suspect == token:
             self.suspect = None
 
 
 class Line:
-    """The hands that wait: suspects apart, as they take turns."""
+    """The pending assignments. Suspect jobs are queued separately, as they start one at a time."""
 
     def __init__(self) -> None:
-        """Nobody waits."""
+        """Start empty."""
         self._plain: deque[Hand] = deque()
         self._suspects: deque[Hand] = deque()
 
     def __bool__(self) -> bool:
-        """Whether one waits."""
+        """Return True if any job is pending."""
         return bool(self._plain or self._suspects)
 
     def add(self, hand: Hand) -> None:
-        """At the end."""
+        """Append an assignment."""
         (self._suspects if hand.job.suspect else self._plain).append(hand)
 
     def add_first(self, hands: Sequence[Hand]) -> None:
-        """At the head, in their order."""
+        """Prepend assignments, keeping their order."""
         for hand in reversed(hands):
             (self._suspects if hand.job.suspect else self._plain).appendleft(hand)
 
     def ready(self, *, suspect: bool) -> bool:
-        """Whether one may go; while there is a suspect, no other suspect may."""
+        """Return True if a job may be placed. While one suspect is being tried, no other may be."""
         return bool(self._plain or (self._suspects and not suspect))
 
     def look(self, expected: Callable[[str], float | None], *, suspect: bool) -> Iterator[tuple[float, Need, int]]:
-        """What may go, in order, for `placement.place`, which looks no further than it has to."""
+        """Yield groups of placeable jobs in order. `placement.place` consumes only as many as it needs."""
         if self._suspects and not suspect:
             job = self._suspects[0].job
             yield expected(job.name) or UNKNOWN, Need.CHILD if job.losses else Need.SLOT, 1
-        name, jobs, most = "", 0, 2  # hands of one name go together: ever more, as long as there is room
+        name, jobs, most = "", 0, 2  # group assignments of one name, doubling the group's size while they fit
         for job, bodies in self._plain:
             if jobs and (jobs >= most or job.name != name or job.at_most_once):
                 yield expected(name) or UNKNOWN, Need.ROOM, jobs
@@ -106,7 +106,7 @@ class Line:
             yield expected(name) or UNKNOWN, Need.ROOM, jobs
 
     def take(self, jobs: int, *, suspect: bool) -> list[Hand]:
-        """The next so many that `look` has shown, which are of one group."""
+        """Remove and return the next `jobs` jobs, which must belong to one group from `look`."""
         if self._suspects and not suspect:
             return [self._suspects.popleft()]
         plain = self._plain
@@ -121,7 +121,7 @@ class Line:
         return hands
 
     def remove(self, token: Token) -> bool:
-        """Take a job out; whether it was there."""
+        """Remove a job, and return True if it was pending."""
         for hands in (self._plain, self._suspects):
             for at, hand in enumerate(hands):
                 offset, jobs = token.seq - hand.job.token.seq, len(hand.bodies)
@@ -134,13 +134,13 @@ class Line:
         return False
 
     def recall(self) -> list[Hand]:
-        """Take out those that are no suspects."""
+        """Remove and return all jobs that are not suspect."""
         hands = list(self._plain)
         self._plain.clear()
         return hands
 
     def clear(self) -> list[Hand]:
-        """Take all out."""
+        """Remove and return all jobs."""
         hands = [*self._suspects, *self.recall()]
         self._suspects.clear()
         return hands

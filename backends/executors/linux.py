@@ -1,4 +1,4 @@
-"""What executors need of Linux: dying with the parent, adopting orphans, and finding what descends from a process."""
+"""Linux process control for executors: dying with the parent, adopting orphans, and finding descendants."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ _IDENT_DIGITS: Final = string.digits + string.ascii_letters
 _IDENT_LENGTH: Final = 5  # the system cuts names after 15 bytes
 _ENVIRON_MAX: Final = 1 << 20
 _LOOK_S: Final = 0.002
-_SURE_LOOKS: Final = 2  # one can miss what is moving to another parent
+_SURE_LOOKS: Final = 2  # one scan can miss a process that is being reparented
 _DEATH_MAX_S: Final = 5.0
-"""A killed process dies when it next has a processor, or its call to a broken disk returns: not waited for for ever."""
+"""The longest wait for a killed process, which dies only once it is scheduled or returns from a hung disk call."""
 
 
 class Process(NamedTuple):
@@ -62,10 +62,10 @@ def _prctl(option: int, value: int) -> None:
 
 
 def processes(top: int, spared: Iterable[int] = ()) -> list[Process]:
-    """What descends from a process, also what is dead and not reaped yet; the spared and theirs may be left out.
+    """List a process's descendants, including zombies. The `spared` and their descendants may be omitted.
 
-    What moves to another parent at this moment can be missed: look again. Where the kernel does not tell a process's
-    children, these are all processes of the machine, which takes longer.
+    A process that is being reparented can be missed, so scan again. If the kernel does not list children, this returns
+    all processes of the machine, which is slower.
     """
     if not os.path.exists(f"/proc/self/task/{os.getpid()}/children"):  # noqa: PTH110 - Path objects cost three times as much
         return [process for name in os.listdir("/proc") if name.isdigit() and (process := _process(name))]  # noqa: PTH208
@@ -75,12 +75,12 @@ def processes(top: int, spared: Iterable[int] = ()) -> list[Process]:
         children = [pid for pid in _children(parents.pop()) if pid not in left_out]
         found += filter(None, map(_process, children))
         parents += children
-        left_out.update(children)  # who has moved meanwhile is told once
+        left_out.update(children)  # list a reparented process only once
     return found
 
 
 def _children(pid: str) -> list[str]:
-    """Those of all its threads."""
+    """Return the children of all of a process's threads."""
     children: list[str] = []
     with contextlib.suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):  # noqa: PTH208 - as in processes()
@@ -89,7 +89,7 @@ def _children(pid: str) -> list[str]:
 
 
 def _process(pid: str) -> Process | None:
-    """None if it is gone."""
+    """Read a process from /proc, or return None if it is gone."""
     try:
         # the command's name stands in parentheses and may hold anything, so cut behind the last one
         head, _, tail = _shown(pid, "stat").rpartition(b")")
@@ -102,7 +102,7 @@ def _process(pid: str) -> Process | None:
 
 
 def descendants(roots: Iterable[int], table: list[Process]) -> set[int]:
-    """Pids of what descends from these, or is in a group or session that one of them leads; the roots left out."""
+    """Return the pids that descend from `roots` or are in a group or session led by one, without the roots."""
     found = set(roots)
     roots = frozenset(found)
     grown = True
@@ -138,7 +138,7 @@ def mark(ident: int) -> None:
 
 
 def _short(ident: int) -> str:
-    """As a process's name has room for it. After 916 million children they begin anew: the first ones are long dead."""
+    """Encode an id to fit a process name. It wraps after 916 million children, when the first are long dead."""
     short = ""
     for _ in range(_IDENT_LENGTH):
         ident, digit = divmod(ident, len(_IDENT_DIGITS))
@@ -149,8 +149,8 @@ def _short(ident: int) -> str:
 def kill_tree(pid: int, ident: int, keep: set[int]) -> set[int]:
     """Kill a child that has not been reaped, its session, and all that descends from it.
 
-    Orphans have been adopted by this process; their marks tell whose they are. Returns what this process may not kill,
-    such as sudo: that ends when it likes, so it is not waited for.
+    This process has adopted the orphans, whose marks identify their child. Return the processes that may not be killed,
+    such as sudo. They are not waited for.
 
     Args:
         pid: the child.
@@ -158,7 +158,7 @@ def kill_tree(pid: int, ident: int, keep: set[int]) -> set[int]:
         keep: the other children of this process.
     """
     until_s = time.monotonic() + _DEATH_MAX_S
-    left, _ = _left_by(pid, ident, keep)  # before it is dead: now its processes' parents show whose they are
+    left, _ = _left_by(pid, ident, keep)  # before the kill, while parent links still show its descendants
     kill_group(pid)
     refused = _kill(left)
     nothing = 0
@@ -175,7 +175,7 @@ def kill_tree(pid: int, ident: int, keep: set[int]) -> set[int]:
 
 
 def _kill(pids: Iterable[int]) -> set[int]:
-    """Returns those that this process may not kill."""
+    """Kill processes, and return those for which permission was denied."""
     refused: set[int] = set()
     for pid in pids:
         try:
@@ -188,7 +188,7 @@ def _kill(pids: Iterable[int]) -> set[int]:
 
 
 def _left_by(pid: int, ident: int, keep: set[int]) -> tuple[set[int], bool]:
-    """What lives of a child's processes, itself left out; whether that is all, as far as can be told."""
+    """Return a child's living descendants, and whether the list appears to be complete."""
     me = os.getpid()
     table = processes(me, keep)
     adopted = {
@@ -202,7 +202,7 @@ def _left_by(pid: int, ident: int, keep: set[int]) -> tuple[set[int], bool]:
 
 
 def _ident(process: Process) -> bytes | None:
-    """What a process was marked with; empty: nothing; None: it can't be told now, as it is just changing."""
+    """Return a process's mark: empty if it has none, or None if it can't be read just now."""
     if process.name.startswith(_NAME.encode()):
         return process.name[len(_NAME) :]
     try:
@@ -220,7 +220,7 @@ def _ident(process: Process) -> bytes | None:
 
 
 def name_of(pid: int) -> str:
-    """The name of a process's program; "?" if it has just ended."""
+    """Return a process's program name, or "?" if it has just exited."""
     try:
         return _shown(pid, "comm").decode(errors="replace").strip()
     except OSError:
@@ -249,9 +249,10 @@ def end_all_descendants() -> None:
 
 
 def _kill_below(top: int) -> bool:
-    """By parents only: this process's own group may hold its starter. A dead parent may still have living children.
+    """Kill descendants, and return False if only children that may not be killed remain.
 
-    Returns False if all that is left of its own children may not be killed.
+    Only parent links are followed, as this process's own group may include its starter. A dead parent may still have
+    living children.
     """
     table = processes(top)
     below = {top}

@@ -9,7 +9,7 @@ from callboard.backends.executors.imported import imported
 
 
 def any_left() -> bool:
-    """Whether there may be something to forget in the calling thread; quick, as it is asked after each job."""
+    """Return True if the calling thread may have loop state to clean up. It is cheap, as it runs after each job."""
     events: Any = sys.modules.get("asyncio.events")
     if events is None:
         return False
@@ -17,12 +17,12 @@ def any_left() -> bool:
         policy = events._event_loop_policy  # noqa: SLF001 - the public ways make a policy or a loop
         return events._get_running_loop() is not None or (  # noqa: SLF001 - the public ways make a policy or a loop
             policy is not None and (policy._local._loop is not None or policy._local._set_called))  # noqa: SLF001 - the public ways make a policy or a loop
-    except AttributeError:  # it is being imported, or the policy is of another make: look closely
+    except AttributeError:  # it is being imported, or the policy is a custom one: do the full check
         return True
 
 
 def forget_running() -> bool:
-    """Take back that a loop runs in the calling thread. Returns True if one was left so: part of it may still be there.
+    """Clear the calling thread's running loop. Return True if there was one, parts of which may remain.
 
     Playwright's sync API leaves one, unless it is stopped: in a greenlet, which comes back when Python collects it.
     """
@@ -34,7 +34,7 @@ def forget_running() -> bool:
 
 
 def forget_closed() -> None:
-    """Have asyncio.get_event_loop() find in this thread what it finds in a new one, not what a job has closed there."""
+    """Reset a loop that a job closed in this thread, so that asyncio.get_event_loop() acts as in a new thread."""
     events = imported("asyncio.events")
     local = None if events is None else getattr(events._event_loop_policy, "_local", None)  # noqa: SLF001 - see below
     if local is None or (local._loop is None and not getattr(local, "_set_called", False)):  # noqa: SLF001 - see below
@@ -44,7 +44,7 @@ def forget_closed() -> None:
 
 
 def keep_policy(*_: object) -> Any:
-    """The way back to the event loop policy of now."""
+    """Return a function that restores the current event loop policy."""
     events: Any = sys.modules["asyncio.events"]
-    policy = events._event_loop_policy  # noqa: SLF001 - the function for it makes one, and is to go
+    policy = events._event_loop_policy  # noqa: SLF001 - the public getter creates one, and is deprecated
     return lambda: setattr(events, "_event_loop_policy", policy)

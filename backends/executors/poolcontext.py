@@ -1,4 +1,4 @@
-"""What the parts of a pool share: its lock, its jobs, its children, the host that forks them, and who is told."""
+"""The state that a pool's parts share: its lock, jobs, children, host and receiver of events."""
 
 from __future__ import annotations
 
@@ -22,30 +22,30 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("callboard.executors")
 _SOON_S: Final = 0.008
-"""Between two looks. A child that was filled has work for 10 ms at least: half of AHEAD_MAX_S, or one whole job."""
+"""The poll interval. A fully loaded child has at least 10 ms of work: half of AHEAD_MAX_S, or one whole job."""
 _OFTEN_S: Final = 0.005
-"""Where ends follow each other within this, looks cost less than their frames."""
+"""If jobs end within this time of each other, polling costs less than a frame for each."""
 _SHORT_S: Final = 1.0
 
 
 class ChildOwner(Protocol):
-    """Who is told of a child that it asked for; in the pump's thread."""
+    """The receiver of events about a child that it requested. Called in the I/O thread."""
 
     def forked(self, link: ChildLink) -> None:
-        """It has a pid now."""
+        """Handle a child that now has a pid."""
         ...
 
     def exited(self, link: ChildLink, status: int | None, refusal: str = "") -> None:
-        """It is dead, and so is all that it started; or it never lived, for this reason."""
+        """Handle a child that has exited with all its descendants, or that never started because of `refusal`."""
         ...
 
     def outgrown(self, link: ChildLink) -> None:
-        """It has more memory than it may."""
+        """Handle a child that is over its memory limit."""
         ...
 
 
 class ForkingHost(Protocol):
-    """What a pool needs of its host."""
+    """The host interface that a pool uses."""
 
     kind: Kind
     options: ExecutorOptions
@@ -60,7 +60,7 @@ class ForkingHost(Protocol):
         ...
 
     def wake(self) -> None:
-        """A child is wanted: have a template, if the last one rests; in the pump's thread."""
+        """Prepare for a new child, restarting the template if it was unloaded. Runs in the I/O thread."""
         ...
 
     def new_link(self, owner: ChildOwner, slots: int) -> ChildLink:
@@ -68,19 +68,19 @@ class ForkingHost(Protocol):
         ...
 
     def fork(self, link: ChildLink, settings: ChildSettings) -> None:
-        """Have the child forked; in the pump's thread."""
+        """Start a child. Runs in the I/O thread."""
         ...
 
     def kill(self, link: ChildLink) -> None:
-        """Have the child killed with all that it started; in the pump's thread."""
+        """Kill a child and its descendants. Runs in the I/O thread."""
         ...
 
     def signal(self, link: ChildLink, number: int) -> None:
-        """Have a signal sent to the child alone; in the pump's thread."""
+        """Signal only the child itself. Runs in the I/O thread."""
         ...
 
     def announce(self) -> None:
-        """Tell what nobody could be told of yet; in the pump's thread."""
+        """Deliver the buffered host-wide events. Runs in the I/O thread."""
         ...
 
     def show_stopping(self) -> None:
@@ -88,12 +88,12 @@ class ForkingHost(Protocol):
         ...
 
     def forget(self, pool: object) -> None:
-        """A pool has stopped."""
+        """Remove a pool that has stopped."""
         ...
 
 
 class PoolContext:
-    """All of it is guarded by `lock`.
+    """A pool's shared state, all guarded by `lock`.
 
     Attributes:
         links: all children that have not been dealt with after their death.
@@ -101,7 +101,7 @@ class PoolContext:
     """
 
     def __init__(self, host: ForkingHost, look: Callable[[Sequence[ChildLink]], None]) -> None:
-        """`look` sees to children that something was given to; it is called in the pump's thread."""
+        """Create the state. `look` polls children that were sent jobs, and is called in the I/O thread."""
         self.host = host
         self.lock = threading.Condition()
         self.jobs = PoolJobs(host.options.timeout_s)
@@ -116,23 +116,23 @@ class PoolContext:
     # With the lock held, from any thread ------------------------------------------------------------------------------
 
     def place(self) -> None:
-        """Give what waits to children that take it."""
+        """Send pending jobs to children that accept them."""
         for link, timeout_s in self.jobs.place(self.links):
             self.given(link, timeout_s)
         if self.jobs.poised:
             self.host.pump.call(self.deliver)
 
     def given(self, link: ChildLink, timeout_s: float) -> None:
-        """Look after a child that was given jobs, the shortest limit being timeout_s.
+        """Monitor a child that was just sent jobs whose shortest time limit is `timeout_s`.
 
-        A lone job tells of its own end, so the pump's thread is not woken for it; the tick sees to its time limit.
+        A single job reports its own end, so the I/O thread is not woken for it. The host's tick checks its time limit.
         """
         link.shortest_s = min(link.shortest_s, timeout_s)
         if link.held > 1 or timeout_s < _SHORT_S:
             self.attend(link)
 
     def attend(self, link: ChildLink) -> None:
-        """Something began in this child, or will: look soon, unless it tells of all, and its limits are seen to."""
+        """Schedule a poll of a busy child, unless it reports every outcome and a time-limit check is scheduled."""
         limit = link.limit
         covered = limit is not None and limit.call is not None and (
             limit.due_s <= self.host.clock.boot_s() + link.shortest_s)
@@ -140,14 +140,14 @@ class PoolContext:
             self.look_soon(link)
 
     def hurries(self, link: ChildLink) -> bool:
-        """Whether jobs wait in it, and so many end that a look now and then costs less than to be told of each."""
+        """Return True if jobs are queued in the child and end so often that polling is cheaper than reports."""
         if link.held <= link.slots:
             return False
         pause_s = self.jobs.expectations.pause_s(len(self.links) * link.slots)
         return pause_s is not None and pause_s < _OFTEN_S
 
     def look_soon(self, link: ChildLink) -> None:
-        """Look within 8 ms, if this child has something to do."""
+        """Poll a child within 8 ms, if it holds jobs."""
         if self.hurries(link):
             link.rely(on_looks=True)
         if link.held and not link.look_soon:
@@ -158,13 +158,13 @@ class PoolContext:
                 self.host.pump.call(lambda: self._plan_look(link))
 
     def _plan_look(self, link: ChildLink) -> None:
-        """One look for all children."""
+        """Add a child to the next poll, which all children share."""
         if not self._looks:
             self.host.pump.later(self.host.clock.boot_s() + _SOON_S, self._planned_look)
         self._looks.append(link)
 
     def _planned_look(self) -> None:
-        """The next look is planned first: what ends during this one is left to that."""
+        """Run the scheduled poll. Schedule the next one first, so that it covers jobs that end during this one."""
         links, self._looks = self._looks, []
         with self.lock:
             for link in links:
@@ -173,34 +173,34 @@ class PoolContext:
                     continue
                 if self.hurries(link):
                     self.look_soon(link)
-                elif link.held:  # else it may get more at any time, and then a look is planned
+                elif link.held:  # an empty child may get jobs at any time, which schedules a poll
                     link.rely(on_looks=False)
         self._look(links)
 
     def note(
         self, event: str, link: ChildLink | None, token: Token | None = None, **fields: str | float | None,
     ) -> None:
-        """Keep something to be told."""
+        """Queue an event for delivery."""
         self.keep_note(ChildNote(event, link.pid if link else self.host.template_pid, token, dict(fields)))
 
     def keep_note(self, note: ChildNote) -> None:
-        """Keep what a child says to be told."""
+        """Queue a child's event for delivery."""
         self._notes.append(note)
 
     @property
     def only_completed(self) -> bool:
-        """Return True if there is nothing to tell but of jobs that completed without a result."""
+        """True if only completions without a result await delivery."""
         return not (self.jobs.others or self.jobs.poised or self._notes)
 
     @property
     def all_told(self) -> bool:
-        """Return True if each end was told."""
+        """True if every outcome has been delivered."""
         return not (self.jobs.completed or self.jobs.others or self._delivering)
 
     # Without the lock -------------------------------------------------------------------------------------------------
 
     def deliver(self) -> None:
-        """Tell what has gathered; without the lock, as who is told may call back."""
+        """Deliver pending events and outcomes. The lock is not held meanwhile, as the receiver may call back."""
         with self.lock:
             completed, self.jobs.completed = self.jobs.completed, []
             others, self.jobs.others = self.jobs.others, []
@@ -208,7 +208,7 @@ class PoolContext:
             poised, self.jobs.poised = self.jobs.poised, []
             self._delivering = True
         try:
-            if self.events is not None and notes:  # first: what a job said comes before its end
+            if self.events is not None and notes:  # first, so that a job's output precedes its outcome
                 self.events.on_notes(notes)
             if self.events is not None and (completed or others):
                 self.events.on_ends(completed, others)

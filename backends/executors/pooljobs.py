@@ -1,4 +1,4 @@
-"""The jobs of one pool: those that wait, those that its children have, and the ends that were not told yet."""
+"""One pool's jobs: those pending, those in its children, and their undelivered outcomes."""
 
 from __future__ import annotations
 
@@ -30,24 +30,24 @@ if TYPE_CHECKING:
 _NS: Final = 1e9
 _LIMIT: Final = itemgetter(2)
 OUTGROWN: Final = "it took more memory than"
-"""How the reason begins for which a child is killed where the system limits no memory."""
+"""The start of the kill reason for a child over its memory limit, on systems that don't enforce it."""
 _CRASH_CODES: Final = 0xC000_0000
-"""Those of Windows, which people look up in this form."""
+"""The first of Windows's crash codes, which people look up in hexadecimal."""
 _INTERRUPTED: Final = error_record("Interrupted", "the node stopped before the job was done")
 
 
 class PoolJobs:
-    """All of it is guarded by the pool's lock.
+    """A pool's jobs, all guarded by the pool's lock.
 
     Attributes:
-        holding: nothing starts any more.
-        completed, others: ends to be told.
-        poised: careful jobs that a slot is kept free for, to be told; but while a suspect starts, no others are.
-        doubted: ends that are the jobs' own doing, unless the node turns out to be stopping (`settle`, `hold`).
+        holding: No more jobs start.
+        completed, others: Outcomes to deliver.
+        poised: `careful` jobs with a reserved slot, to be reported. While a suspect starts, others are withheld.
+        doubted: Deaths that count as the jobs' fault unless the node turns out to be stopping (`settle`, `hold`).
     """
 
     def __init__(self, timeout_s: float) -> None:
-        """`timeout_s`: of jobs that name none."""
+        """Start empty. `timeout_s` is the default time limit."""
         self.timeout_s = timeout_s
         self.holding = False
         self.completed: list[TokenRun] = []
@@ -60,7 +60,7 @@ class PoolJobs:
         self._withdrawn: frozenset[Token] = frozenset()
 
     def accept(self, hands: Sequence[Hand]) -> None:
-        """Take hands into the line."""
+        """Add assignments to the pending jobs."""
         if self.holding:
             self._not_started(hands)
             return
@@ -80,9 +80,9 @@ class PoolJobs:
         self.expectations.weigh(jobs, all_bytes)
 
     def give_lone(self, hand: Hand, links: Sequence[ChildLink]) -> tuple[ChildLink, float] | None:
-        """What `accept` and `place` do with a plain job that has none before it and finds an empty child, but sooner.
+        """Send a single plain job straight to an empty child if none is pending, bypassing `accept` and `place`.
 
-        Returns that child and the job's time limit; None: it is not so, and nothing was done.
+        Return that child and the job's time limit, or None if this fast path does not apply and nothing was done.
         """
         job, bodies = hand
         if (len(bodies) > 1 or self.holding or self._line or self._withheld or job.careful or job.error is not None
@@ -97,7 +97,7 @@ class PoolJobs:
         return None
 
     def place(self, links: Sequence[ChildLink]) -> list[tuple[ChildLink, float]]:
-        """Give what waits to children; which of them got something, and the shortest time limit of what each got.
+        """Send pending jobs to children. Return each child that got some, with their shortest time limit.
 
         For a careful job a slot is kept free: it starts when it is admitted.
         """
@@ -131,7 +131,7 @@ class PoolJobs:
     def admit(
         self, tokens: Iterable[Token], refused: Iterable[Token], links: Iterable[ChildLink],
     ) -> list[tuple[ChildLink, float]]:
-        """Start careful jobs, give the refused ones up; as `place`. Those that no slot is kept for are left alone."""
+        """Start `careful` jobs and release refused ones, ignoring any without a reservation. Return as `place` does."""
         keepers = {token: link for link in links for token in link.kept}
         given: list[tuple[ChildLink, float]] = []
         for token in tokens:
@@ -143,7 +143,7 @@ class PoolJobs:
         return given
 
     def collect(self, link: ChildLink) -> None:
-        """Note what a child has said in its ring."""
+        """Collect the outcomes in a child's ring."""
         completed, returned, passed = link.collect()
         self.completed += completed
         for span in returned:
@@ -163,7 +163,7 @@ class PoolJobs:
                                else RunEnd(token, completed, duration_s=duration_s, result=result))
 
     def _passed(self, link: ChildLink, passed: Sequence[Span]) -> None:
-        """The child has not started these, as they were to be taken back; mostly that was done long ago."""
+        """Handle revoked jobs that the child has skipped. Most were requeued long before."""
         held = [span for span in passed if not span.piece.taken_back]
         cancelled = [entry.token for index in link.cancelled for span in held
                      if 0 <= index - span.number < span.jobs and (entry := link.entry(index)) is not None]
@@ -172,7 +172,7 @@ class PoolJobs:
         self.accept_again([span.hand for span in held], cancelled)
 
     def learn(self, stats: object) -> None:
-        """Take in what a child says of durations. Raises CodecError."""
+        """Update the expected durations from a child's statistics. Raises CodecError."""
         if not isinstance(stats, list):
             raise CodecError("statistics are a list")
         for entry in cast("list[object]", stats):
@@ -183,7 +183,7 @@ class PoolJobs:
                     raise CodecError("statistics are of name, count and ns")
 
     def ended(self, link: ChildLink, message: list[Any]) -> EndKind | None:
-        """Note an end that a child reported, and return what it counts as. Raises CodecError."""
+        """Record an outcome that a child reported, and return its effective kind. Raises CodecError."""
         match message:
             case [
                 int(index), int(kind), error, bool(permanent), retry_after_s, snooze_s, float(duration_s), result,
@@ -207,7 +207,7 @@ class PoolJobs:
                 raise CodecError("not an end")
 
     def accept_again(self, hands: Sequence[Hand], cancelled: Iterable[Token] = ()) -> None:
-        """Put jobs that never started back to the head of the line; but these among them are cancelled."""
+        """Requeue unstarted jobs at the head, except for the `cancelled` ones among them."""
         self._line.add_first(self._without_withdrawn(hands) if self._withdrawn else hands)
         for token in cancelled:
             self.cancel_waiting(token)
@@ -215,9 +215,9 @@ class PoolJobs:
             self._not_started(self._line.clear())
 
     def died(self, link: ChildLink, status: int | None, now_s: float) -> None:
-        """Deal with all that a dead child had.
+        """Settle all jobs of a dead child.
 
-        A signal to all processes of a service strikes the children before the node has begun to stop, or behind that.
+        A service-wide stop signal may kill the children before or after the node begins to stop.
         """
         maybe_stop = not link.killed_for and may_be_a_stop(status)
         self.collect(link)
@@ -257,18 +257,18 @@ class PoolJobs:
             self.others.append(end)
 
     def settle(self, tokens: Iterable[Token]) -> None:
-        """The node is not stopping: these died by their own doing."""
+        """Charge these deaths to their jobs, now that the node is known not to be stopping."""
         self.others += [self.doubted.pop(token) for token in tokens if token in self.doubted]
 
     def cancel_waiting(self, token: Token) -> bool:
-        """Cancel a job in the line; whether it was there."""
+        """Cancel a pending job, and return True if it was pending."""
         found = self._line.remove(token)
         if found:
             self.others.append(RunEnd(token, EndKind.CANCELLED))
         return found
 
     def hold(self, links: Iterable[ChildLink]) -> None:
-        """Nothing starts from now on; what waits comes back."""
+        """Stop starting jobs, and release the waiting ones."""
         self.holding = True
         self.others += [end._replace(kind=EndKind.INTERRUPTED, error=_INTERRUPTED) for end in self.doubted.values()]
         self.doubted.clear()
@@ -277,7 +277,10 @@ class PoolJobs:
             self._not_started(link.take_back())
 
     def recall(self, links: Iterable[ChildLink]) -> None:
-        """What waits in the line comes back; but while a suspect is tried, the others wait for that, not for a slot."""
+        """Release pending jobs.
+
+        While a suspect is tried, other suspects stay, as they wait for it and not for a slot.
+        """
         self._not_started(self._line.recall() if any(link.kept.suspect for link in links) else self._line.clear())
 
     def withdraw(self, tokens: frozenset[Token], links: Iterable[ChildLink]) -> None:
@@ -295,7 +298,7 @@ class PoolJobs:
         return kept
 
     def drop(self) -> int:
-        """Forget the line, and whose end is in doubt; how many."""
+        """Discard the pending jobs and the unsettled deaths, and return their number."""
         doubted = len(self.doubted)
         self.doubted.clear()
         return doubted + sum(len(hand.bodies) for hand in self._line.clear())
@@ -313,7 +316,7 @@ def _no_frame(job: TakenJob) -> ErrorRecord:
 
 
 def how_it_ended(status: int | None) -> str:
-    """The end of a process in words; its status is negative for a signal."""
+    """Describe a process's exit. A negative status is a signal."""
     if status is None:
         return "ended with the template process"
     if status >= _CRASH_CODES:

@@ -1,6 +1,6 @@
 """A slot that is a thread: it runs the jobs that wait in its child, one after the other.
 
-Each call and each object on a job's usual way costs a few per cent of an empty job.
+Each extra call or object on the hot path costs a few per cent of an empty job.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Slot:
-    """Of a process child or a thread child.
+    """One slot of a process child or a thread child.
 
     Attributes:
         at: where its words are in the shared memory.
@@ -36,7 +36,7 @@ class Slot:
     """
 
     def __init__(self, child: ChildBase, number: int, aio: AsyncRunner, tidy: Callable[[Run], None]) -> None:
-        """`tidy` undoes what a job has left behind, beside event loops."""
+        """Create a slot. `tidy` undoes a job's changes to the process, other than event loops."""
         self.number = number
         self.at = FIRST_SLOT + SLOT_WORDS * number
         self.aio = aio
@@ -47,7 +47,7 @@ class Slot:
         self._tidy = tidy
 
     def work(self, took: Callable[[], None] | None = None) -> bool:
-        """Run jobs until none waits, or it pauses. Returns True if `took` was called: once it had the first one."""
+        """Run jobs until none waits or the slot pauses. Call `took` on the first; return False if it never was."""
         child = self._child
         words, ring, take, due = child.memory.words, child.memory.ring, child.waiting.popleft, child.account.due
         start_at, index_at = self.at + START, self.at + INDEX

@@ -31,7 +31,7 @@ def main() -> None:
     watch_sleep()
     output = Output()
     output.install()
-    linux.mark(ident)  # what the import starts; run_child does it anew, as the import may rename this process
+    linux.mark(ident)  # marks what the import starts; run_child repeats it, as the import may rename this process
     import_app(app, path)
     event_job()
     load_asyncio(registry)

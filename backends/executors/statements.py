@@ -1,7 +1,6 @@
-"""SQL statements that a job waits for: they end on their server when the job is interrupted.
+"""Server-side cancellation of the SQL statements that an interrupted job is waiting for.
 
-A server that nobody tells goes on with a statement, and keeps its locks, though the client has turned to something else
-or is dead.
+Otherwise the server keeps running a statement and holding its locks after the client has moved on or died.
 """
 
 from __future__ import annotations
@@ -30,10 +29,10 @@ _current_frames: Final = sys._current_frames  # noqa: SLF001  # pyright: ignore[
 _CANCEL_S: Final = 5.0
 _CHAIN_MAX: Final = 50
 _FOLLOWED_S: Final = 30.0
-"""So long the threads of an interrupted job get none of their statements done."""
+"""Seconds for which new statements from an interrupted job's threads keep being cancelled."""
 _LOOK_S: Final = 0.25
 _LOOKS_MIN: Final = 2
-"""What waits for a thread of a pool is in none yet."""
+"""The minimum number of checks, because work queued for a thread pool is not in any thread yet."""
 
 
 class StatementInterrupted(TimeLimitExceeded, KeyboardInterrupt):
@@ -41,14 +40,14 @@ class StatementInterrupted(TimeLimitExceeded, KeyboardInterrupt):
 
 
 def interrupt_statements(token: Token, wait_s: float = 0) -> type[TimeLimitExceeded]:
-    """Cancel what the threads of this job wait for on databases.
+    """Cancel the database statements that this job's threads are waiting for.
 
     Args:
-        token: the job's.
-        wait_s: how long to wait until that is on its way; a thread that is about to be interrupted closes connections.
+        token: The job's token.
+        wait_s: The longest wait for the cancellations to be sent. An interrupted thread closes its connections.
 
     Returns:
-        What to raise in the calling thread, where that is the job's.
+        The exception class to raise in the calling thread, if that is the job's.
     """
     if not any(name in sys.modules for name in _CANCELS):
         return TimeLimitExceeded
@@ -58,14 +57,14 @@ def interrupt_statements(token: Token, wait_s: float = 0) -> type[TimeLimitExcee
         del waits[_thread.get_ident()]
     sent = _thread.allocate_lock()
     sent.acquire()
-    _thread.start_new_thread(_cancel_all, (token, waits, sent.release))  # who calls may hold a lock of `threading`
+    _thread.start_new_thread(_cancel_all, (token, waits, sent.release))  # the caller may hold a `threading` lock
     if waits:
         sent.acquire(timeout=wait_s)
     return StatementInterrupted if driver == "psycopg" else TimeLimitExceeded
 
 
 def _cancel_all(token: Token, waits: _Waits, sent: Callable[[], None]) -> None:
-    """Cancel these, and what the job's threads begin afterwards: nobody interrupts those."""
+    """Cancel these statements, and later ones from the job's helper threads, which are not interrupted."""
     tell: Callable[[], None] | None = sent
     end_s = time.monotonic() + _FOLLOWED_S
     for looks in count():
@@ -84,7 +83,7 @@ def _cancel_all(token: Token, waits: _Waits, sent: Callable[[], None]) -> None:
 
 
 def limit_behind(error: BaseException) -> BaseException:
-    """The TimeLimitExceeded that a database's error came after: such as that an interrupted connection is lost."""
+    """Return the TimeLimitExceeded behind a database error, such as a lost connection, or else the error itself."""
     if any(base.__module__.partition(".")[0] in _DATABASES for base in type(error).__mro__):
         cause: BaseException | None = error
         for _ in range(_CHAIN_MAX):
@@ -95,7 +94,7 @@ def limit_behind(error: BaseException) -> BaseException:
 
 
 def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameType]]:
-    """The threads that the job has started, or all that work for it, each with its calls: the innermost first."""
+    """Return the stacks, innermost frame first, of a job's helper threads or of all threads that work for it."""
     calls = {run_for_job.__code__: "context"}
     if not helpers:
         calls[Run.call.__code__] = "self"
@@ -111,13 +110,13 @@ def _threads_of(token: Token, *, helpers: bool = True) -> dict[int, list[FrameTy
 
 
 def _waits_of(token: Token, *, helpers: bool = False) -> _Waits:
-    """What these threads wait for: a driver and its connection."""
+    """Return the driver and connection that each of a job's threads is waiting on."""
     threads = _threads_of(token, helpers=helpers)
     return {ident: found for ident, stack in threads.items() if (found := _waits_for(stack)) is not None}
 
 
 def _waits_for(frames: list[FrameType]) -> tuple[str, Any] | None:
-    """The connection that the innermost call with one is about, and its driver."""
+    """Return the driver and connection of the innermost frame that has one."""
     for frame in frames:
         for value in frame.f_locals.values():
             if (found := _connection_in(value)) is not None:
@@ -126,7 +125,7 @@ def _waits_for(frames: list[FrameType]) -> tuple[str, Any] | None:
 
 
 def _connection_in(value: Any) -> tuple[str, Any] | None:
-    """A driver's connection or cursor; Django's has one within."""
+    """Return the driver and connection behind a connection, a cursor or Django's cursor wrapper, or None."""
     kind = type(value)
     if kind.__name__ in {"CursorWrapper", "CursorDebugWrapper"} and kind.__module__ == "django.db.backends.utils":
         return _connection_in(value.cursor)
@@ -138,7 +137,7 @@ def _connection_in(value: Any) -> tuple[str, Any] | None:
 
 
 def _cancel_mysql(connection: Any) -> None:
-    """It takes another connection; PyMySQL's keeps what it was made with.
+    """Kill a PyMySQL connection from a second one, made with the same parameters.
 
     The whole connection ends: its transaction would outlive the statement, and PyMySQL drops one that is interrupted.
     """

@@ -1,4 +1,4 @@
-"""A node's sign that it is stopping, which all its children see: one descriptor, readable from then on."""
+"""The node's shutdown signal to all its children: one descriptor that becomes readable and stays so."""
 
 from __future__ import annotations
 
@@ -15,19 +15,19 @@ if TYPE_CHECKING:
 
 _GLANCE_S: Final = 0.1
 _LOOK_S: Final = 0.25
-"""A time limit is raised in a thread between two waits, not within one."""
+"""The longest single wait. A time limit can be raised in a thread only between waits."""
 
 
 class NodeSign:
-    """`callboard.core.running.stopsign.StopSign`, by a waker that nobody ever hears."""
+    """A `callboard.core.running.stopsign.StopSign` built on a waker that is never cleared."""
 
     def __init__(self, fd: int | None = None) -> None:
-        """Make a new one, or look at the one behind this descriptor. Raises OSError."""
+        """Create a signal, or attach to an existing one by its descriptor. Raises OSError."""
         self._waker = Waker() if fd is None else None
         self.fd = self._waker.fileno() if self._waker else fd or 0
 
     def show(self) -> None:
-        """The node is stopping. Harmless when repeated."""
+        """Signal that the node is stopping. Idempotent."""
         if self._waker is not None:
             self._waker.ring()
 
@@ -68,6 +68,6 @@ class NodeSign:
 
 
 def _note(shown: asyncio.Future[None]) -> None:
-    """It is shown; the loop says so until nobody waits any more."""
+    """Resolve the future once. The loop keeps calling this until the reader is removed."""
     if not shown.done():
         shown.set_result(None)

@@ -18,7 +18,7 @@ _SIGNAL: Final[int | None] = known(signal, "SIGUSR1").get("SIGUSR1")
 
 @contextmanager
 def raising(due: Sequence[tuple[float, type[BaseException]]]) -> Generator[None]:
-    """Raise each in this thread after its seconds."""
+    """Raise each exception in this thread after its number of seconds, unless the block has ended."""
     if not due:
         yield
         return
@@ -43,7 +43,7 @@ def raising(due: Sequence[tuple[float, type[BaseException]]]) -> Generator[None]
 
 @contextmanager
 def _way_in() -> Generator[Callable[[type[BaseException]], None]]:
-    """What raises in this thread: a signal where it can have one, for that ends a call which blocks, too."""
+    """Yield a function that raises in this thread. It uses a signal if possible, which also ends blocking calls."""
     send: Any = known(signal, "pthread_kill").get("pthread_kill")
     if _SIGNAL is None or send is None or threading.current_thread() is not threading.main_thread():
         from callboard.backends.executors.thread_interrupt import interrupter  # noqa: PLC0415 - it loads ctypes

@@ -1,4 +1,4 @@
-"""What more than one system does the same way, by what every Python has."""
+"""Portable implementations that several platforms share."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ class Source(Protocol):
     """A socket, or a waker."""
 
     def fileno(self) -> int:
-        """Its descriptor."""
+        """Return its descriptor."""
         ...
 
 
 def socket_pair() -> tuple[socket.socket, socket.socket]:
-    """Two connected sockets that send at once: on Windows they are TCP's, which would keep small writes back."""
+    """Return two connected sockets without send delay. On Windows they use TCP, which would hold small writes."""
     ends = socket.socketpair()
     for end in ends:
         if end.family in {socket.AF_INET, socket.AF_INET6}:
@@ -31,10 +31,10 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 class PairRinger:
-    """Two sockets: one can be read once the other one has rung. Its methods raise OSError, and never block."""
+    """A wake-up signal over a socket pair. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:
-        """Nobody rang."""
+        """Create it unsignalled."""
         self._ear, self._bell = socket_pair()
         self._ear.settimeout(0)
         self._bell.settimeout(0)
@@ -45,7 +45,7 @@ class PairRinger:
         self._bell.send(b"!")
 
     def hear(self) -> None:
-        """Take the rings away."""
+        """Clear the signal."""
         self._ear.recv(READ_BYTES)
 
     def close(self) -> None:
@@ -55,7 +55,7 @@ class PairRinger:
 
 
 def take_input() -> int:
-    """Have standard input as a descriptor of one's own; whoever else reads it finds it empty.
+    """Move standard input to a new descriptor, and leave descriptor 0 empty.
 
     On Windows libraries look at descriptor 0 when they are loaded, and would wait for a thread that reads it.
     """
@@ -67,16 +67,16 @@ def take_input() -> int:
 
 
 def chunks(fd: int) -> Iterator[bytes]:
-    """What comes from a pipe, until it ends or breaks."""
+    """Yield data from a pipe until it ends or breaks."""
     with suppress(OSError):
         while data := os.read(fd, READ_BYTES):
             yield data
 
 
 def stored_spelling(path: str) -> str:
-    """A real path as its folders list it, where names have no case or several forms in Unicode.
+    """Return a real path as it is spelt on disk, for file systems that ignore case or Unicode normalisation.
 
-    Nothing is opened: to close a SQLite file would end this process's locks on it. What is not there stays as it is.
+    No file is opened, as closing a SQLite file would release this process's locks on it. Missing parts are unchanged.
     """
     folder, name = os.path.split(path)
     if not name:

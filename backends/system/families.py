@@ -1,4 +1,4 @@
-"""Children that are executed, each with all that it starts: how they are started, limited and killed here.
+"""Spawned worker processes and their descendants ("families"): starting, limiting and killing them per platform.
 
 `Families` is a node's side, and makes a `Family` for each child. The two functions are the child's side.
 """

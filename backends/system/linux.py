@@ -1,7 +1,7 @@
-"""Linux.
+"""The Linux implementation.
 
-conda-forge's Pythons, and older ones of uv's, are built for the C library of an old Linux: what came later is not in
-`os` there, though the kernel has it. So it is asked directly.
+conda-forge's Pythons, and older ones of uv's, are built against an old C library, so `os` lacks newer calls that the
+kernel has. Those are made directly.
 """
 
 from __future__ import annotations
@@ -37,13 +37,12 @@ _CLOEXEC: Final = 1
 _UCRED_BYTES: Final = 12
 _STACK_BYTES: Final = 8 << 20
 _STATE, _THREADS, _STARTED = 0, 17, 19
-"""Where they stand in /proc/PID/stat, behind the command's name."""
+"""Field indexes in /proc/PID/stat, counted after the command name."""
 _NAMESPACES: Final = ("pid", "time")
-"""What pids and their start times are counted by. Ids of namespaces are used again, but only when nothing lives in the
-old one any more: then its processes have ended, too."""
+"""The namespaces that scope pids and start times. An id is reused only after all its processes have exited."""
 
 _setrlimit: Final = resource.setrlimit
-"""As it is before children watch its calls: ours are no job's, and shall not cost the process."""
+"""The original, from before children intercept it. Our own calls must not count as a job's and retire the process."""
 
 boot_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_BOOTTIME)
 
@@ -54,7 +53,7 @@ def _read(name: str) -> bytes:
 
 
 def boot_id() -> str:
-    """The kernel's id of this boot of the machine; "" where it tells none."""
+    """Return the kernel's id of this boot, or an empty string if unavailable."""
     with suppress(OSError):
         return _read("sys/kernel/random/boot_id").decode("ascii").strip()[:64]
     return ""
@@ -64,7 +63,7 @@ def boot_id() -> str:
 
 
 def process_space() -> list[str] | None:
-    """What else than the machine and its boot gives pids a meaning; None where /proc does not show our own ones."""
+    """Return the namespaces that scope pids within this boot, or None if /proc shows another namespace."""
     try:
         status = _read("self/status").decode(errors="replace")
         pids = next(line.split()[1:] for line in status.splitlines() if line.startswith("NSpid:"))
@@ -82,7 +81,7 @@ def _namespace(name: str) -> str:
 
 
 def process_start(pid: int) -> int | None:
-    """When the process with this pid started; GONE; None if it can't be told. A dead one may wait for its parent."""
+    """Return a process's start time, GONE if it has exited (even as a zombie), or None if unknown."""
     if not has_process(pid):
         return GONE
     try:
@@ -94,7 +93,7 @@ def process_start(pid: int) -> int | None:
 
 
 def resident_bytes(pid: int) -> int:
-    """Memory of a process, with what it shares; 0 when it has just died."""
+    """Return a process's resident memory, including shared pages, or 0 if it has just died."""
     try:
         pages = int(_read(f"{pid}/statm").split()[1])
     except (OSError, ValueError, IndexError):
@@ -103,9 +102,9 @@ def resident_bytes(pid: int) -> int:
 
 
 def limit_own_memory(max_bytes: int, threads: int) -> None:
-    """Let an allocation without end raise MemoryError here, rather than have the system kill whom it likes.
+    """Limit this process's memory, so that a runaway allocation raises MemoryError before the OOM killer acts.
 
-    The stacks of so many threads are counted by the system too, so they are added.
+    Thread stacks count against the limit, so those of `threads` threads are added.
     """
     stack, _ = resource.getrlimit(resource.RLIMIT_STACK)
     wanted = max_bytes + threads * (_STACK_BYTES if stack == resource.RLIM_INFINITY else stack)
@@ -114,7 +113,7 @@ def limit_own_memory(max_bytes: int, threads: int) -> None:
 
 
 def open_pidfd(pid: int) -> int:
-    """A descriptor that can be read once this process has ended.
+    """Return a descriptor that becomes readable when the process exits.
 
     Raises:
         OSError: Raised when there is no such process, or the system has no such descriptors (Linux before 5.3).
@@ -133,7 +132,7 @@ def signal_pidfd(pidfd: int, number: int) -> None:
 
 
 def input_until_end() -> Iterator[bytes]:
-    """What the parent says on standard input, until it closes that or ends."""
+    """Return an iterator over standard input that ends when the parent closes it or exits."""
     parent = os.getppid()
     try:
         return input_of(parent, open_pidfd(parent))
@@ -142,7 +141,7 @@ def input_until_end() -> Iterator[bytes]:
 
 
 def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
-    """Linux' membarrier: what lets a process be reached, and what reaches all such (0: it did); None: there is none."""
+    """Return the membarrier calls that register a process and issue a barrier (0 on success), or None."""
     import ctypes  # noqa: PLC0415 - for nodes alone
 
     number = _MEMBARRIER.get(os.uname().machine, -1)
@@ -168,18 +167,18 @@ def _ask_kernel(number: int, *arguments: int) -> int:
 
 
 def peer_uid(connection: socket.socket) -> int:
-    """The user id of the process at the other end of a Unix socket, as the kernel knows it. Raises OSError."""
+    """Return the user id of a Unix socket's peer, according to the kernel. Raises OSError."""
     found = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED_BYTES)  # struct ucred: pid, uid, gid
     return int.from_bytes(found[4:8], sys.byteorder)
 
 
 def true_path(path: str) -> str:
-    """The one name of a file, however it was reached."""
+    """Return a file's canonical path."""
     return os.path.realpath(path)
 
 
 def new_memory(size: int) -> int:
-    """Where so many bytes are that a child can share: the descriptor of a file in memory, which has no path."""
+    """Allocate memory to share with a child, and return the descriptor of its anonymous in-memory file."""
     fd = _memory_file("callboard-child")
     os.ftruncate(fd, size)
     return fd
@@ -197,10 +196,10 @@ def _memory_file(name: str) -> int:
 
 
 class Ringer:
-    """An eventfd, which takes one descriptor. Its methods raise OSError, and never block."""
+    """A wake-up signal over an eventfd, which needs one descriptor. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:
-        """Nobody rang."""
+        """Create it unsignalled."""
         self.fd = os.eventfd(0, os.EFD_CLOEXEC | os.EFD_NONBLOCK)
 
     def ring(self) -> None:
@@ -208,7 +207,7 @@ class Ringer:
         os.eventfd_write(self.fd, 1)
 
     def hear(self) -> None:
-        """Take the rings away."""
+        """Clear the signal."""
         os.eventfd_read(self.fd)
 
     def close(self) -> None:

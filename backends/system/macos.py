@@ -1,4 +1,4 @@
-"""macOS."""
+"""The macOS implementation."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ class _Usage(ctypes.Structure):
 
 
 def _usage(pid: int) -> _Usage | None:
-    """None: there is no such process, or it is another user's."""
+    """Return a process's resource usage, or None if it does not exist or belongs to another user."""
     usage = _Usage()
     return None if _SYSTEM.proc_pid_rusage(pid, _RUSAGE_INFO_V0, ctypes.byref(usage)) else usage
 
 
 def boot_id() -> str:
-    """The kernel's id of this boot of the machine; "" where it tells none."""
+    """Return the kernel's id of this boot, or an empty string if unavailable."""
     found = ctypes.create_string_buffer(64)
     size = ctypes.c_size_t(len(found))
     failed = _SYSTEM.sysctlbyname(b"kern.bootsessionuuid", found, ctypes.byref(size), None, ctypes.c_size_t(0))
@@ -56,12 +56,12 @@ def boot_id() -> str:
 
 
 def process_space() -> list[str] | None:
-    """Nothing but the machine and its boot gives pids a meaning."""
+    """Return no namespaces: pids are scoped only by the machine and its boot."""
     return []
 
 
 def process_start(pid: int) -> int | None:
-    """When the process with this pid started; GONE; None if it can't be told. A dead one may wait for its parent."""
+    """Return a process's start time, GONE if it has exited (even as a zombie), or None if unknown."""
     usage = _usage(pid)
     if usage is None:
         return None if has_process(pid) else GONE
@@ -69,39 +69,39 @@ def process_start(pid: int) -> int | None:
 
 
 def resident_bytes(pid: int) -> int:
-    """Memory of a process, with what the system has compressed of it; 0 when it has just died."""
+    """Return a process's memory, including compressed pages, or 0 if it has just died."""
     usage = _usage(pid)
     return 0 if usage is None else int(usage.footprint)
 
 
 def limit_own_memory(max_bytes: int, threads: int) -> None:
-    """Nothing: the system heeds no such limit. The node watches its children instead."""
+    """Do nothing, as macOS enforces no such limit. The node monitors its children instead."""
     del max_bytes, threads
 
 
 def input_until_end() -> Iterator[bytes]:
-    """What the parent says on standard input, until it closes that or ends."""
+    """Return an iterator over standard input that ends when the parent closes it or exits."""
     return input_of(os.getppid())
 
 
 def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
-    """None reaches other processes."""
+    """Return None: macOS has no cross-process memory barrier."""
     return None
 
 
 def peer_uid(connection: socket.socket) -> int:
-    """The user id of the process at the other end of a Unix socket, as the kernel knows it. Raises OSError."""
+    """Return the user id of a Unix socket's peer, according to the kernel. Raises OSError."""
     found = connection.getsockopt(_SOL_LOCAL, _LOCAL_PEERCRED, _XUCRED_BYTES)  # struct xucred: version, uid, groups
     return int.from_bytes(found[4:8], sys.byteorder)
 
 
 def true_path(path: str) -> str:
-    """The one name of a file, however it was reached and spelt."""
+    """Return a file's canonical path and spelling."""
     return stored_spelling(os.path.realpath(path))
 
 
 def new_memory(size: int) -> int:
-    """Where so many bytes are that a child can share: the descriptor of a file that has no path."""
+    """Allocate memory to share with a child, and return the descriptor of its unlinked file."""
     fd = unnamed_file("callboard-child")
     os.ftruncate(fd, size)
     return fd

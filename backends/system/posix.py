@@ -1,4 +1,4 @@
-"""What Linux and macOS have in common."""
+"""The implementation shared by Linux and macOS."""
 
 from __future__ import annotations
 
@@ -23,21 +23,23 @@ OWN_GROUP: Final[dict[str, Any]] = {"process_group": 0}
 OWN_SESSION: Final[dict[str, Any]] = {"start_new_session": True}
 DONT_WAIT: Final = socket.MSG_DONTWAIT
 PARENT_LOOK_S: Final = 1.0
-"""Where no descriptor tells of a parent's end, a process looks so often whether it still has that parent."""
+"""The interval for checking that the parent is alive, if no descriptor signals its exit."""
 
 _FILES_ENOUGH: Final = (65_536, 10_240)
-"""For 13,000 children, and what an older macOS allows. Some systems allow a thousand million, and old programs close
-each number before they start."""
+"""Open-file limits to try: enough for 13,000 children, then the maximum of an older macOS.
+
+Some systems allow a billion, but old programs close every possible descriptor when they start.
+"""
 _READ_BYTES: Final = 64 << 10
 
 
 def machine_memory() -> int:
-    """Bytes."""
+    """Return the physical memory in bytes."""
     return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
 
 
 def has_process(pid: int) -> bool:
-    """Whether a process has this pid, of any user; one that has ended has it until its parent asks."""
+    """Return True if a process of any user has this pid, including a zombie."""
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
@@ -48,21 +50,21 @@ def has_process(pid: int) -> bool:
 
 
 def signal_self(number: int) -> None:
-    """As if it had come from outside; from any thread."""
+    """Send this process a signal as if from outside. Any thread may call this."""
     os.kill(os.getpid(), number)
 
 
 @contextmanager
 def outlast_console() -> Generator[None]:
-    """Nothing to do: a terminal that closes sends SIGHUP, and waits for nobody."""
+    """Do nothing: a closing terminal sends SIGHUP and does not wait."""
     yield
 
 
 @cache
 def raise_file_limit() -> int:
-    """Let this process open as many as it needs, once; returns how many it might open before.
+    """Raise this process's open-file limit once, and return the previous limit.
 
-    That is what children get again: what calls select() breaks on descriptors from 1,024 on, and jobs may.
+    Children get the previous limit back, because jobs may call select(), which fails on descriptors from 1,024 on.
     """
     import resource  # noqa: PLC0415 - for nodes alone
 
@@ -78,12 +80,12 @@ def raise_file_limit() -> int:
 
 
 def user_id() -> int:
-    """Whose files and sockets are ours."""
+    """Return the effective user id, which owns our files and sockets."""
     return os.geteuid()
 
 
 def user_name(number: int) -> str:
-    """Of the user with this number; the number where nobody has it."""
+    """Return the name for a user id, or the id as text if it has none."""
     import pwd  # noqa: PLC0415 - for one command
 
     try:
@@ -94,7 +96,7 @@ def user_name(number: int) -> str:
 
 @contextmanager
 def locked_folder(folder: Path) -> Generator[None]:
-    """One process at a time. Raises OSError."""
+    """Hold an exclusive inter-process lock on a folder. Raises OSError."""
     import fcntl  # noqa: PLC0415 - for nodes alone
 
     lock = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
@@ -106,7 +108,7 @@ def locked_folder(folder: Path) -> Generator[None]:
 
 
 def unnamed_file(name: str) -> int:
-    """A descriptor of an empty file on disk that has no path."""
+    """Return the descriptor of an empty, unlinked file on disk."""
     import tempfile  # noqa: PLC0415 - few need it
 
     fd, path = tempfile.mkstemp(prefix=f"{name}-")
@@ -125,7 +127,7 @@ def never_block(pipe: int) -> None:
 
 
 def send_parts(sock: socket.socket, parts: Sequence[bytes | memoryview]) -> int:
-    """Send pieces behind each other, as much as fits now; how many bytes. Raises OSError."""
+    """Send as much of the buffers as fits now, and return the number of bytes. Raises OSError."""
     return sock.sendmsg(parts)
 
 
@@ -138,7 +140,7 @@ def readable(within_s: float | None, *descriptors: int) -> set[int]:
 
 
 def waiting_for(*sources: Source) -> Callable[[], Collection[int]]:
-    """A function that waits until some of these can be read, and returns their numbers."""
+    """Return a function that waits until some sources are readable and returns their descriptors."""
     poll = select.poll()
     for source in sources:
         poll.register(source.fileno(), select.POLLIN)
@@ -146,7 +148,7 @@ def waiting_for(*sources: Source) -> Callable[[], Collection[int]]:
 
 
 def input_of(parent: int, *its_end: int) -> Iterator[bytes]:
-    """What comes on standard input until that ends, or the parent does: a fork of it may hold the pipe open.
+    """Yield standard input until it ends or the parent exits. A fork of the parent may hold the pipe open.
 
     Args:
         parent: its pid.
@@ -161,15 +163,15 @@ def input_of(parent: int, *its_end: int) -> Iterator[bytes]:
 
 
 def is_console(fd: int) -> bool:
-    """False: terminals take UTF-8, as files do."""
+    """Return False: terminals accept UTF-8, as files do."""
     del fd
     return False
 
 
 def show_colours() -> None:
-    """Nothing to do: terminals know them."""
+    """Do nothing: terminals support colour codes."""
 
 
 def reader_left(error: OSError) -> bool:
-    """Whether a write failed because nobody reads the pipe any more."""
+    """Return True if a write failed because the pipe's reader has gone."""
     return isinstance(error, BrokenPipeError)

@@ -1,4 +1,4 @@
-"""Families where no process adopts the orphans of others: a process group, and a mark for those that leave it."""
+"""Process trees on systems without subreapers: a process group, and an environment mark for those that leave it."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ _GUARD_END_S: Final = 10.0
 
 
 class Families:
-    """Of one node. Their guard kills them if the node is killed: a child can't itself while a job holds the GIL."""
+    """A node's process trees. A guard kills them if the node dies, which a child can't do while a job has the GIL."""
 
     def __init__(self) -> None:
-        """Nothing runs yet."""
+        """Start with no processes."""
         self._guard: subprocess.Popen[bytes] | None = None
         self._living: dict[int, str] = {}
 
     def start(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int | str) -> Family:
-        """Run a module as a child, with pipes as its streams, and hand it a socket and memory. Raises OSError."""
+        """Run a module as a child, with pipes as its streams, and pass it a socket and memory. Raises OSError."""
         raise_file_limit()  # macOS begins with 256, and a child takes five
         if self._guard is None or self._guard.poll() is not None:
             self._start_guard()
@@ -41,13 +41,13 @@ class Families:
         return family
 
     def forget(self, family: Family) -> None:
-        """It is buried; from the thread that starts them."""
+        """Stop tracking a tree that was cleaned up. Call this from the thread that starts them."""
         if self._living.get(family.process.pid) == family.mark:
             del self._living[family.process.pid]
             self._tell(family.process.pid, "")
 
     def close(self) -> None:
-        """End the guard, and with it whoever is left. Harmless when repeated."""
+        """Stop the guard, which kills any remaining processes. Idempotent."""
         guard, self._guard = self._guard, None
         if guard is not None:
             try:
@@ -86,36 +86,36 @@ class Family:
             env={**environment, posix_guard.MARK: self.mark}, pass_fds=(sock.fileno(), memory), start_new_session=True)
 
     def limit_memory(self, max_bytes: int) -> None:
-        """Nothing: a process can only do that for itself."""
+        """Do nothing: a process can limit only its own memory."""
         del max_bytes
 
     def signal(self, number: int) -> bool:
-        """Send it to the child alone; False where there are no signals between processes."""
+        """Signal only the child. Return True, as this platform has signals between processes."""
         if self.process.returncode is None:
             with suppress(ProcessLookupError):
                 os.kill(self.process.pid, number)
         return True
 
     def kill(self) -> None:
-        """Kill the child; what it has started dies with it, or when it is buried."""
-        if self.process.returncode is None:  # else its number may be another's
+        """Kill the child. Its descendants die with it, or in `bury`."""
+        if self.process.returncode is None:  # else its pid may have been reused
             posix_guard.kill_group(self.process.pid)
 
     def bury(self) -> list[str]:
-        """The child has just ended: end what it left, in some 20 ms; what a person should know of what goes on."""
+        """Kill the descendants of a child that just exited, in about 20 ms. Return warnings about survivors."""
         posix_guard.kill_group(self.process.pid)  # no other process gets its number while its group has members
         return posix_guard.kill_marked([self.mark])
 
 
 def take_socket(handed: int | bytes) -> socket.socket:
-    """In a child: the socket that its node has handed it."""
+    """Open, in a child, the socket that its node passed to it."""
     sock = socket.socket(fileno=int(handed))
     sock.set_inheritable(False)
     return sock
 
 
 def end_own_family() -> NoReturn:
-    """In a child whose node is gone: kill its group. The guard finds those that have left it."""
+    """Kill the calling child's process group after its node has gone. The guard finds processes that left it."""
     with suppress(OSError):
         os.killpg(os.getpid(), signal.SIGKILL)
     os._exit(0)

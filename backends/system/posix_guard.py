@@ -1,7 +1,7 @@
-"""Kills the families of a node's children; as a program, when the node has ended, however it did.
+"""Killing of a node's worker process trees. Run as a program, it does so when the node exits for any reason.
 
-It is run by its path, and loads nothing of callboard. Each line of its standard input is a child's pid and its mark, or
-the pid alone when that child is buried. The input ends with the node.
+It is run by its path, and imports nothing of callboard. Each line of its standard input has a child's pid and mark, or
+only the pid once that child is cleaned up. The input ends when the node exits.
 """
 
 from __future__ import annotations
@@ -18,20 +18,20 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
 MARK: Final = "CALLBOARD_CHILD"
-"""A variable that a child is started with: `ps` shows it of what that forks and of what it executes."""
+"""An environment variable set for each child. `ps` shows it for everything that the child forks or executes."""
 _PS: Final = ("/bin/ps", "-AEww" if sys.platform == "darwin" else "axeww", "-o", "pid=,command=")
 _PS_S: Final = 5.0
 _LOOKS_MAX: Final = 20
 
 
 def kill_group(pid: int) -> None:
-    """All members of the group that this process led, if there are any."""
+    """Kill any members of the process group that this pid led."""
     with suppress(OSError):
         os.killpg(pid, signal.SIGKILL)
 
 
 def kill_marked(marks: Collection[str]) -> list[str]:
-    """Again and again, as they may start others meanwhile; what a person should know of those that are left."""
+    """Kill marked processes repeatedly, as they may start others. Return warnings about survivors."""
     import subprocess  # noqa: PLC0415 - the guard waits without it
 
     signs, tried = [f"{MARK}={mark}".encode() for mark in marks], set[int]()
@@ -58,7 +58,7 @@ def kill_marked(marks: Collection[str]) -> list[str]:
 
 
 def main() -> None:
-    """Wait for the node's end."""
+    """Wait for the node to exit, and then kill its children's process trees."""
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):  # sent to all processes, they begin the node's stop
         signal.signal(number, signal.SIG_IGN)
     marks: dict[int, str] = {}

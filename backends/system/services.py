@@ -1,4 +1,4 @@
-"""Making and removing a service that runs a node. Only Windows has such; elsewhere this says what to do instead."""
+"""Installation and removal of a Windows service that runs a node. Other platforms get an error with advice."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ class Services(Protocol):
     """See `windows_services`."""
 
     def install(self, name: str, folder: Path, log: Path, command: Sequence[str]) -> str:
-        """Make one; the account that it runs as."""
+        """Install a service, and return the account that it runs as."""
         ...
 
     def remove(self, name: str) -> None:
-        """Stop and remove one."""
+        """Stop and remove a service."""
         ...
 
 
 def services() -> Services:
-    """Those of this system. Raises UsageError where there are none."""
+    """Return this platform's service manager. Raises UsageError if it has none."""
     if sys.platform == "win32":
         from callboard.backends.system import windows_services  # noqa: PLC0415 - there alone
 

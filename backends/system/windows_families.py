@@ -1,4 +1,4 @@
-"""Families on Windows: job objects, which nothing leaves, and whose members the system kills when the node ends."""
+"""Process trees on Windows: job objects, which no process can leave, and which are killed when the node exits."""
 
 from __future__ import annotations
 
@@ -39,18 +39,18 @@ class _Limits(ctypes.Structure):
 
 
 class Families:
-    """Of one node. They need no guard."""
+    """A node's process trees. They need no guard process."""
 
     def start(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: int | str) -> Family:
-        """Run a module as a child, with pipes as its streams, and hand it a socket and memory. Raises OSError."""
+        """Run a module as a child, with pipes as its streams, and pass it a socket and memory. Raises OSError."""
         return Family(module, environment, sock, str(memory))
 
     def forget(self, family: Family) -> None:
-        """It is buried."""
+        """Do nothing: trees are not tracked."""
         del family
 
     def close(self) -> None:
-        """Nothing is left."""
+        """Do nothing: there is no guard to stop."""
 
 
 class Family:
@@ -62,12 +62,12 @@ class Family:
 
     def __init__(self, module: str, environment: Mapping[str, str], sock: socket.socket, memory: str) -> None:
         """See `Families.start`. The child waits for its first input: it starts nothing before it is a member."""
-        self._lock = threading.Lock()  # else a kill may strike who got the handle of a job object that is closed
+        self._lock = threading.Lock()  # else `kill` could use a closed and reused handle
         python = real_python()
         of_venv = {} if python == sys.executable else {"__PYVENV_LAUNCHER__": sys.executable}  # as that python.exe does
         self.process = subprocess.Popen(  # noqa: S603 - our own interpreter, our own module
             [python, "-P", "-m", module], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-            env={**environment, **of_venv}, creationflags=subprocess.CREATE_NO_WINDOW)  # no key reaches its console
+            env={**environment, **of_venv}, creationflags=subprocess.CREATE_NO_WINDOW)  # Ctrl-C can't reach it
         self._job = ctypes.c_void_p(KERNEL.CreateJobObjectW(None, None))
         try:
             self._limit(0)
@@ -94,13 +94,13 @@ class Family:
             raise ctypes.WinError(ctypes.get_last_error())
 
     def limit_memory(self, max_bytes: int) -> None:
-        """From now on an allocation beyond this fails, in each member by itself. Raises OSError."""
+        """Limit the memory of each process in the tree separately. Raises OSError."""
         with self._lock:
             if self._job:
                 self._limit(max_bytes)
 
     def signal(self, number: int) -> bool:
-        """False: there are no signals between processes."""
+        """Return False: Windows has no signals between processes."""
         del number
         return False
 
@@ -111,7 +111,7 @@ class Family:
                 KERNEL.TerminateJobObject(self._job, 1)
 
     def bury(self) -> list[str]:
-        """The child has ended: end what it left. Nothing of that goes on, so there is nothing to tell."""
+        """Kill the descendants of a child that has exited. None can survive, so there are no warnings."""
         self.kill()
         with self._lock:
             job, self._job = self._job, ctypes.c_void_p()
@@ -120,12 +120,12 @@ class Family:
 
 
 def take_socket(handed: int | bytes) -> socket.socket:
-    """In a child: the socket that its node has handed it."""
+    """Open, in a child, the socket that its node passed to it."""
     sock = socket.fromshare(bytes(handed))
     sock.set_inheritable(False)
     return sock
 
 
 def end_own_family() -> NoReturn:
-    """In a child whose node is gone: the job object has ended with it."""
+    """Exit a child whose node has gone. Its job object has ended with the node."""
     os._exit(0)

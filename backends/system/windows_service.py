@@ -26,7 +26,7 @@ _INTERROGATE: Final = 4
 _NOT_IMPLEMENTED: Final = 120
 _OWN_ERROR: Final = 1066
 _WRONG_SETTING: Final = 2
-"""The node's exit code where its next start would say the same."""
+"""The node's exit code for a bad setting, which a restart would not fix."""
 _BEAT_S: Final = 1.0
 _PATIENCE_MS: Final = 10_000
 
@@ -44,7 +44,7 @@ class _Entry(ctypes.Structure):
 
 
 class _Service:
-    """Runs the node, and tells Windows how it is."""
+    """A service that runs the node and reports its status to Windows."""
 
     def __init__(self, name: str, folder: str, log: str, command: list[str]) -> None:
         self._name, self._folder, self._log, self._command = name, folder, log, command
@@ -54,7 +54,7 @@ class _Service:
         self._beats = itertools.count(1)
 
     def serve(self) -> None:
-        """Until the node has ended. Raises OSError when Windows has not started this process as a service."""
+        """Serve until the node exits. Raises OSError if this process was not started as a service."""
         if not _API.StartServiceCtrlDispatcherW((_Entry * 2)(_Entry(self._name, _Main(self._main)))):
             raise ctypes.WinError(ctypes.get_last_error())
 
@@ -71,7 +71,7 @@ class _Service:
             code = error.winerror or 1  # `sc query` shows it: the log may be what can't be written
         else:
             if code not in (0, _WRONG_SETTING) and not self._stop.is_set():
-                os._exit(code)  # Windows starts again what ends without a word
+                os._exit(code)  # Windows restarts a service that exits without reporting
         self._say(_STOPPED, code)
 
     def _run(self) -> int:
@@ -89,7 +89,7 @@ class _Service:
                 try:
                     return node.wait(_BEAT_S)
                 except subprocess.TimeoutExpired:
-                    continue  # jobs have their grace; Windows waits for as long as it hears of progress
+                    continue  # jobs get their grace period; Windows waits while progress is reported
 
     def _say(self, state: int, code: int = 0) -> None:
         takes = _TAKES_STOP_AND_PRESHUTDOWN if state == _RUNNING else 0

@@ -24,7 +24,7 @@ _MAY_ALL: Final = 0xF01FF
 _OWN_PROCESS, _WITH_THE_MACHINE, _LOG_FAILURE = 0x10, 2, 1
 _STOP, _RESTART, _FAILURE_ACTIONS = 1, 1, 2
 _RESTART_AFTER_MS: Final = (2_000, 5_000, 60_000)
-"""After the first failure of an hour, the second, and all others."""
+"""Restart delays after the first failure in an hour, the second, and all later ones."""
 _DENIED, _NO_SUCH, _STOPS_ALREADY, _NOT_RUNNING, _GOING, _EXISTS = 5, 1060, 1061, 1062, 1072, 1073
 
 
@@ -36,9 +36,9 @@ class _Actions(ctypes.Structure):
 
 
 def install(name: str, folder: Path, log: Path, command: Sequence[str]) -> str:
-    """Make one that starts with the machine, and again after a failure; the account that it runs as, which is ours.
+    """Install a service that starts at boot and restarts after a failure. Return its account, the current user's.
 
-    Not the system's account: whoever may change the app's files would have all rights on the machine.
+    It does not use the system account, or anyone who can edit the app's files would gain full rights on the machine.
 
     Raises:
         UsageError: Raised when the user is no administrator.
@@ -76,7 +76,7 @@ def _manager(name: str) -> Generator[ctypes.c_void_p]:
 
 @contextmanager
 def _handle(name: str, opened: int | None) -> Generator[ctypes.c_void_p]:
-    """What the last call has returned, until it is closed."""
+    """Check the handle that the last call returned, and close it on exit."""
     if not opened:
         raise _refusal(name)
     try:
@@ -86,7 +86,7 @@ def _handle(name: str, opened: int | None) -> Generator[ctypes.c_void_p]:
 
 
 def _refusal(name: str) -> QueueError:
-    """Why the last call has failed."""
+    """Convert the last call's Windows error to an exception."""
     code = ctypes.get_last_error()
     if code == _DENIED:
         return UsageError('only an administrator may change services: open the terminal by "Run as administrator"')

@@ -1,1 +1,1 @@
-"""Between nodes: who leads, and which messages are let in."""
+"""Cluster logic: leader election, and validation of messages between nodes."""

@@ -1,9 +1,9 @@
-"""Which nodes stand for election where there are many: the oldest few, and the others only where nobody leads.
+"""The choice of election candidates in a large cluster: the oldest few nodes, and others only if there is no leader.
 
-Each campaign is a write to the coordination service, and each free leadership a race of all who stand: with a few that
-stand both cost the same for 5 nodes and for 500. The rule only keeps nodes from asking; who leads is still decided by
-the backend, so views that differ between nodes do no harm. The oldest stand, so that a node that joins or restarts
-changes nobody's standing.
+Each campaign is a write to the coordination service, and each vacancy is a race of all candidates. With few candidates,
+both cost the same for 5 nodes as for 500. The rule only keeps nodes from campaigning; the backend still picks the
+leader, so nodes may safely disagree about it. Choosing the oldest means that a node that joins or restarts displaces no
+candidate.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ if TYPE_CHECKING:
     from callboard.core.records import NodeInfo
 
 CANDIDATES_MAX: Final = 5
-"""How many nodes stand unless the settings say otherwise."""
+"""The default number of candidates."""
 PATIENCE_S: Final = 1.0
-"""How long a node that does not stand must have seen nobody lead before it campaigns all the same."""
+"""Seconds without a leader after which a node campaigns even if it is not a candidate."""
 
 
 class Standing(NamedTuple):
-    """What a node knows of its own standing.
+    """A node's view of its own candidacy.
 
     Attributes:
-        stands: it is one of the few, by its last look at the members.
-        look_at_s: when the members are to be looked at again; by the boot clock.
-        leaderless_s: since when nobody was seen to lead; None: somebody was, at the last look.
+        stands: It was a candidate at its last check of the members.
+        look_at_s: The time of the next such check, by the boot clock.
+        leaderless_s: The time since which no leader was seen; None if the last check saw one.
     """
 
     stands: bool = True
@@ -39,14 +39,14 @@ class Standing(NamedTuple):
 def looked(
     state: Standing, me: NodeInfo, members: Iterable[NodeInfo], candidates_max: int, look_at_s: float
 ) -> Standing:
-    """After a look at the members.
+    """Update the candidacy from the list of members.
 
     Args:
-        state: as before.
-        me: this node; it counts whether or not it is a member yet.
-        members: as the backend lists them.
-        candidates_max: how many stand, at least 1.
-        look_at_s: when to look again.
+        state: The previous state.
+        me: This node. It counts even if it is not a member yet.
+        members: The members that the backend lists.
+        candidates_max: The number of candidates, at least 1.
+        look_at_s: The time of the next check.
     """
     before = {(info.started_ms, info.boot_id) for info in members if info.boot_id != me.boot_id}
     older = sum(rank < (me.started_ms, me.boot_id) for rank in before)
@@ -54,12 +54,12 @@ def looked(
 
 
 def may_campaign(state: Standing, now_s: float, *, led: bool) -> tuple[Standing, bool]:
-    """Whether a node that does not stand may campaign all the same.
+    """Return the new state, and whether a node that is not a candidate may campaign anyway.
 
     Args:
-        state: as before.
-        now_s: the boot clock.
-        led: somebody leads, by the backend's word just now.
+        state: The previous state.
+        now_s: The boot clock.
+        led: The backend has just reported a leader.
     """
     if led:
         return state._replace(leaderless_s=None), False

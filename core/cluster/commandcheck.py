@@ -1,4 +1,4 @@
-"""Whether a command from outside a node may be carried out: names, numbers and bodies within their limits."""
+"""Validation of commands from outside a node: names, numbers and bodies must be within their limits."""
 
 from __future__ import annotations
 
@@ -48,21 +48,21 @@ FORGET_MAX: Final = 500
 """Limit of the jobs in one ForgetFailed or RetryJobs, so that nobody else waits long for its transaction."""
 DEPTH_MAX: Final = 2**53
 RECONCILED: Final = (Scale, SetPaused, CancelJob, DrainNode)
-"""Orders that nodes are to follow at once."""
+"""Commands that nodes must apply at once."""
 KEY_JOBS_MAX: Final = 1_000_000
-"""Limit of what a key's numbers may be."""
+"""The largest concurrency limit or rate of a key."""
 ID_SAID_MAX: Final = 1_000
-"""Limit of what may be said to be an id, in characters."""
+"""The maximum length of an id in a command, in characters."""
 BY_MAX: Final = 200
-"""Limit of the name of who gives an order, in characters."""
+"""The maximum length of the name of a command's issuer, in characters."""
 REASON_MAX: Final = 200
-"""Limit of why a key is stopped, in characters."""
+"""The maximum length of the reason for stopping a key, in characters."""
 TOLD_MAX: Final = 20
-"""Jobs that an event names; its count has them all."""
+"""The maximum number of job ids in an event. Its count covers all jobs."""
 _COUNTED: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
 _SILENT: Final = (AskStatus, PushJobs)
 _FIELD_NAMES: Final = {"job_id": "job", "job_ids": "jobs", "node": "of_node", "name": "schedule"}
-"""As events have them: `node` is the one that speaks, `name` a job's."""
+"""Field names for events, in which `node` is the logging node and `name` is a job's name."""
 
 
 def check_command(message: Message) -> None:
@@ -136,7 +136,7 @@ def _check_limits(order: SetLimits) -> None:
 
 
 def check_key_name(key: str) -> None:
-    """Check the name of a key, or of a family. Raises InvalidArgument."""
+    """Validate a key or key prefix. Raises InvalidArgument."""
     if "*" in text(key, "a limit's key", KEY_MAX)[:-1]:
         raise InvalidArgument(f"a family of keys has its * at the end, not as in {quoted(key)}")
 
@@ -161,13 +161,13 @@ def _check_key(order: SetKeyLimit | StopKey) -> None:
 
 
 def _check_ids(*ids: str) -> None:
-    """What is no id is on no list, which the store says; only its length is bounded here."""
+    """Check only the length of ids. The store reports a malformed one as not found."""
     for one in ids:
         whole(len(one), "the length of an id", 0, ID_SAID_MAX)
 
 
 def check_job(job: NewJob) -> None:
-    """Check a job that another process made. Its body is looked at where it runs, in a child: the node never reads it.
+    """Validate a job built by another process. The node never reads its body; the worker process checks that.
 
     Raises:
         InvalidArgument: Raised when a part of it is out of its limits.
@@ -186,7 +186,7 @@ def check_job(job: NewJob) -> None:
 
 
 def told_of(message: Message) -> dict[str, Any] | None:
-    """What an event says of a command; None of those that only ask, or are many."""
+    """Return the event fields for a command, or None for status queries and pushes, which are not logged."""
     if isinstance(message, _SILENT):
         return None
     about = {_FIELD_NAMES.get(name, name): value[:TOLD_MAX] if name == "job_ids" and value else value
@@ -195,16 +195,16 @@ def told_of(message: Message) -> dict[str, Any] | None:
 
 
 def order_event(order: Message, by: str, count: int) -> dict[str, Any]:
-    """The fields of `order.given`."""
+    """Return the fields of the event `order.given`."""
     return {"by": by, **(told_of(order) or {}), **({"count": count} if isinstance(order, _COUNTED) else {})}
 
 
 def order_of(given: OrderGiven) -> Message:
-    """The order that a client says it has carried out.
+    """Decode and validate the admin command that a client reports having executed.
 
     Raises:
-        CodecError: Raised when it is no order.
-        InvalidArgument: Raised when a part of it is out of its limits.
+        CodecError: The message is not an admin command.
+        InvalidArgument: A field is out of range.
     """
     order = decode_message(given.order)
     if not isinstance(order, ORDERS):

@@ -1,9 +1,9 @@
-"""Who may lead, decided without I/O: events in, and what others must do out.
+"""Leader election as a pure state machine: events in, actions out.
 
-Leadership is never a boolean. A term is trusted until `attempt start + granted ttl - margin` on the machine's boot
-clock, where the attempt starts when this core asks for it, so no answer, however late, can stretch it. Whoever acts
-as leader compares the clock with the trust of the last `Lead` or `Trust` before each act; doubt (an error, a timeout, a
-late answer) adds no trust, and when the trust runs out the node steps down.
+Leadership is a deadline, never a boolean. A term is trusted until `attempt start + granted ttl - margin` on the
+machine's boot clock. The attempt starts when this module requests it, so a late answer can't extend the trust. Before
+each operation, the leader compares the clock with the deadline of the last `Lead` or `Trust`. An error, a timeout or a
+late answer adds no trust, and when the trust runs out the node steps down.
 
 One attempt (a campaign, a renewal, a resignation) is outstanding at a time, and its reply names it. A win that comes
 too late, or for an attempt that was given up, is resigned. The Elector actor carries the actions out in their order.
@@ -41,17 +41,17 @@ RETRY_MAX_S: Final = 1.0
 
 
 class Role(Enum):
-    """Where this node is between two elections."""
+    """This node's role in the election."""
 
     FOLLOWER = "follower"
     CANDIDATE = "candidate"
     LEADER = "leader"
     RESIGNING = "resigning"
-    STOPPED = "stopped"  # for good; a late win is still resigned
+    STOPPED = "stopped"  # final; a late win is still resigned
 
 
 class StopRequested(NamedTuple):
-    """Lead no longer, and not again."""
+    """A request to stop leading and never campaign again."""
 
 
 class WakeAt(NamedTuple):
@@ -76,21 +76,21 @@ class Outstanding(NamedTuple):
 
 
 class Election(NamedTuple):
-    """All that the core knows; made by `start`, moved on by `step`.
+    """The election's state, created by `start` and advanced by `step`.
 
     Attributes:
-        attempt: number of the last attempt.
-        outstanding: the attempt that waits for its reply; its kind follows from the role.
-        trusted_until_s: the term's trust; only meaningful with a term.
-        renew_at_s: when the next renewal is due.
-        retry_at_s: when the next campaign is due.
-        not_before_s: no hint brings a campaign before this.
-        campaigned_s: when the last campaign began.
-        progress: how often the Dispatcher said that it moves.
-        progress_used: what `progress` was at the last renewal; the next one needs more.
-        stalled: leadership was lost because the Dispatcher stood still: no campaign until it moves.
-        hinted: leadership may have changed since the outstanding campaign began.
-        wake_at_s: the last WakeAt, so that it is not repeated.
+        attempt: The number of the last attempt.
+        outstanding: The attempt that awaits its reply. The role determines its kind.
+        trusted_until_s: The deadline of the term's trust; meaningful only with a term.
+        renew_at_s: The time of the next renewal.
+        retry_at_s: The time of the next campaign.
+        not_before_s: The earliest time to which a hint can advance a campaign.
+        campaigned_s: The time at which the last campaign began.
+        progress: The number of progress reports from the Dispatcher.
+        progress_used: The value of `progress` at the last renewal. The next renewal needs a higher one.
+        stalled: Leadership was lost because the Dispatcher stalled. There is no campaign until it makes progress.
+        hinted: Leadership may have changed since the outstanding campaign began.
+        wake_at_s: The last WakeAt, so that it is not repeated.
     """
 
     owner: str
@@ -113,7 +113,7 @@ class Election(NamedTuple):
 
 
 def start(owner: str, ttl_s: float) -> Election:
-    """A follower that campaigns at its first Tick.
+    """Return the initial state: a follower that campaigns at its first ElectionTick.
 
     Args:
         owner: boot id of the node.
@@ -142,17 +142,17 @@ def answer_to(
 
 
 def margin_s(ttl_s: float) -> float:
-    """Seconds before the ttl's end at which trust ends: 10 %, at least 0.5 s; below a ttl of 2 s 20 %."""
+    """Return the seconds by which trust ends before the TTL: 10 %, at least 0.5 s, or 20 % of a TTL under 2 s."""
     return ttl_s * 0.2 if ttl_s < 2.0 else max(0.5, ttl_s * 0.1)  # noqa: PLR2004 - named in the docstring
 
 
 def trusted_until(started_s: float, ttl_s: float) -> float:
-    """When the trust ends that an attempt begun at started_s earns, however late its answer came."""
+    """Return the trust deadline for an attempt begun at `started_s`, however late its answer came."""
     return started_s + ttl_s - margin_s(ttl_s)
 
 
 def step(state: Election, event: Event, now_s: float, draw: float = 0.5) -> tuple[Election, tuple[Action, ...]]:
-    """One decision.
+    """Advance the election by one event.
 
     Args:
         state: from `start` or the last step.
@@ -182,10 +182,10 @@ class _Step:
         self.draw = draw
         self.actions: list[Action] = []
 
-    # What time alone decides
+    # Timeouts and timers
 
     def expire(self) -> None:
-        """Trust that ran out, and an attempt that nobody will answer any more."""
+        """Handle expired trust, and an attempt that has timed out."""
         state = self.state
         if state.role is Role.LEADER and self.now_s >= state.trusted_until_s:
             stalled = state.outstanding is None and state.progress <= state.progress_used
@@ -205,7 +205,7 @@ class _Step:
             attempt = self.begin(Role.CANDIDATE)
             self.state = self.state._replace(campaigned_s=self.now_s, hinted=False)
             self.actions.append(Campaign(attempt, state.ttl_s))
-        # A Dispatcher that stands still leads nobody, whatever the Elector still manages to renew.
+        # Renewal needs progress: with a stalled Dispatcher the term is useless, even if the Elector could renew it.
         elif state.term is not None and self.now_s >= state.renew_at_s and state.progress > state.progress_used:
             attempt = self.begin(Role.LEADER)
             renew_at_s = self.now_s + state.term.ttl_s / 3
@@ -233,7 +233,7 @@ class _Step:
     # Events
 
     def handle(self, event: Event) -> None:
-        """Answers name their attempt; what does not is news."""
+        """Route an event. Answers carry their attempt's number, and all other events go to `hear`."""
         match event:
             case CampaignAnswer(attempt, term):
                 self.lost(attempt) if term is None else self.won(attempt, term)
@@ -245,7 +245,7 @@ class _Step:
                 self.hear(event)
 
     def hear(self, event: Event) -> None:
-        """News that is no answer."""
+        """Handle an event that is not an answer."""
         match event:
             case ClusterChanged():
                 self.hint()
@@ -274,10 +274,10 @@ class _Step:
         self.actions.append(Lead(term, until_s))
 
     def _won_unasked(self, term: Term) -> None:
-        """A win of an attempt that was given up: it must not stay held by nobody."""
+        """Resign a term won by an abandoned attempt, so that it does not block others unused."""
         state = self.state
         if state.term is not None and (term.number, term.handle) == (state.term.number, state.term.handle):
-            return  # the reply of the term that is led, delivered twice
+            return  # a duplicate reply for the current term
         if state.role is Role.LEADER and state.term is not None and term.number > state.term.number:
             self.step_down("the backend granted a later term", resign=False)
         self.actions.append(Resign(self._next_attempt(), term))
@@ -307,7 +307,7 @@ class _Step:
         if refused:
             self.step_down("the backend refused the renewal", resign=False)
             return
-        # The retry rests on the same progress as the attempt that failed.
+        # The retry may reuse the progress report of the failed attempt.
         self.state = state._replace(outstanding=None, progress_used=min(state.progress_used, state.progress - 1),
             renew_at_s=self.now_s + state.term.ttl_s / 10,
         )
@@ -353,7 +353,7 @@ class _Step:
         self.actions.append(Resign(attempt, term))
 
     def resigned(self) -> None:
-        """Let others have the first go, for whatever made this node resign."""
+        """Delay the next campaign so that others go first, as the cause of the resignation may persist."""
         self.state = self.state._replace(not_before_s=max(self.state.not_before_s, self.now_s + self._retry_s()))
         self.follow()
 
@@ -391,7 +391,7 @@ class _Step:
         return min(RETRY_MAX_S, self.state.ttl_s / 3) * (0.5 + self.draw / 2)
 
     def _soon_s(self) -> float:
-        """After a hint: at once, but spread a little, and not twice within a moment."""
+        """Return the campaign time after a hint: now plus a little jitter, but not right after the last campaign."""
         state = self.state
         spread_s = min(0.05, state.ttl_s / 20) * self.draw
         return max(self.now_s + spread_s, state.campaigned_s + min(0.1, state.ttl_s / 10), state.not_before_s)

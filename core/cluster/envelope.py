@@ -1,4 +1,4 @@
-"""What a broadcast through the cluster backend carries: from whom, to whom, which number, and a proof by a key.
+"""The envelope of a cluster broadcast: sender, target, sequence number and MAC. To "seal" it here is to sign it.
 
 On the wire it is msgpack `[version, key id, mac, inner]`; inner is msgpack of the Envelope's fields. The mac is over
 inner's bytes as they came, so that nothing has to be encoded again to check it.
@@ -29,11 +29,11 @@ PARTS_MAX: Final = -(-FRAME_MAX_BYTES // BODY_MAX_BYTES)
 """Broadcasts that one answer may be split into: as much as a frame on a node's socket."""
 NUMBER_MAX: Final = 2**62
 CLIENT: Final = "client-"
-"""What a client's id begins with; a node's is its boot id, which never does."""
+"""The prefix of a client's id. A node uses its boot id, which never has this prefix."""
 TIMEOUT_MAX_S: Final = 300.0
 
 PROGRAM_MARK: Final = b"callboard/user\n"
-"""Begins each broadcast of a program's own, over the same backend: none of ours, and no business of nodes."""
+"""The prefix of an application's own broadcasts over the same backend. Nodes ignore them."""
 
 _CONTEXT: Final = b"callboard broadcast 1\0"  # so that a mac of ours proves nothing elsewhere
 _outer = msgspec.msgpack.Decoder(tuple[int, str, bytes, bytes])
@@ -41,7 +41,7 @@ _inner = msgspec.msgpack.Decoder(tuple[str, str, int, str, int, str, float, int,
 
 
 class Kind(IntEnum):
-    """What a broadcast is."""
+    """The type of a broadcast: a one-way message, a request or a reply."""
 
     TELL = 0
     REQUEST = 1
@@ -74,7 +74,7 @@ class Envelope(NamedTuple):
 
 
 class Sealed(NamedTuple):
-    """A broadcast as it was read: well formed, not to be trusted yet."""
+    """A parsed broadcast that is well formed but not yet verified."""
 
     envelope: Envelope
     key_id: str
@@ -83,12 +83,12 @@ class Sealed(NamedTuple):
 
 
 class ClusterKeys:
-    """The keys that nodes and clients share: none, one, or two while they are changed. Never shown."""
+    """The keys that nodes and clients share: none, one, or two during a rotation. They are never displayed."""
 
     __slots__ = ("_keys",)
 
     def __init__(self, texts: Sequence[str] = ()) -> None:
-        """The first signs, each verifies.
+        """Load the keys. The first one signs, and any one verifies.
 
         Raises:
             InvalidArgument: Raised when one is under 32 characters, or there are more than two; shows none of them.
@@ -98,25 +98,25 @@ class ClusterKeys:
 
     @classmethod
     def of(cls, text: str) -> ClusterKeys:
-        """From a setting: none, one, or two with a comma between them. Raises InvalidArgument."""
+        """Parse a setting of up to two comma-separated keys. Raises InvalidArgument."""
         return cls([part.strip() for part in text.split(",")] if text else ())
 
     def __bool__(self) -> bool:
-        """There is a key, so every broadcast must be authenticated."""
+        """Return True if there is a key, in which case every broadcast must be authenticated."""
         return bool(self._keys)
 
     def __repr__(self) -> str:
-        """How many; never which."""
+        """Show only the number of keys."""
         return f"<{len(self._keys)} cluster key(s)>"
 
     def sign(self, inner: bytes) -> tuple[str, bytes]:
-        """Key id and mac by the first key; both empty without one."""
+        """Return the first key's id and MAC. Both are empty if there is no key."""
         for key_id, key in self._keys.items():
             return key_id, _mac(key, inner)
         return "", b""
 
     def verify(self, sealed: Sealed) -> bool:
-        """Whether one of the keys made this mac; without a key everything passes."""
+        """Return True if one of the keys made this MAC, or if there is no key."""
         if not self._keys:
             return True
         key = self._keys.get(sealed.key_id)
@@ -128,7 +128,7 @@ def _mac(key: bytes, inner: bytes) -> bytes:
 
 
 def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
-    """A broadcast's bytes.
+    """Encode and sign a broadcast.
 
     Raises:
         PayloadTooLarge: Raised when the body exceeds its limit (62 KiB); see `parts_of`.
@@ -143,10 +143,10 @@ def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
 
 
 def unseal(data: bytes) -> Sealed:
-    """A broadcast from bytes that may be hostile.
+    """Parse a broadcast from untrusted bytes, without verifying its MAC.
 
     Raises:
-        CodecError: Raised when they are no broadcast of ours within its limits.
+        CodecError: The bytes are malformed or exceed a limit.
     """
     if len(data) > BROADCAST_MAX_BYTES:
         raise CodecError(f"{len(data):,} bytes exceed the limit of a broadcast, {BROADCAST_MAX_BYTES:,}")
@@ -168,12 +168,12 @@ def _check(e: Envelope) -> None:
         raise CodecError("a broadcast with names out of their limits")
     if not 0 < e.sequence <= NUMBER_MAX or not 0 <= e.part < e.parts <= PARTS_MAX or len(e.body) > BODY_MAX_BYTES:
         raise CodecError("a broadcast with numbers out of their limits")
-    if not 0.0 <= e.timeout_s <= TIMEOUT_MAX_S:  # not a number is in no range
+    if not 0.0 <= e.timeout_s <= TIMEOUT_MAX_S:  # also rejects NaN
         raise CodecError("a broadcast with a time out of its limits")
 
 
 def parts_of(body: bytes) -> tuple[bytes, ...]:
-    """A long answer, cut into what one broadcast carries.
+    """Split a long reply into parts that each fit one broadcast.
 
     Raises:
         PayloadTooLarge: Raised when it exceeds 1 MiB.
@@ -184,10 +184,10 @@ def parts_of(body: bytes) -> tuple[bytes, ...]:
 
 
 class Sender:
-    """Numbers and seals what one node or client says. Not safe between threads: numbers must go out in their order."""
+    """The numbering and signing of one node's or client's broadcasts. Not thread-safe: they must be sent in order."""
 
     def __init__(self, cluster_id: str, me: str, keys: ClusterKeys) -> None:
-        """Nothing was said yet."""
+        """Create a sender with the id `me`."""
         self._cluster_id = cluster_id
         self._me = me
         self._keys = keys
@@ -195,7 +195,7 @@ class Sender:
 
     def seal(self, kind: Kind, body: bytes, wall_s: float, *, target: str = "", correlation: str = "",
              timeout_s: float = 0.0, part: int = 0, parts: int = 1) -> bytes:
-        """The next broadcast's bytes. Raises PayloadTooLarge.
+        """Number, encode and sign the next broadcast. Raises PayloadTooLarge.
 
         Its number is the wall clock's microseconds, or one more than the last where that clock did not move on: so a
         receiver that has forgotten old senders can still tell what is older than all that it remembers.

@@ -15,7 +15,7 @@ HEADER_BYTES: Final = 4
 
 
 def frame(message: Message) -> bytes:
-    """A message as one frame.
+    """Encode a message as one frame.
 
     Raises:
         PayloadTooLarge: Raised when it exceeds 1 MiB.
@@ -25,7 +25,7 @@ def frame(message: Message) -> bytes:
 
 
 def body_length(header: bytes | bytearray | memoryview) -> int:
-    """The length that a header announces, checked before anything is allocated for it.
+    """Return the length in a header, validated before anything is allocated for it.
 
     Raises:
         CodecError: Raised when it is 0 or more than 1 MiB.
@@ -37,22 +37,22 @@ def body_length(header: bytes | bytearray | memoryview) -> int:
 
 
 class FrameBuffer:
-    """Gathers what a stream delivers until a frame is whole; takes no memory for what is only announced."""
+    """A buffer that assembles frames from a stream. It allocates only for bytes that have arrived."""
 
     def __init__(self) -> None:
-        """Begin empty."""
+        """Create an empty buffer."""
         self._data = bytearray()
 
     def __len__(self) -> int:
-        """Bytes that wait."""
+        """Return the number of buffered bytes."""
         return len(self._data)
 
     def add(self, data: bytes) -> None:
-        """Keep what came; call `take` before adding more."""
+        """Append received bytes. Call `take` before adding more."""
         self._data += data
 
     def take(self) -> bytes | None:
-        """The next whole frame's body, or None.
+        """Remove and return the next complete frame's body, or None.
 
         Raises:
             CodecError: Raised when a header announces nothing or more than 1 MiB; the stream can't be read on.

@@ -1,4 +1,4 @@
-"""Who and what is let in of the broadcasts that come: this cluster's, authenticated, from a known sender, and once."""
+"""The filter for incoming broadcasts: from this cluster, authenticated, from a known sender, and not replayed."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 SENDERS_MAX: Final = 1_024
 """Senders whose numbers are remembered."""
 WINDOW: Final = 32
-"""Numbers of one sender that are remembered: what comes in another order is taken within them."""
+"""Sequence numbers remembered per sender. Reordered broadcasts are accepted within this window."""
 AHEAD_MAX_S: Final = 86_400.0
-"""How far a sender's clock may be ahead. One that is years ahead would make all others look old, once forgotten."""
+"""The most by which a sender's clock may be ahead. Evicting one that is years ahead would make all others seem old."""
 
 
 class _Heard(NamedTuple):
-    """What is remembered of a sender: its numbers, the highest one, and the highest that was forgotten."""
+    """A sender's highest sequence number, its highest forgotten one, and its recent ones."""
 
     highest: int
     floor: int
@@ -27,15 +27,15 @@ class _Heard(NamedTuple):
 
 
 class Replays:
-    """Remembers which numbers came, in bounded memory; what it can't tell from a replay, it takes for one.
+    """Replay detection in bounded memory. Anything that might be a replay counts as one.
 
-    Of each sender the last 32 numbers, and the highest that was forgotten. Of senders 1,024, and the highest number of
-    those that were forgotten: a sender that is new here has to be beyond that. Those with the lowest numbers go first,
-    so that one whose clock is ahead does not shut the others out.
+    It remembers each sender's last 32 numbers and the highest forgotten one. It remembers 1,024 senders and the highest
+    number of any evicted one, which a new sender must exceed. Senders with the lowest numbers are evicted first, so
+    that one whose clock is ahead does not shut out the others.
     """
 
     def __init__(self, senders_max: int = SENDERS_MAX, window: int = WINDOW) -> None:
-        """Nothing came yet."""
+        """Start with no known senders."""
         self._senders_max = senders_max
         self._window = window
         self._seen: dict[str, _Heard] = {}
@@ -43,11 +43,11 @@ class Replays:
         self._floor = 0
 
     def __len__(self) -> int:
-        """Senders that are remembered."""
+        """Return the number of remembered senders."""
         return len(self._seen)
 
     def accept(self, sender: str, sequence: int) -> bool:
-        """Whether this number has not come; it has from now on."""
+        """Record a sequence number, and return True if it is new."""
         heard = self._seen.get(sender)
         highest, floor, numbers = heard or _Heard(0, self._floor, set())
         if sequence <= floor or sequence in numbers:
@@ -75,21 +75,21 @@ class Replays:
 
 
 class Gate:
-    """One receiver's judgement. Not safe between threads."""
+    """One receiver's filter for broadcasts. Not thread-safe."""
 
     def __init__(self, cluster_id: str, keys: ClusterKeys, replays: Replays | None = None) -> None:
-        """Let nothing in that is not this cluster's."""
+        """Accept only this cluster's broadcasts."""
         self._cluster_id = cluster_id
         self._keys = keys
         self._replays = Replays() if replays is None else replays
 
     def refusal(self, sealed: Sealed, known: Callable[[str], bool], wall_s: float) -> str:
-        """Why a broadcast is refused; empty: it is let in, this once.
+        """Return the reason to refuse a broadcast, or an empty string to accept it. Each is accepted only once.
 
         Args:
-            sealed: what came, for this receiver.
-            known: whether a sender is a member or a client; asked only about what is authentic.
-            wall_s: the receiver's wall clock.
+            sealed: A broadcast addressed to this receiver.
+            known: Returns True for a member or client. It is called only for authentic broadcasts.
+            wall_s: The receiver's wall clock.
         """
         envelope = sealed.envelope
         if envelope.cluster_id != self._cluster_id:

@@ -1,4 +1,4 @@
-"""Events about what was refused: the first at once, then one a second for all that came meanwhile."""
+"""Throttled logging of refusals: the first at once, then one summary event per second."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ REASONS_MAX: Final = 32
 
 
 class Refusals:
-    """Counts by reason, so that a flood of them is no flood of events."""
+    """Counts of refusals by reason, which keep a flood of them from flooding the log."""
 
     def __init__(self, emit: Callable[[str, int], None]) -> None:
-        """`emit` writes one event: reason, times."""
+        """Log through `emit`, which takes a reason and a count."""
         self._emit = emit
         self._told_s: dict[str, float] = {}
         self._waiting: dict[str, int] = {}
 
     @property
     def due_s(self) -> float | None:
-        """When the next event is to be written; None while nothing waits."""
+        """The time at which the next event is due, or None if none is pending."""
         return min((self._told_s[reason] + EVERY_S for reason in self._waiting), default=None)
 
     def add(self, reason: str, now_s: float) -> None:
-        """One more."""
+        """Count a refusal, and log it unless its reason is throttled."""
         if reason not in self._told_s and len(self._told_s) >= REASONS_MAX:
             reason = "others"
         if now_s >= self._told_s.get(reason, now_s - EVERY_S) + EVERY_S:
@@ -35,7 +35,7 @@ class Refusals:
             self._waiting[reason] = self._waiting.get(reason, 0) + 1
 
     def flush(self, now_s: float) -> None:
-        """Write what is due."""
+        """Log the pending counts that are due."""
         for reason in [r for r in self._waiting if now_s >= self._told_s[r] + EVERY_S]:
             self._tell(reason, self._waiting.pop(reason), now_s)
 

@@ -1,8 +1,8 @@
-"""Whether the cluster backend is led for another store: decided without I/O.
+"""Detection, without I/O, of a leader in the cluster backend that belongs to another store.
 
-Two stores that name one backend share its election, so one of them has no leader. A copy of a store is the usual case:
-it has the settings of its original. Nobody can tell for sure which of the two came later. So who has seen its own store
-led there goes on, and who finds another one's leader there lets that store lead again, also after a restart.
+Two stores that use one backend share its election, so one of them has no leader. The usual cause is a copied store,
+which has its original's settings. It is not possible to tell which came later. So a node that has seen its own store's
+leader there keeps campaigning, and one that finds a foreign leader yields to that store, even across its restart.
 """
 
 from __future__ import annotations
@@ -16,22 +16,22 @@ if TYPE_CHECKING:
     from callboard.core.records import FenceView, NodeInfo, SessionView, Term
 
 GIVE_WAY_S: Final = 600.0
-"""How long a backend that another store has used is left to it, once nobody leads there."""
+"""Seconds for which a leaderless backend is left to the other store that used it."""
 DOUBT_TTLS: Final = 3.0
-"""The same, in ttls of a lease, where the leader may be one of ours that can't reach the store."""
+"""The same wait, in lease TTLs, if the leader may be one of ours that can't reach the store."""
 
 
 class Rivalry(NamedTuple):
-    """What a node has seen of the terms in its cluster backend.
+    """A node's observations of the terms in its cluster backend.
 
     Attributes:
-        number: of the last term that was looked at.
-        since_s: since when that has been watched; by the boot clock.
-        counter: its owner's heartbeats in this store then; None: it has no session here.
-        ours: its owner leads this store.
-        rival: boot id of the owner, once it is known to lead another store; empty if it does not.
-        home: some term was ours: this node lets nobody else go first.
-        stands_from_s: when this node may campaign again.
+        number: The number of the last term checked.
+        since_s: The time at which that term was first seen, by the boot clock.
+        counter: Its owner's heartbeat counter in this store at that time; None if it has no session here.
+        ours: Its owner leads this store.
+        rival: The owner's boot id, once it is known to lead another store; otherwise empty.
+        home: Some term belonged to this store, so this node never yields.
+        stands_from_s: The time from which this node may campaign again.
     """
 
     number: int = 0
@@ -45,15 +45,15 @@ class Rivalry(NamedTuple):
 
 def looked(state: Rivalry, term: Term, fence: FenceView, session: SessionView | None, now_s: float,
            lease_ttl_s: float) -> Rivalry:
-    """After a look at a term in force that is not this node's own.
+    """Update the state after checking a current term that another node holds.
 
     Args:
-        state: as before.
-        term: as the backend tells it.
-        fence: the store's, read after the term.
-        session: that of the term's owner in the store, read after the term; a copy has its original's, standing still.
-        now_s: the boot clock.
-        lease_ttl_s: how long the owner may take until the store knows it.
+        state: The previous state.
+        term: The term that the backend reports.
+        fence: The store's fence, read after the term.
+        session: The owner's session, read after the term. A copied store has the original's, without new heartbeats.
+        now_s: The boot clock.
+        lease_ttl_s: Seconds that the owner may take to become known to the store.
     """
     counter = None if session is None else session.counter
     if term.number != state.number:
@@ -71,18 +71,18 @@ def looked(state: Rivalry, term: Term, fence: FenceView, session: SessionView | 
 
 
 def unread(state: Rivalry) -> Rivalry:
-    """After a look that failed: the term is watched anew, as nobody could have been seen to beat."""
+    """Restart the observation of the term after a failed check, during which no heartbeat could be seen."""
     return state if state.ours else state._replace(number=0)
 
 
 def leads_another(term: Term, fence: FenceView, sessions: Sequence[SessionView], strangers: Container[str]) -> bool:
-    """Whether a term's owner leads another store, at one look.
+    """Return True if, judging by a single check, a term's owner leads another store.
 
     Args:
-        term: in force, by the backend's word.
-        fence: the store's, read after that.
-        sessions: the store's, read after that.
-        strangers: boot ids among the sessions that were found to serve another store, of which this is a copy.
+        term: The current term in the backend.
+        fence: The store's fence, read after the term.
+        sessions: The store's sessions, read after the term.
+        strangers: The boot ids of sessions found to serve another store, of which this one is a copy.
     """
     if any(view.info.boot_id == term.owner for view in sessions):
         return term.owner in strangers
@@ -90,7 +90,7 @@ def leads_another(term: Term, fence: FenceView, sessions: Sequence[SessionView],
 
 
 def told(leader: NodeInfo | None, option: str) -> str:
-    """That another store's node leads, and what to do.
+    """Return the message that another store's node leads, with the remedy.
 
     Args:
         leader: as the backend lists it; None: it is not there any more.
@@ -102,6 +102,6 @@ def told(leader: NodeInfo | None, option: str) -> str:
 
 
 def remedy(option: str) -> str:
-    """What to do; `option`: of the cluster's address, gives a store a place of its own."""
+    """Return the remedy. `option` is the cluster address option that gives a store its own namespace."""
     return (f"give one of the two stores a place of its own: add ?{option}=NAME to the cluster's address of its nodes "
             "and programs, start them again, and run `callboard cluster adopt` with that address")

@@ -16,8 +16,8 @@ class AskJobs(Message, frozen=True):
     """Ask a node which jobs its app defines; answered with KnownJobs.
 
     Attributes:
-        name: one job only; empty means all, by name.
-        after: all that come behind this name: pages on.
+        name: One job's name, or empty for all jobs, sorted by name.
+        after: The last name of the previous page.
     """
 
     name: str = ""
@@ -26,7 +26,7 @@ class AskJobs(Message, frozen=True):
 
 @message(95)
 class KnownJobs(Message, frozen=True):
-    """What a node knows of its jobs.
+    """A page of the jobs that a node defines.
 
     Attributes:
         more: another page follows the last one's name.

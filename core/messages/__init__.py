@@ -1,11 +1,11 @@
 """The messages that actors, nodes and clients exchange: frozen structs with an integer tag, all of them encodable.
 
-On one node the object itself is handed over; across a socket or a broadcast it goes as msgpack `[tag, {field: value}]`.
-A message class says how a mailbox treats it: `control` messages overtake the others, `coalesced` ones are kept once.
+Within a node the object itself is passed. Over a socket or broadcast it is msgpack `[tag, {field: value}]`. In a
+mailbox, `control` messages overtake the others, and `coalesced` ones are queued only once.
 """
 
 # pyright: reportUnusedImport=false
-# It gathers names for others, each of which stands here once.
+# This module only re-exports names, and lists each once.
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What every message is: a frozen struct with a tag; to bytes, and back from bytes that may be hostile."""
+"""The message base class, its tag registry, and encoding and decoding of untrusted bytes."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ _tag_of: dict[type[Message], int] = {}
 _envelope = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw])
 _decoders: dict[type[Message], msgspec.msgpack.Decoder[Any]] = {}
 _making = Lock()
-"""msgspec 0.22 crashes a process whose threads meet one type for the first time together."""
+"""msgspec 0.22 crashes the process if two threads use a type for the first time concurrently."""
 _MAKING_MAX_S: Final = 1.0
-"""It takes a millisecond. A fork may leave the lock held by a thread that is not in the child."""
+"""Building a decoder takes a millisecond. After a fork, the lock may be held by a thread that no longer exists."""
 
 
 class Message(msgspec.Struct, frozen=True):
-    """Base of all messages. As dataclasses they were a tenth of every process's start."""
+    """The base of all messages. It is a msgspec struct because dataclasses cost a tenth of a process's startup."""
 
     control: ClassVar[bool] = False
     coalesced: ClassVar[bool] = False
 
 
 def message(tag: int) -> Callable[[type[M]], type[M]]:
-    """Class decorator: makes a message known by its tag. Tags are part of the protocol and never change."""
+    """Return a class decorator that registers a message's tag. Tags are part of the protocol and never change."""
 
     def register(cls: type[M]) -> type[M]:
         if tag in _by_tag:
@@ -49,7 +49,7 @@ def message(tag: int) -> Callable[[type[M]], type[M]]:
 
 
 def encode_message(value: Message, *, max_bytes: int = FRAME_MAX_BYTES) -> bytes:
-    """A message as msgpack.
+    """Encode a message as msgpack.
 
     Raises:
         PayloadTooLarge: Raised when it exceeds max_bytes.
@@ -59,13 +59,13 @@ def encode_message(value: Message, *, max_bytes: int = FRAME_MAX_BYTES) -> bytes
 
 
 def decode_message(data: bytes | memoryview, *, max_bytes: int = FRAME_MAX_BYTES) -> Message:
-    """A message from bytes that may be hostile.
+    """Decode a message from untrusted bytes.
 
-    Unknown fields are let pass, as a newer node may send them; types and limits are checked. The bytes become the
-    message's own types and nothing else: decoded freely, 1 MiB of empty arrays is a million lists (60 MB, 200 ms).
+    Types and limits are checked. Unknown fields are ignored, as a newer node may send them. Only the message's declared
+    types are built: decoded without a schema, 1 MiB of empty arrays is a million lists (60 MB, 200 ms).
 
     Raises:
-        CodecError: Raised when the bytes, the tag or a field is not one of ours.
+        CodecError: The bytes are malformed, the tag is unknown, or a field is invalid.
     """
     if len(data) > max_bytes:
         raise CodecError(f"{len(data):,} bytes exceed the limit of {max_bytes:,}")
@@ -84,7 +84,7 @@ def decode_message(data: bytes | memoryview, *, max_bytes: int = FRAME_MAX_BYTES
 
 
 def message_from(kind: type[M], fields: dict[str, Any]) -> M:
-    """A message of a known kind from plain data, which other means than msgpack have brought.
+    """Build a message of a given class from plain data that did not arrive as msgpack.
 
     Raises:
         msgspec.ValidationError: Raised when a field is missing or of another type.
@@ -104,5 +104,5 @@ def _make_decoder(kind: type[Message]) -> msgspec.msgpack.Decoder[Any]:
 
 
 def known_messages() -> dict[int, type[Message]]:
-    """Tags and classes, for docs and tests."""
+    """Return the message classes by tag, for docs and tests."""
     return dict(_by_tag)

@@ -1,4 +1,4 @@
-"""What clients and nodes say to each other through a node's socket: tags 80 to 119."""
+"""Messages between clients and nodes over a node's socket: tags 80 to 119."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ class AskStatus(Message, frozen=True):
     """Ask a node for its own view; answered with NodeStatus.
 
     Attributes:
-        beat: instead, the node beats, and answers with Done once its session's counter has moved in its store. So a
-            client sees whether that is the store which it has open itself.
+        beat: Make the node send a heartbeat instead, and answer with Done once its store has recorded it. A client uses
+            this to check that both use the same store.
     """
 
     beat: bool = False
@@ -40,10 +40,10 @@ class NodeStatus(Message, frozen=True):
     """A node's own view of itself.
 
     Attributes:
-        leading: it holds a trusted term now.
-        actors: names of its actors and how often each was restarted.
-        running: (job id, name, queue, child's pid, for how many seconds) of what runs now, at most 1,000.
-        scraped: monitoring reads its numbers.
+        leading: The node holds a trusted term.
+        actors: The restart count of each actor, by name.
+        running: Up to 1,000 running jobs, as (job id, name, queue, worker process id, seconds so far).
+        scraped: A monitoring system reads its metrics.
     """
 
     node: str
@@ -61,7 +61,12 @@ class NodeStatus(Message, frozen=True):
 
 @message(89)
 class Done(Message, frozen=True):
-    """A command was carried out; `count` where one makes sense, `text` for a person."""
+    """The reply to a command that succeeded.
+
+    Attributes:
+        count: A number that depends on the command, usually of the jobs affected. Defaults to 0.
+        text: A message for a person; may be empty.
+    """
 
     count: int = 0
     text: str = ""
@@ -77,13 +82,15 @@ class Refused(Message, frozen=True):
 
 @message(91)
 class FollowEvents(Message, frozen=True):
-    """Ask a node's socket for its events: those kept that pass the filter, then, if `follow`, what comes.
+    """Ask a node for its buffered events that match a filter and, with `follow`, for new ones.
 
     Attributes:
-        actor, job, event: only events with this field; empty means any.
-        level: this level and above.
-        last: at most so many kept ones first.
-        parted: say KeptSent between the kept ones and what comes.
+        actor: Only events of this actor; empty for any.
+        job: Only events of this job; empty for any.
+        event: Only events of this name; empty for any.
+        level: The minimum level.
+        last: The maximum number of buffered events to send first.
+        parted: Send KeptSent between the buffered events and the new ones.
     """
 
     actor: str = ""
@@ -100,7 +107,7 @@ class EventLine(Message, frozen=True):
     """One event as a JSON line.
 
     Attributes:
-        lost: events before it that this follower was too slow for.
+        lost: The number of events dropped before it because the reader was too slow.
     """
 
     line: str
@@ -114,8 +121,8 @@ class EventsEnd(Message, frozen=True):
 
 @message(97)
 class KeptSent(Message, frozen=True):
-    """What was kept has been sent, what comes happens now. Only for who asked for it (`parted`)."""
+    """The boundary between buffered and live events. Sent only if `parted` was set."""
 
 
 CLIENT_MESSAGES: Final = (PushJobs, *(order for order in ORDERS if order is not AdoptCluster), AskStatus)
-"""What a Dispatcher accepts from outside its node. Whom the store obeys is not for a node to say."""
+"""The messages that a Dispatcher accepts from outside its node. A node may not choose the store's cluster."""

@@ -39,7 +39,7 @@ class Renew(Message, frozen=True):
 
 @message(23)
 class RenewAnswer(Message, frozen=True):
-    """Cluster to Elector."""
+    """Cluster to Elector: the result of a renewal."""
 
     control: ClassVar[bool] = True
     attempt: int
@@ -93,7 +93,7 @@ class Trust(Message, frozen=True):
 
 @message(29)
 class StepDown(Message, frozen=True):
-    """Elector to Dispatcher and Scheduler: act as leader no longer, in the term that was led."""
+    """Elector to Dispatcher and Scheduler: stop acting as leader of this term."""
 
     control: ClassVar[bool] = True
     reason: str
@@ -102,7 +102,7 @@ class StepDown(Message, frozen=True):
 
 @message(30)
 class Progress(Message, frozen=True):
-    """Dispatcher to Elector: I am alive and have handled work since the last one."""
+    """Dispatcher to Elector: the Dispatcher is alive and has handled work since its last report."""
 
     control: ClassVar[bool] = True
     coalesced: ClassVar[bool] = True
@@ -110,7 +110,7 @@ class Progress(Message, frozen=True):
 
 @message(31)
 class TermLost(Message, frozen=True):
-    """Dispatcher to Elector: the store refused this term's acts; it leads no longer."""
+    """Dispatcher to Elector: the store refused this term's operations, so the node no longer leads."""
 
     control: ClassVar[bool] = True
     term: Term
@@ -119,7 +119,7 @@ class TermLost(Message, frozen=True):
 
 @message(33)
 class ElectionTick(Message, frozen=True):
-    """Timer to Elector."""
+    """Timer to Elector: check the election's deadlines."""
 
     control: ClassVar[bool] = True
     coalesced: ClassVar[bool] = True

@@ -1,4 +1,4 @@
-"""Operators' orders, and what nodes are told of them: tags 82 to 86, 105, 110 to 123. See docs/internals/orders.md."""
+"""Admin commands ("orders") and their announcement: tags 82 to 86, 105, 110 to 123. See docs/internals/orders.md."""
 
 from __future__ import annotations
 
@@ -10,10 +10,13 @@ from callboard.core.records import Token
 
 @message(82)
 class Scale(Message, frozen=True):
-    """Set a queue's slots: on one node, or on every node (None). Durable. Answered with Done.
+    """Set a queue's concurrency. The setting is stored. Answered with Done.
 
     Attributes:
-        slots: None lifts the order, or all orders for the queue: nodes have the slots of their own settings again.
+        queue: The queue's name.
+        slots: The number of concurrent jobs per node. None removes the override (without `node`, all of the queue's
+            overrides), and nodes use their own settings again.
+        node: A node's name, or None (the default) for every node.
     """
 
     queue: str
@@ -38,16 +41,16 @@ class CancelJob(Message, frozen=True):
 
 @message(85)
 class PurgeQueue(Message, frozen=True):
-    """Forget what waits in a queue; answered with Done: how many."""
+    """Delete a queue's waiting jobs. Answered with Done, which counts them."""
 
     queue: str
 
 
 @message(122)
 class PurgeTenant(Message, frozen=True):
-    """Forget what waits in a queue for one tenant; answered with Done: how many.
+    """Delete one tenant's waiting jobs from a queue. Answered with Done, which counts them.
 
-    It is no field of PurgeQueue: a node that passed over that field would forget all of the queue.
+    This is not a field of PurgeQueue, because a node that ignored the field would purge the whole queue.
     """
 
     queue: str
@@ -56,7 +59,7 @@ class PurgeTenant(Message, frozen=True):
 
 @message(86)
 class DrainNode(Message, frozen=True):
-    """Give a node nothing new (or again). Durable by node name. Answered with Done."""
+    """Stop assigning jobs to a node, or resume with `draining=False`. Stored by node name. Answered with Done."""
 
     node: str
     draining: bool = True
@@ -64,7 +67,13 @@ class DrainNode(Message, frozen=True):
 
 @message(110)
 class SetLimits(Message, frozen=True):
-    """Bound how many jobs may wait in a queue, and set its aging; None: no limit of its own. Answered with Done."""
+    """Set a queue's maximum depth and priority aging. Answered with Done.
+
+    Attributes:
+        queue: The queue's name.
+        max_depth: The maximum number of waiting jobs. None (the default) uses the store's default.
+        aging_s: The wait in seconds that raises a job's priority by one. None (the default) uses the store's default.
+    """
 
     queue: str
     max_depth: int | None = None
@@ -73,7 +82,7 @@ class SetLimits(Message, frozen=True):
 
 @message(111)
 class RetryFailed(Message, frozen=True):
-    """Make a failed job ready again, if `token` is its last one still (None: in any case). Answered with Done."""
+    """Make a failed job ready again, if `token` is still its last token or is None. Answered with Done."""
 
     job_id: str
     token: Token | None = None
@@ -81,10 +90,12 @@ class RetryFailed(Message, frozen=True):
 
 @message(112)
 class ForgetFailed(Message, frozen=True):
-    """Take these jobs off the failed list (None: all, of the queue if given); answered with Done: how many.
+    """Delete failed jobs. Answered with Done, which counts them.
 
     Attributes:
-        until_ms: of all, those that failed until then by the store's clock; None: until now.
+        job_ids: The jobs, or None (the default) for all.
+        queue: Restricts the command to this queue.
+        until_ms: Without `job_ids`, only jobs that failed up to this time by the store's clock. Defaults to now.
     """
 
     job_ids: tuple[str, ...] | None = None
@@ -101,7 +112,7 @@ class RemoveSchedule(Message, frozen=True):
 
 @message(114)
 class AdoptCluster(Message, frozen=True):
-    """Let the store obey another cluster backend from now on. Answered with Done."""
+    """Make the store accept leaders from another cluster backend. Answered with Done."""
 
     cluster_id: str
     backend: str
@@ -109,12 +120,12 @@ class AdoptCluster(Message, frozen=True):
 
 @message(115)
 class OrderGiven(Message, frozen=True):
-    """A client to a node: this order has been carried out; log it, and have all nodes look at once.
+    """Client to node: log a command that was executed, and make all nodes check the store at once.
 
     Attributes:
-        order: the message, encoded.
-        by: who gave it.
-        count: of its answer.
+        order: The encoded command.
+        by: The user who issued it.
+        count: The count in its reply.
     """
 
     order: bytes
@@ -124,10 +135,11 @@ class OrderGiven(Message, frozen=True):
 
 @message(116)
 class RetryAllFailed(Message, frozen=True):
-    """Make all failed jobs ready again, of the queue if given; answered with Done: how many.
+    """Make all failed jobs ready again. Answered with Done, which counts them.
 
     Attributes:
-        until_ms: those that failed until then by the store's clock; None: until now.
+        queue: Restricts the command to this queue.
+        until_ms: Only jobs that failed up to this time by the store's clock. Defaults to now.
     """
 
     queue: str | None = None
@@ -136,10 +148,10 @@ class RetryAllFailed(Message, frozen=True):
 
 @message(117)
 class PruneFinished(Message, frozen=True):
-    """Remove all completed and cancelled jobs, with their results; answered with Done: how many.
+    """Delete all completed and cancelled jobs and their results. Answered with Done, which counts them.
 
     Attributes:
-        until_ms: those that ended until then by the store's clock; None: until now.
+        until_ms: Only jobs that ended up to this time by the store's clock. Defaults to now.
     """
 
     until_ms: int | None = None
@@ -150,7 +162,8 @@ class RunSchedule(Message, frozen=True):
     """Push a cron entry's job now; the entry's ticks stay as they are. Answered with Done.
 
     Attributes:
-        job_id: the new job's: the order can be given twice.
+        name: The entry's name.
+        job_id: The new job's id, which makes the command safe to repeat.
     """
 
     name: str
@@ -159,12 +172,13 @@ class RunSchedule(Message, frozen=True):
 
 @message(105)
 class SetKeyLimit(Message, frozen=True):
-    """Set how many jobs of a key run at once, and begin in a time; with neither, the key has no numbers any more.
+    """Set a key's concurrency limit and rate limit. With neither, remove its limits.
 
     Attributes:
-        key: with a `*` at its end a family of keys.
-        running: at once.
-        rate: jobs that begin within `per_s`.
+        key: A key, or a key prefix ending in `*`.
+        running: The maximum number of concurrent jobs.
+        rate: The maximum number of starts within `per_s`.
+        per_s: The rate limit's period in seconds. Defaults to 1.
     """
 
     key: str
@@ -175,14 +189,15 @@ class SetKeyLimit(Message, frozen=True):
 
 @message(123)
 class StopKey(Message, frozen=True):
-    """Have no job of a key started, in any queue, or end that (stopped=False). Its numbers stay. Answered with Done.
+    """Stop starting a key's jobs in all queues, or resume. Its limits are unchanged. Answered with Done.
 
     Attributes:
-        key: with a `*` at its end a family of keys.
-        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
-        reason: for those who see it stopped.
-        by: who stops it; `Client.order` fills that in.
-        replace: also replace a stop of this name that ends later. Otherwise that one stays, and the count is 0.
+        key: A key, or a key prefix ending in `*`.
+        stopped: False lifts the stop.
+        until_ms: The time at which the stop expires, by the store's clock. By default it lasts until lifted.
+        reason: A text shown with the stop.
+        by: The user who stops the key. `Client.order` fills it in.
+        replace: Also replace a stop on this name that ends later. Otherwise that one stays, and the count is 0.
     """
 
     key: str
@@ -195,7 +210,7 @@ class StopKey(Message, frozen=True):
 
 @message(119)
 class PauseSchedule(Message, frozen=True):
-    """Let a cron entry rest, or go on (paused=False); what comes due meanwhile never fires. Answered with Done."""
+    """Pause a cron entry, or resume it with `paused=False`. Ticks in between never fire. Answered with Done."""
 
     name: str
     paused: bool = True
@@ -203,11 +218,11 @@ class PauseSchedule(Message, frozen=True):
 
 @message(120)
 class RetryJobs(Message, frozen=True):
-    """Make these failed jobs ready again, in one act; answered with Done: how many.
+    """Make these failed jobs ready again in one operation. Answered with Done, which counts them.
 
     Attributes:
-        job_ids: those that are not on the failed list any more are left alone.
-        tokens: of each job its last one, or None: in any case. None at all: that is so for all.
+        job_ids: The jobs. Those that are no longer failed are skipped.
+        tokens: For each job, its expected last token, or None to retry it regardless. If empty, no token is checked.
     """
 
     job_ids: tuple[str, ...]
@@ -216,7 +231,7 @@ class RetryJobs(Message, frozen=True):
 
 @message(121)
 class SetHours(Message, frozen=True):
-    """Give out a queue's jobs only within opening hours, such as `22:00-06:00`; None lifts them. Answered with Done."""
+    """Assign a queue's jobs only within opening hours, such as `22:00-06:00`; None lifts them. Answered with Done."""
 
     queue: str
     open: str | None = None
@@ -227,4 +242,4 @@ ORDERS: Final = (Scale, SetPaused, CancelJob, PurgeQueue, DrainNode, SetLimits, 
                  RemoveSchedule, AdoptCluster, RetryAllFailed, PruneFinished, RunSchedule, PauseSchedule, SetKeyLimit,
                  RetryJobs, SetHours, PurgeTenant, StopKey)
 LONG_ORDERS: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
-"""They may concern many jobs, up to millions."""
+"""Bulk commands, which may affect millions of jobs."""

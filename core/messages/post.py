@@ -1,4 +1,4 @@
-"""What nodes and clients say by broadcast, and the Cluster actor's part in it: tags 100 to 109."""
+"""Broadcast messages of nodes and clients, and related messages of the Cluster actor: tags 100 to 109."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from callboard.core.messages.orders import OrderGiven
 
 @message(100)
 class Nudge(Message, frozen=True):
-    """To every node: an operator ordered something; look at the store now. A hint: nothing is lost with it.
+    """To every node: an admin command was stored, so check the store now. Losing this hint is harmless.
 
     Attributes:
-        given: what was ordered, for a client that reached no node's socket.
-        witness: the boot id of the node that is to log it.
+        given: The command, if the client could reach no node's socket.
+        witness: The boot id of the node that should log it.
     """
 
     given: OrderGiven | None = None
@@ -27,9 +27,9 @@ class AskEvents(Message, frozen=True):
     """Ask a node for a page of its events; answered with EventPage.
 
     Attributes:
-        wanted: which; with `follow` the node keeps single jobs' events for a few seconds from now, as for a follower.
-        after: only those behind this number, which EventPage tells; -1: the last `wanted.last` that were kept.
-        opens: marks of the payload keys that the asker has (`core/storing/seals.py`).
+        wanted: The filter. With `follow`, the node records per-job events for the next few seconds.
+        after: The `next` of the previous EventPage, or -1 for the last `wanted.last` buffered events.
+        opens: Fingerprints of the caller's payload keys (`core/storing/seals.py`).
     """
 
     wanted: FollowEvents
@@ -42,9 +42,9 @@ class EventPage(Message, frozen=True):
     """Events of a node, oldest first.
 
     Attributes:
-        next: where the next page begins.
-        more: it is there already.
-        sealed: the page itself, sealed with a payload key; the lines here are none then.
+        next: The cursor for the next page.
+        more: The next page is already available.
+        sealed: The page encrypted with a payload key. If set, `lines` is empty.
     """
 
     lines: tuple[EventLine, ...]
@@ -55,13 +55,13 @@ class EventPage(Message, frozen=True):
 
 @message(103)
 class SendNudge(Message, frozen=True):
-    """Dispatcher to Cluster: an order was written; have the other nodes look."""
+    """Dispatcher to Cluster: a command was stored, so notify the other nodes."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(104)
 class PostDue(Message, frozen=True):
-    """Timer to Cluster: subscribe again, write refusals that wait."""
+    """Timer to Cluster: resubscribe, and log pending refusals."""
 
     coalesced: ClassVar[bool] = True

@@ -10,7 +10,7 @@ from callboard.core.records import CancelRequest, Desired, NodeInfo, PoolReport,
 
 @message(40)
 class SessionOpened(Message, frozen=True):
-    """Heartbeat to Dispatcher and Workers: the node lives in the store as this session."""
+    """Heartbeat to Dispatcher and Workers: the node has opened this session in the store."""
 
     control: ClassVar[bool] = True
     session: SessionId
@@ -47,7 +47,7 @@ class LeaseExtended(Message, frozen=True):
 
 @message(44)
 class BeatDue(Message, frozen=True):
-    """Timer to Heartbeat."""
+    """Timer to Heartbeat: send the next heartbeat."""
 
     control: ClassVar[bool] = True
     coalesced: ClassVar[bool] = True
@@ -62,7 +62,7 @@ class PoolChanged(Message, frozen=True):
 
 @message(46)
 class DesiredChanged(Message, frozen=True):
-    """Heartbeat to Workers: what operators ordered for this node's queues; all of it."""
+    """Heartbeat to Workers: the complete slot settings that operators made for this node's queues."""
 
     desired: tuple[Desired, ...]
 
@@ -111,11 +111,11 @@ class OpenAnswered(Message, frozen=True):
     """Heartbeat's own thread to Heartbeat: the store was asked for a session.
 
     Attributes:
-        session: None when it was not given.
-        taken: because a session of the same node's name has not ended.
-        broken: as in BeatAnswered.
-        namesake: that session, as the store showed it right after.
-        counter: that session's.
+        session: None if none was opened.
+        taken: It was refused because a session with the same node name is still live.
+        broken: As in BeatAnswered.
+        namesake: That other session, as read right after the refusal.
+        counter: That session's heartbeat counter.
     """
 
     control: ClassVar[bool] = True
@@ -138,7 +138,7 @@ class JoinCluster(Message, frozen=True):
 
 @message(54)
 class AskMembers(Message, frozen=True):
-    """Dispatcher to Cluster, in a term: who is a member? MembersSeen comes back, with this number."""
+    """The leading Dispatcher to Cluster: list the members. Answered with MembersSeen of the same number."""
 
     number: int
 
@@ -158,6 +158,6 @@ class MembersSeen(Message, frozen=True):
 
 @message(51)
 class LeaveCluster(Message, frozen=True):
-    """Heartbeat to Cluster."""
+    """Heartbeat to Cluster: unregister the node."""
 
     boot_id: str

@@ -38,7 +38,7 @@ class RestartActor(Message, frozen=True):
 
 @message(4)
 class StopNode(Message, frozen=True):
-    """To Supervisor: a graceful stop, at most grace_s seconds for what runs."""
+    """To Supervisor: shut down gracefully, giving running jobs at most `grace_s` seconds."""
 
     control: ClassVar[bool] = True
     grace_s: float
@@ -49,7 +49,7 @@ class StopNode(Message, frozen=True):
 class Hold(Message, frozen=True):
     """To Elector, Scheduler, Dispatcher, Workers: the node is stopping; start nothing more.
 
-    Workers hand back what never started, let the rest end until the deadline, and answer with Drained.
+    Workers release unstarted jobs, let the rest finish until the deadline, and answer with Drained.
     """
 
     control: ClassVar[bool] = True
@@ -80,7 +80,7 @@ class StopDue(Message, frozen=True):
 
 @message(9)
 class Hello(Message, frozen=True):
-    """An actor that began asks Elector or Heartbeat to tell it again what is in force."""
+    """A newly started actor to Elector or Heartbeat: send the current state again."""
 
     control: ClassVar[bool] = True
     actor: str

@@ -1,1 +1,4 @@
-"""What few jobs need, composed of notes, a file for each feature: see docs/internals/notes.md."""
+"""Features built on the store's key-value entries ("notes"), one per file. See docs/internals/notes.md.
+
+An entry has a kind, an id and a version. It also belongs to an ordered list (`line`), at a position (`place`).
+"""

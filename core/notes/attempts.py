@@ -17,7 +17,7 @@ _PREFIX: Final = "attempts "
 
 
 def put_forgiven(job_id: str, attempts: int) -> Put:
-    """Return the note that says how many attempts do not count. The number is its place."""
+    """Return the entry that records, as its position, the number of attempts that do not count."""
     return Put(DATA, _PREFIX + job_id, b"", job_id, attempts)
 
 

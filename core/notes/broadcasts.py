@@ -1,8 +1,8 @@
-"""A cluster's broadcasts as notes: each stands in one line, at its number.
+"""Cluster broadcasts as key-value entries in one list, positioned by their sequence numbers.
 
-The number is drawn by compare-and-set in the act that writes the broadcast, so numbers are committed in their order:
-who has read 6 never gets a late 5. The note of numbers also knows how large and how old stretches of the line are, so
-that the line is trimmed without reading it.
+The number is drawn by compare-and-set in the transaction that writes the broadcast, so numbers commit in order: a
+reader that has seen 6 never gets a late 5. The counter's entry also records the size and age of segments ("stretches")
+of the list, so that it can be trimmed without being read.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ MESSAGES_MAX: Final = 10_000
 MESSAGES_MAX_BYTES: Final = 64 << 20
 MESSAGES_AGE_MS: Final = 600_000
 _STRETCHES: Final = 32
-"""A stretch is this share of the bound of bytes, and of that of age, at most: so exact are these bounds."""
+"""A segment covers at most 1/32 of the size limit and of the age limit, which is the precision of those limits."""
 _SLACK_MS: Final = 1_000
 
 
 class Stretch(NamedTuple):
-    """Broadcasts that follow each other.
+    """A segment of consecutive broadcasts.
 
     Attributes:
         last: the number of the last one.
@@ -42,10 +42,10 @@ class Stretch(NamedTuple):
 
 
 def newest(notes: Sequence[Note]) -> int:
-    """Return the number of the last broadcast, of what `NUMBERS` found.
+    """Return the last broadcast's number from the result of `NUMBERS`.
 
     Raises:
-        Damaged: Raised when the note is gone, or none of ours.
+        Damaged: The entry is missing or malformed.
     """
     if not notes:
         raise Damaged("the broadcasts' numbers were deleted")
@@ -56,12 +56,12 @@ def newest(notes: Sequence[Note]) -> int:
 
 
 def after(number: int, limit: int) -> InLine:
-    """Return what asks for the broadcasts behind this one."""
+    """Return the query for the broadcasts after this number."""
     return InLine(MESSAGE, limit=limit, first=number + 1)
 
 
 def sending(message: bytes, notes: Sequence[Note], now_ms: int) -> Change:
-    """Return what sends a broadcast, and drops the oldest ones where a bound is passed. Raises as `newest`."""
+    """Return the change that sends a broadcast and drops the oldest ones beyond a limit. Raises Damaged."""
     number = newest(notes) + 1
     stretches = _with(_stretches(notes[0]), Stretch(number, len(message), now_ms))
     dropped = number - MESSAGES_MAX
@@ -91,7 +91,7 @@ def _stretch(value: object) -> Stretch:
 
 
 def _with(stretches: list[Stretch], new: Stretch) -> list[Stretch]:
-    """The new broadcast joins the last stretch, if that stays small and is of the same span of time."""
+    """Add a broadcast to the last segment if that stays small and within one time span, or else start a new one."""
     if stretches:
         last, span_ms = stretches[-1], MESSAGES_AGE_MS // _STRETCHES
         size_bytes = last.size_bytes + new.size_bytes
@@ -101,7 +101,7 @@ def _with(stretches: list[Stretch], new: Stretch) -> list[Stretch]:
 
 
 def _is_over(stretches: Sequence[Stretch], dropped: int, now_ms: int) -> bool:
-    """Whether the first stretch goes. One from the future is from before the clock was set back: its age is unknown."""
+    """Return True if the first segment must go. One dated in the future predates a clock reset, and goes too."""
     first = stretches[0]
     young = now_ms - MESSAGES_AGE_MS < first.sent_ms <= now_ms + _SLACK_MS
     return first.last <= dropped or not young or sum(one.size_bytes for one in stretches) > MESSAGES_MAX_BYTES

@@ -1,6 +1,6 @@
-"""Counts the failed list by causes, and keeps that count: one note, which the leader writes and the board begins with.
+"""Counts of failed jobs by cause, cached in one entry that the leader writes and the dashboard starts from.
 
-Whoever has a count can bring it up to date, and knows it to be true when it has as many jobs as the store counts.
+Any reader can update a count. It is known to be right when its total equals the store's number of failed jobs.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ if TYPE_CHECKING:
 _ID: Final = "failed"
 _MAX_BYTES: Final = 8 << 20
 _HEAD: Final = 20
-"""The first page of the list: mostly nothing is new."""
+"""The size of the first page of failed jobs. It is small because usually nothing is new."""
 _SAMPLES_MAX: Final = 200
 
 
 def read_counted(store: NoteStore) -> Counted:
-    """As the leader left it. Raises CodecError where it can't be read, and as the store does."""
+    """Read the leader's cached count. Raises CodecError if it is unreadable, and the store's errors."""
     (notes,) = store.notes([These(CAUSES, (_ID,))]).notes
     if not notes:
         return Counted()
@@ -72,7 +72,7 @@ def _count_in(found: Any) -> Count:
 
 
 def keep_counted(store: NoteStore, counted: Counted) -> None:
-    """For who looks next. It is not fenced: an old count is brought up to date as any. Raises as the store does."""
+    """Cache a count. This needs no fencing, as a stale count is updated like any other. Raises the store's errors."""
     slices = [[*one.top, {key: [*count[:4], [number for pair in count.minutes.items() for number in pair]]
                           for key, count in one.counts.items()}] for one in counted.slices]
     data = encode([slices, counted.unread], max_bytes=_MAX_BYTES, what="the count of failures", flat=True)
@@ -81,14 +81,14 @@ def keep_counted(store: NoteStore, counted: Counted) -> None:
 
 def count_on(store: JobStore, known: Counted, failed: int, now_ms: int, gone: Collection[str] = (),
              ) -> Iterator[Counted]:
-    """Bring a count up to date. Yields what is known after each page of the list; the last one is whole.
+    """Update a count, yielding the state after each page of failed jobs. The last one is complete.
 
     Args:
-        store: to read; its errors are raised.
-        known: an earlier count, however old.
-        failed: what the store counted just before.
-        now_ms: the store's clock.
-        gone: ids of jobs that have left the list, as far as somebody knows.
+        store: The store to read. Its errors propagate.
+        known: An earlier count, of any age.
+        failed: The store's number of failed jobs, read just before.
+        now_ms: The store's clock.
+        gone: The ids of jobs known to be no longer failed.
     """
     if failed <= 0:
         yield Counted()
@@ -107,9 +107,10 @@ def count_on(store: JobStore, known: Counted, failed: int, now_ms: int, gone: Co
 
 def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], doubted: Sequence[int], now_ms: int,
                  ) -> Iterator[Counted]:
-    """Slice by slice, the likeliest first, until it agrees with the store.
+    """Recount slices, the most likely to have changed first, until the total agrees with the store.
 
-    Jobs fail and go meanwhile, so it agrees if it lies between what the store counted before and after its head.
+    Jobs fail and leave concurrently, so any total between the store's counts from before and after reading the newest
+    failures is accepted.
     """
     (least, most), slices, unread = sorted(failed), [*found.slices], found.unread
     order = [*doubted, *range(len(slices))]  # too few: a job that failed just now came in behind a later one
@@ -130,7 +131,7 @@ def _count_again(store: JobStore, found: Counted, failed: tuple[int, int], doubt
 
 
 def _changed(store: JobStore, slices: Sequence[Slice]) -> list[int]:
-    """Slices of which the newest job of a cause has left the list."""
+    """Return the slices in which the newest job of some cause is no longer among the failed jobs."""
     samples = [(at, count) for at, one in enumerate(slices) for count in one.counts.values()][:_SAMPLES_MAX]
     ended_ms = {job.id: job.finished_ms for job in store.records([*{count.newest for _, count in samples}])
                 if job.state is JobState.FAILED}
@@ -138,7 +139,7 @@ def _changed(store: JobStore, slices: Sequence[Slice]) -> list[int]:
 
 
 def failed_for(store: JobStore, key: str, until_ms: int, most: int) -> Iterator[list[JobRecord]]:
-    """Of the jobs that had failed by then for the cause of this key, so many at most: the newest first, in parts."""
+    """Yield, in pages and newest first, up to `most` jobs that failed with this cause key by `until_ms`."""
     for jobs in _pages(store, PageMark(until_ms, NUMBER_MAX), None, PAGE_MAX) if most > 0 else ():
         found = [job for job in jobs if cause_of(job.name, error_of(job)).key == key][:most]
         most -= len(found)
@@ -153,7 +154,7 @@ def _failed(store: JobStore) -> int:
 
 def _pages(store: JobStore, mark: PageMark | None, below: tuple[int, int] | None, first: int,
            ) -> Iterator[list[JobRecord]]:
-    """The list behind a mark, down to a place and without it; no page is empty. `first`: the size of the first one."""
+    """Yield non-empty pages of failed jobs from `mark` down to, but excluding, `below`. `first` sizes page one."""
     size = min(first, PAGE_MAX)
     while True:
         page = store.in_order(JobState.FAILED, None, size, mark)

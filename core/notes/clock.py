@@ -1,4 +1,4 @@
-"""The store's time, which comes with each read of notes."""
+"""The store's time, which every read of key-value entries returns."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from callboard.core.notes.store import NoteStore
 
 
 class StoreTime(NoteStore, Protocol):
-    """A read that asks for no notes."""
+    """Access to the store's clock through an empty read."""
 
     def store_now_ms(self) -> int:
-        """The store's clock: milliseconds since 1970; on one machine it does not follow jumps of the wall clock."""
+        """Return the store's time in milliseconds since 1970. A single-machine store ignores wall-clock jumps."""
         return self.notes(()).now_ms

@@ -1,4 +1,4 @@
-"""What a cluster keeps for good: its id, and the numbers that fence. They outlive every lease."""
+"""A cluster's permanent entries: its id and fencing counters. They outlive every lease."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ if TYPE_CHECKING:
 
 KIND: Final = "cluster"
 TOPIC: Final = "cluster"
-"""Rung when leadership or membership change, and at each broadcast."""
+"""The topic notified when leadership or membership changes, and at each broadcast."""
 NUMBER_MAX: Final = 2**62
-"""Numbers grow by one: none gets here."""
+"""A bound that the counters, which grow by one, never reach."""
 ID: Final = "id"
 TERMS: Final = "terms"
 LOCKS: Final = "locks"
 SENT: Final = "sent"
 CHANGED: Final = "changed"
 HEAD: Final = These(KIND, (ID, TERMS, LOCKS, CHANGED))
-"""Asked for with every read."""
+"""The query included in every read."""
 TOUCH: Final = Put(KIND, CHANGED, encode([]))
 """Written when a member comes, changes or goes: watchers compare its version."""
 
 
 class Counter(NamedTuple):
-    """The last number that was given, and the version of its note."""
+    """The last number issued, and the version of its entry."""
 
     id: str
     version: int
@@ -42,10 +42,10 @@ class Counter(NamedTuple):
 
 
 class Head(NamedTuple):
-    """The cluster's own notes, as one read found them.
+    """The cluster's permanent entries, as of one read.
 
     Attributes:
-        changed: the version of the note that `TOUCH` writes.
+        changed: The version of the entry that `TOUCH` writes.
     """
 
     cluster_id: str
@@ -55,29 +55,29 @@ class Head(NamedTuple):
 
 
 class Damaged(ClusterUnavailable):
-    """Raised when the cluster's own notes are gone, or none of ours."""
+    """Raised when the cluster's permanent entries are missing or malformed."""
 
 
 def first_notes(cluster_id: str, term_number: int = 0, lock_number: int = 0) -> tuple[Put, ...]:
-    """Return the notes of a cluster in which nobody leads, and whose numbers go on after these.
+    """Return the entries of a leaderless cluster whose counters continue from these numbers.
 
-    They have no line, and their place is 0.
+    They are in no list, and their position is 0.
     """
     return (Put(KIND, ID, encode([cluster_id])), Put(KIND, TERMS, encode([term_number])),
             Put(KIND, LOCKS, encode([lock_number])), Put(KIND, SENT, encode([0, []])))
 
 
 def found(cluster_id: str) -> Change:
-    """Return the change that makes a cluster where nothing of one is."""
+    """Return the change that creates a cluster if none of its entries exists."""
     puts = first_notes(cluster_id)
     return Change(puts, [Expect(put.kind, put.id, ABSENT) for put in puts])
 
 
 def head_of(notes: Sequence[Note]) -> Head:
-    """Read what `HEAD` found.
+    """Parse the result of `HEAD`.
 
     Raises:
-        Damaged: Raised when a note is gone, or none of ours.
+        Damaged: An entry is missing or malformed.
     """
     by_id = {note.id: note for note in notes}
     if not by_id.keys() >= {ID, TERMS, LOCKS}:
@@ -91,7 +91,7 @@ def head_of(notes: Sequence[Note]) -> Head:
 
 
 def counter_of(note: Note) -> Counter:
-    """Read a note that begins with a number.
+    """Parse an entry that begins with a number.
 
     Raises:
         Damaged: Raised when it does not.
@@ -104,7 +104,7 @@ def counter_of(note: Note) -> Counter:
 
 
 def fields(note: Note) -> list[Any]:
-    """Return the list that a note's data are; an empty one where they are anything else."""
+    """Decode an entry's data as a list. Return an empty list if it is anything else."""
     try:
         value = decode(note.data)
     except CodecError:

@@ -1,4 +1,4 @@
-"""All that is composed of notes and is called as a method of a store. Each store inherits it."""
+"""The store methods that are built on key-value entries. Every store inherits them."""
 
 from __future__ import annotations
 
@@ -29,4 +29,4 @@ class Composed(
     NoteStore,
     Protocol,
 ):
-    """No method is added here any more: a new feature is a file of functions over `NoteStore`."""
+    """A closed set of mixins. A new feature is instead a file of functions over `NoteStore`."""

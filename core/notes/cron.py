@@ -1,6 +1,6 @@
-"""Cron entries: a note for each, whose place is the newest tick that was decided.
+"""Storage of cron entries: one key-value entry each, whose position is the last decided tick.
 
-A tick moves that place by compare-and-set, in the act that pushes its jobs: so it fires once.
+A tick advances that position by compare-and-set in the transaction that pushes its jobs, so it fires once.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
 
 CRON: Final = "cron"
 WRITTEN: Final = "cron"
-"""The guard that moves when an entry is written, paused or removed, and when a debounced job is new or due sooner.
+"""The guard bumped when an entry is written, paused or removed, and when a debounced job is new or due sooner.
 
-Stores hand its version on as `Look.entries`.
+Stores return its version as `Look.entries`.
 """
 DEBOUNCED: Final = "debounced"
 """The other jobs that a leader pushes when their time has come: see `core/notes/debounce.py`."""
@@ -33,14 +33,14 @@ _SYNCED: Final = "cron-sync"
 """The guard of all syncs, for two programs may name the same entries."""
 FLOW_MAX_BYTES: Final = FRAME_MAX_BYTES
 """All jobs of an entry's workflow, encoded."""
-_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES  # a body or a workflow, what stands around it, and the seal of each job
+_MAX_BYTES: Final = 2 * FRAME_MAX_BYTES  # a body or workflow, its metadata, and each job's encryption overhead
 _ELEMENTS_MAX: Final = 1 << 16
 _NUMBER, _NONE = (int, float), type(None)
 _ENTRY: Final[Mapping[str, tuple[type, ...]]] = {
     "cron": (str,), "timezone": (str,), "missed": (str,), "window_s": _NUMBER, "version": (int,), "unreadable": (str,),
     "program": (str,), "fired_ms": (int, _NONE), "paused": (bool,),
 }
-"""The fields of ScheduleRow that a note's data have by name, beside "job" and a workflow's "steps"."""
+"""The fields of ScheduleRow that are stored by name, besides "job" and a workflow's "steps"."""
 _JOB: Final[Mapping[str, tuple[type, ...]]] = {
     "id": (str,), "name": (str,), "queue": (str,), "body": (bytes,), "priority": (int,), "delay_s": _NUMBER,
     "max_attempts": (int, _NONE), "timeout_s": (*_NUMBER, _NONE), "backoff": (list, _NONE), "unique": (str, _NONE),
@@ -52,13 +52,13 @@ _DEFAULTS: Final = {field.name: field.default for field in fields(NewJob)}
 
 
 def entry_put(row: ScheduleRow) -> Put:
-    """The note of an entry."""
+    """Return the write that stores a cron entry."""
     data = {name: getattr(row, name) for name in _ENTRY} | {"job": job_data(row.job)}
     return _put(row, data | {"steps": _steps_data(row.steps)} if row.steps else data)
 
 
 def check_flow(name: str, jobs: Sequence[NewJob]) -> None:
-    """Raise PayloadTooLarge unless an entry has room for these jobs of a workflow."""
+    """Raise PayloadTooLarge unless these jobs of a workflow fit in a cron entry."""
     try:
         encode(_steps_data(jobs), max_bytes=FLOW_MAX_BYTES, flat=True)
     except PayloadTooLarge as error:
@@ -68,17 +68,17 @@ def check_flow(name: str, jobs: Sequence[NewJob]) -> None:
 
 
 def _steps_data(jobs: Sequence[NewJob]) -> list[dict[str, Any]]:
-    """There may be thousands: what is as the default is left out."""
+    """Convert a workflow's jobs to plain data, omitting defaults because there may be thousands."""
     return [{name: value for name, value in job_data(job).items() if value != _DEFAULTS[name]} for job in jobs]
 
 
 def job_data(job: NewJob) -> dict[str, Any]:
-    """A job as plain data."""
+    """Convert a job to plain data."""
     return {name: getattr(job, name) for name in _JOB_FIELDS}
 
 
 def entry_of(note: Note) -> ScheduleRow:
-    """The entry in a note, or what stands for one that can't be read. What a newer version added is left out."""
+    """Decode a cron entry, ignoring fields of newer versions. Return a placeholder if it is unreadable."""
     program = ""
     try:
         found = _data(note)
@@ -93,10 +93,10 @@ def entry_of(note: Note) -> ScheduleRow:
 
 
 class CronEntries(NoteStore, Protocol):
-    """What programs and operators do with cron entries, and the leader's ticks. Each write is durable."""
+    """Store methods for managing cron entries and firing their ticks. Each write is durable."""
 
     def schedules(self, names: Sequence[str] | None = None) -> tuple[ScheduleRow, ...]:
-        """Cron entries by name; None: all."""
+        """Return the named cron entries (None: all), sorted by name."""
         (found,) = self.notes([InLine(CRON) if names is None else These(CRON, names)]).notes
         return tuple(map(entry_of, sorted(found, key=lambda note: note.id)))
 
@@ -109,9 +109,9 @@ class CronEntries(NoteStore, Protocol):
         decide_and_write(self, [These(CRON, (row.name,))], decide, f"schedule {row.name!r}", durable=True)
 
     def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
-        """Make these the program's entries, all in one act: put each, and remove what else is the program's.
+        """Replace a program's entries atomically: write these, and remove its others.
 
-        Two at once follow each other, so that what stands in the end is one of both.
+        Concurrent syncs are serialised, so the result is exactly one of them.
 
         Returns:
             The names of those that were removed.
@@ -130,10 +130,10 @@ class CronEntries(NoteStore, Protocol):
                                 f"the schedules of program {program!r}", durable=True)
 
     def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
-        """Let an entry rest, or go on from now, as `ScheduleRow.set_paused` says.
+        """Pause or resume an entry; see `ScheduleRow.set_paused`.
 
         Returns:
-            Whether there is such an entry, and it can be read.
+            True if the entry exists and is readable.
         """
         def decide(found: Found) -> tuple[Change | None, bool]:
             notes = _by_name(found.notes[0])
@@ -153,15 +153,15 @@ class CronEntries(NoteStore, Protocol):
         return decide_and_write(self, [These(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
 
     def fire_ticks(self, epoch: Epoch, ticks: Sequence[Tick]) -> tuple[bool, ...]:
-        """Move each entry's last tick and push its jobs, tick after tick, in one act of the leader.
+        """Advance each entry's last tick and push its jobs, tick by tick, in one fenced transaction.
 
         Returns:
-            For each tick, whether it was carried out. It is not where its entry has another last tick, is paused,
-            unreadable or gone, or is written at this very time: nothing is changed of that entry.
+            For each tick, True if it was applied. An entry is left unchanged if it has a different last tick, is
+            paused, unreadable or gone, or is being written concurrently.
 
         Raises:
-            QueueFull: Raised when a queue has no room; no tick is spent.
-            StaleEpoch: Raised when the epoch is over.
+            QueueFull: A queue is full. No tick is consumed.
+            StaleEpoch: The epoch has ended.
         """
         (found,) = self.notes([These(CRON, sorted({tick.schedule for tick in ticks}))], epoch).notes
         changes, follows = _fired(_by_name(found), ticks)
@@ -172,7 +172,7 @@ class CronEntries(NoteStore, Protocol):
 
 
 def _fired(notes: Mapping[str, Note], ticks: Sequence[Tick]) -> tuple[dict[str, Change], list[bool]]:
-    """A change for each entry that moves; and for each tick, whether it is its entry's next."""
+    """Return a change for each entry that advances, and for each tick whether it is its entry's next."""
     rows = {one.name: one for one in map(entry_of, notes.values()) if not one.paused and not one.unreadable}
     jobs: dict[str, list[NewJob]] = {}
     follows: list[bool] = []
@@ -193,7 +193,7 @@ def _by_name(notes: Sequence[Note]) -> dict[str, Note]:
 
 
 def _puts(rows: Sequence[ScheduleRow], notes: Mapping[str, Note]) -> list[Put]:
-    """The notes of those entries that differ from what is there."""
+    """Return the writes for the entries that differ from the stored ones."""
     puts: list[Put] = []
     for name, row in {row.name: row for row in rows}.items():
         before = entry_of(notes[name]) if name in notes else None
@@ -203,7 +203,7 @@ def _puts(rows: Sequence[ScheduleRow], notes: Mapping[str, Note]) -> list[Put]:
 
 
 def _change(writes: Sequence[Put | Drop], notes: Mapping[str, Note]) -> Change | None:
-    """These writes, if their entries are still as they were read; None where there is nothing to write."""
+    """Make writes conditional on their entries being unchanged. Return None if there are none."""
     if not writes:
         return None
     return Change((*writes, move_guard(WRITTEN)),
@@ -211,7 +211,7 @@ def _change(writes: Sequence[Put | Drop], notes: Mapping[str, Note]) -> Change |
 
 
 def _moved(note: Note, row: ScheduleRow) -> Put:
-    """A readable note with this row's ticks and pause. The rest stays whole: a newer version may have written more."""
+    """Update a readable entry's ticks and pause flag, and preserve the rest, as a newer version may store more."""
     return _put(row, _data(note) | {"fired_ms": row.fired_ms, "paused": row.paused})
 
 
@@ -224,7 +224,7 @@ def _put(row: ScheduleRow, data: Mapping[str, object]) -> Put:
 
 
 def job_in(found: dict[str, Any]) -> NewJob:
-    """What `job_data` made. Raises CodecError, TypeError, LookupError or ValueError for anything else."""
+    """Reverse `job_data`. Raises CodecError, TypeError, LookupError or ValueError for malformed data."""
     known = {name: found[name] for name in _JOB_FIELDS if name in found}
     _check(known, _JOB)
     if known.get("backoff") is not None:

@@ -1,15 +1,15 @@
-"""Of many pushes with a key the last one runs, later. Until then it is two notes, and no row.
+"""Debounce: of many pushes with one key, only the last runs. Until due, it is two key-value entries and no job row.
 
 | kind | id | line | place | data |
 |---|---|---|---|---|
-| `debounce` | key | | when it is due | the job's id, name and queue, and when the first push was |
-| `debounced` | job | key | | the job as the last push gave it; sealed |
+| `debounce` | key | | due time | the job's id, name and queue, and the time of the first push |
+| `debounced` | job | key | | the job from the last push; encrypted if there is a payload key |
 
-A key counts within one job name. The first job to use a key has the notes above; while it does, another job's go by
-the key and a digest of its name. So programs that know only the plain key debounce the same job with us.
+A key is scoped to a job name. The first job to use a key gets the entries above. Meanwhile, jobs of other names use the
+key plus a digest of their name. This stays compatible with programs that know only the plain key.
 
-Whoever writes or drops them expects the version of the first, and the act that drops them pushes the job. So a push is
-either part of that job or the first of the next, whoever leads.
+Every write or delete is conditional on the first entry's version, and the transaction that deletes them pushes the job.
+So a push either joins that job or starts the next one, whichever node leads.
 """
 
 from __future__ import annotations
@@ -39,21 +39,21 @@ if TYPE_CHECKING:
 
 DEBOUNCE: Final = "debounce"
 PUT_OFF_MAX: Final = 10
-"""A job is due at most so many times its `debounce` after the first push."""
+"""A job is due no later than this multiple of its `debounce` after the first push."""
 LINE: Final = "~debounce"
-"""As `JobRecord.line` of what is no row yet."""
-_MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body, and what stands around it
+"""The `JobRecord.line` of a debounced job, which has no row yet."""
+_MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body and its metadata
 _PART: Final = 50
-"""Jobs in one act: each may carry a megabyte."""
+"""Jobs per transaction. Each may be a megabyte."""
 _AGAIN_MS: Final = 5_000
-"""What can't be pushed is put off for so long, so that it holds up no others."""
+"""The delay after which a job that can't be pushed is tried again, so that it blocks no others."""
 _CANCEL_S: Final = 60.0
-"""The delay of a job that is pushed to be cancelled: no node gets it between the two acts."""
+"""The delay of a job that is pushed only to be cancelled, so that no node gets it between the two operations."""
 _OF_NAME: Final = r" ~job [0-9a-f]{24}\Z"
 
 
 class Head(NamedTuple):
-    """The data of a key's note."""
+    """The data of a key's `debounce` entry."""
 
     job_id: str
     name: str
@@ -62,7 +62,7 @@ class Head(NamedTuple):
 
 
 class Released(NamedTuple):
-    """What a leader's look did.
+    """The result of the leader's check for due jobs.
 
     Attributes:
         next_s: seconds until the next one is due; None: there is none.
@@ -74,12 +74,12 @@ class Released(NamedTuple):
 
 
 def due_ms(first_ms: int, now_ms: int, debounce_s: float) -> int:
-    """When a job is due that is pushed once more just now."""
+    """Return the due time of a job that is pushed again now."""
     return min(now_ms + round(debounce_s * 1000), first_ms + round(PUT_OFF_MAX * debounce_s * 1000))
 
 
 def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
-    """Make this the key's job, durably; its id, which is that of the first push."""
+    """Durably make this the key's pending job. Return its id, which is that of the first push."""
     second = f"{key} ~job {sha256(job.name.encode()).hexdigest()[:24]}"
 
     def decide(found: Found) -> tuple[Change, str]:
@@ -94,7 +94,7 @@ def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
         at_ms = due_ms(head.first_ms, found.now_ms, debounce_s)
         data = encode([job_data(replace(job, id=head.job_id))], max_bytes=_MAX_BYTES, what="a job", flat=True)
         writes = [Put(DEBOUNCE, note_id, encode(list(head)), place=at_ms), Put(DEBOUNCED, head.job_id, data, note_id)]
-        if not own or at_ms < own[0].place:  # else the leader looks in time, and finds the new instant then
+        if not own or at_ms < own[0].place:  # else the leader checks in time, and sees the new due time
             writes.append(move_guard(WRITTEN))
         expects = [Expect(DEBOUNCE, note_id, own[0].version if own else ABSENT)]
         if note_id == key:
@@ -108,7 +108,7 @@ def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
 
 
 def release_due(store: JobStore, epoch: Epoch) -> Released:
-    """Push the first of those whose time has come. Raises as the leader's acts."""
+    """Push the next batch of debounced jobs that are due. Raises as `LeaderStore` operations do."""
     found = store.notes([InLine(DEBOUNCE, limit=_PART)])
     (first,) = found.notes
     due = [note for note in first if note.place <= found.now_ms]
@@ -138,7 +138,7 @@ def _index(store: JobStore, jobs: Sequence[NewJob]) -> None:
 
 
 def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> dict[str, QueueFull]:
-    """The keys of those that found no room."""
+    """Apply the changes, and return the errors of the keys whose queue was full."""
     try:
         if changes:
             store.note(list(changes.values()), epoch, durable=True)
@@ -150,7 +150,7 @@ def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> di
 
 
 def waiting_in(store: NoteStore, queues: Sequence[str] | None) -> list[Note]:
-    """The keys' notes of the jobs for these queues, the earliest first; None: for any."""
+    """Return the `debounce` entries for these queues (None: all), earliest first."""
     return [note for note in store.notes([InLine(DEBOUNCE)]).notes[0]
             if (head := _head(note)) is not None and (queues is None or head.queue in queues)]
 
@@ -161,7 +161,7 @@ def find_job(store: JobStore, job_id: str) -> JobRecord | None:
 
 
 def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
-    """A job that `row` did not find: as it is while it is debounced, else as `row` finds it by now."""
+    """Return the record of a debounced job that `row` did not find. If it is not debounced now, ask `row` again."""
     (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
     own = next(iter(store.notes([These(DEBOUNCE, [kept[0].line])]).notes[0]), None) if kept else None
     head = None if own is None else _head(own)
@@ -174,15 +174,15 @@ def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | No
     try:
         job = _job(own, kept)
     except CodecError:
-        return record  # whoever decodes its body hears why
+        return record  # decoding its body gives the reader the error
     return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,
                            at_most_once=job.at_most_once, gate=job.gate)
 
 
 def cancel(store: JobStore, job_id: str) -> CancelResult:
-    """As `JobStore.cancel`, for a job that this did not find: one that is debounced becomes a cancelled row.
+    """Cancel a job that `JobStore.cancel` did not find. A debounced job becomes a cancelled row.
 
-    Where it can't, for its queue is full or this process can't open it, it is forgotten.
+    If its queue is full or this process can't decrypt it, it is deleted instead.
     """
     (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
     if kept:
@@ -199,7 +199,7 @@ def purge(store: NoteStore, queue: str, tenant: str | None = None) -> tuple[int,
     """Delete the debounced jobs of a queue, or of one tenant in it. Call it before purging rows, which they become.
 
     Returns:
-        How many were deleted, and how many stay because their tenant can't be read.
+        The number deleted, and the number left because their tenant can't be read.
     """
     purged = unreadable = 0
     for note in waiting_in(store, [queue]):
@@ -212,7 +212,7 @@ def purge(store: NoteStore, queue: str, tenant: str | None = None) -> tuple[int,
 
 
 def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool, tenant: str | None = None) -> bool:
-    """End a key's notes before their time, if they are still this job's, and this tenant's; whether they were."""
+    """Remove a key's entries early if they still belong to this job and tenant. Return True if they did."""
     def decide(found: Found) -> tuple[Change | None, bool]:
         own, kept = found.notes
         if not own or [one.id for one in kept] != [job_id]:
@@ -227,13 +227,13 @@ def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool, tenant: 
 
 
 def _end(note: Note, kept: Sequence[Note]) -> Change:
-    """`kept` was read after `note`: if it is of a later push, this is not carried out."""
+    """Return the change that deletes both entries. `kept` was read second, so a push in between makes it fail."""
     return Change([Drop(DEBOUNCE, note.id), *(Drop(DEBOUNCED, one.id) for one in kept)],
                   [Expect(DEBOUNCE, note.id, note.version)])
 
 
 def _head(note: Note) -> Head | None:
-    """None: another program has written it. The next push replaces it."""
+    """Decode a `debounce` entry, or return None if it is malformed. The next push then replaces it."""
     try:
         found = decode(note.data)
     except CodecError:
@@ -246,7 +246,7 @@ def _head(note: Note) -> Head | None:
 
 
 def _job(note: Note, kept: Sequence[Note]) -> NewJob:
-    """The job that a key's note names. Raises CodecError."""
+    """Decode the job that a `debounce` entry refers to. Raises CodecError."""
     head = _head(note)
     try:
         (data,) = (one.data for one in kept if head is not None and one.id == head.job_id)

@@ -1,4 +1,4 @@
-"""What the jobs of a workflow returned, as those behind them get it: whole, however large."""
+"""Loading of workflow results, including large ones, for the jobs that depend on them."""
 
 from __future__ import annotations
 
@@ -22,22 +22,22 @@ if TYPE_CHECKING:
 
 
 def read_from(store: JobStore, inputs: Mapping[str, Input]) -> dict[str, Any]:
-    """The arguments of a job. Raises as `read_inputs`."""
+    """Load a job's input arguments. Raises as `read_inputs` does."""
     return read_inputs(inputs, partial(results_of, store), partial(_result_of, store))
 
 
 def results_of(store: JobStore, step_id: str) -> dict[int, bytes]:
-    """What a step returned, by its jobs' places, with what running jobs added to it. Raises as `whole`."""
+    """Return a step's results by index, including those of jobs added to it. Raises as `whole` does."""
     own = store.step_results(step_id)
     flow, _, name = step_id.partition(MEMBER)
-    row = None if LONE in own else store.flow(flow)  # to an only job nothing is added
+    row = None if LONE in own else store.flow(flow)  # a single-job step can't be extended
     found = own if row is None else all_results(
         plan_of(row), name, lambda one: own if one == name else store.step_results(f"{flow}{MEMBER}{one}"))
     return {place: data and whole(store, data) for place, data in found.items()}
 
 
 def _result_of(store: JobStore, job_id: str) -> bytes | None:
-    """Of one job: a column's thousands don't each read all of the column before."""
+    """Load one job's result, so that thousands of parallel chains don't each read the whole previous step."""
     (found,) = store.notes([These(RESULT, [job_id])]).notes
     if not found or not found[0].data:
         return None

@@ -1,4 +1,4 @@
-"""Read, decide, write: what programs and operators change by compare-and-set, again where another was faster."""
+"""The compare-and-set loop for key-value entries: read, decide, write, and retry on conflict."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 GUARD: Final = "guard"
-"""The kind of notes without data, whose version stands for many other notes."""
+"""The kind of empty entries whose version guards many other entries."""
 TRIES_MAX: Final = 200
 """A try fails only because another writer's went through, so this many may write at once."""
 
@@ -25,10 +25,10 @@ def decide_and_write(
     store: NoteStore, asks: Sequence[Ask], decide: Callable[[Found], tuple[Change | None, T]], what: str, *,
     durable: bool = False,
 ) -> T:
-    """Carry out the change that `decide` makes of what is read, if any, and return the answer that it gives with it.
+    """Read `asks`, apply the change that `decide` returns, if any, and return its answer. Retry on conflict.
 
     Raises:
-        Conflict: Raised when others were faster each time; `what` names the notes in its message.
+        Conflict: Another writer won every time. `what` names the entries in the message.
     """
     for _ in range(TRIES_MAX):
         change, answer = decide(store.notes(asks))
@@ -39,15 +39,15 @@ def decide_and_write(
 
 
 def ask_guard(name: str) -> These:
-    """Ask for a guard. It goes before the notes that it guards: the lists of one read are not of one instant."""
+    """Return the query for a guard. Put it before the guarded entries, because one read is not a snapshot."""
     return These(GUARD, (name,))
 
 
 def hold_guard(name: str, found: Sequence[Note]) -> Expect:
-    """The condition that nobody has moved a guard since `ask_guard` found this."""
+    """Return the condition that a guard is unchanged since `ask_guard` read it."""
     return Expect(GUARD, name, found[0].version if found else ABSENT)
 
 
 def move_guard(name: str) -> Put:
-    """Give a guard another version."""
+    """Return the write that bumps a guard's version."""
     return Put(GUARD, name, b"")

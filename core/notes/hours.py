@@ -1,6 +1,6 @@
-"""Opening hours: outside them the leader gives out no job of a queue. A note for each queue that has some.
+"""Opening hours, outside which the leader assigns no job of a queue. They are stored as one entry per queue.
 
-No store knows what they mean: the leader leaves closed queues out of what it decides from (`without_closed`).
+Stores don't interpret them: the leader removes closed queues from its snapshot (`without_closed`).
 
 Where clocks change, the rule is that of cron (`core/scheduling/cron.py`): a time that is jumped over comes at the end
 of the gap, and one that comes twice counts the first time. So a window opens once and closes once, or lies in the gap
@@ -32,13 +32,13 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, Survey
 
 HOURS: Final = "hours"
-"""The kind of the notes, and the topic that is rung when one changes."""
+"""The entry kind, and the topic notified when an entry changes."""
 DEFAULT_ZONE: Final = "UTC"
 WINDOWS_MAX: Final = 24
 TEXT_MAX: Final = 500
 """Characters of hours or of a zone, as they are typed."""
 CATCH_UP_MS: Final = 15 * 60_000
-"""So long after a queue opens, what gathered in it alarms nobody; a quarter of the time that it is open at most."""
+"""The time after opening in which a queue's backlog raises no alert. It is capped at a quarter of the open period."""
 
 _DAY: Final = 24 * 60
 _NOON: Final = 12 * 60
@@ -51,7 +51,7 @@ _LIFT: Final = "to have it open all day, lift its hours (`--open always`; None i
 
 
 class Hours(NamedTuple):
-    """When a queue is open, each day.
+    """A queue's daily opening hours.
 
     Attributes:
         windows: the minute of the day at which each opens, and the one at which it closes: if lower, on the next day.
@@ -69,16 +69,16 @@ class Hours(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """A queue's opening hours, and where it stands in them. Instants are the store's, in milliseconds since 1970.
+    """A queue's opening hours and current status. Times are milliseconds since 1970, by the store's clock.
 
     Attributes:
-        open: the windows of each day, such as `22:00-06:00`.
-        zone: an IANA name.
-        closed: no job of it is given out.
-        at_ms: when that was so.
-        since_ms: when it opened, or closed.
-        until_ms: when it closes, or opens; None: its hours can't be read.
-        unreadable: why they can't; then the queue counts as closed. Else empty.
+        open: The daily windows, such as `22:00-06:00`.
+        zone: An IANA name.
+        closed: None of its jobs is being assigned.
+        at_ms: The time of this status.
+        since_ms: The time at which it last opened or closed.
+        until_ms: The time at which it next closes or opens; None if its hours are unreadable.
+        unreadable: The reason why they are unreadable, in which case the queue counts as closed; otherwise empty.
     """
 
     open: str
@@ -91,14 +91,14 @@ class Opening:
 
     @property
     def brief(self) -> str:
-        """Such as `closed until 22:00 Europe/Berlin`."""
+        """A short status, such as `closed until 22:00 Europe/Berlin`."""
         if self.until_ms is None:
             return "closed, as its hours can't be read"
         until = datetime.fromtimestamp(self.until_ms // 1000, cron.zone(self.zone))
         return f"{'closed' if self.closed else 'open'} until {until:%H:%M} {self.zone}"
 
     def told(self, queue: str) -> str:
-        """The same with the hours and the time left, or with the remedy: what follows "queue NAME is"."""
+        """Return the text that follows "queue NAME is": the status with the hours and time left, or with a remedy."""
         if self.until_ms is None:
             return (f"{self.brief} ({self.unreadable}); set them anew with `callboard limit {queue} --open HOURS`, or "
                     "lift them with `--open always`")
@@ -107,17 +107,17 @@ class Opening:
 
     @property
     def excused(self) -> bool:
-        """Jobs that wait in it are no sign of trouble: it is closed as it was told to be, or has just opened."""
+        """True if a backlog is expected, because the queue is closed as scheduled or has just opened."""
         if self.until_ms is None:
             return False
         return self.closed or self.at_ms - self.since_ms < min(CATCH_UP_MS, (self.until_ms - self.since_ms) / 4)
 
 
-# What people type -----------------------------------------------------------------------------------------------------
+# Parsing --------------------------------------------------------------------------------------------------------------
 
 
 def asked_for(text: object, zone: object = None) -> Hours | None:
-    """The hours that an operator asks for; None, or `always`: none. Raises InvalidArgument."""
+    """Parse an operator's setting. Return None for None or `always`. Raises InvalidArgument."""
     if text is not None and not (isinstance(text, str) and text.strip().lower() == "always"):
         return parse(text, DEFAULT_ZONE if zone is None else zone)
     if zone is not None:
@@ -195,7 +195,7 @@ def _zones() -> Mapping[str, str]:
 
 
 def _checked(windows: Sequence[tuple[int, int]], zone: str) -> Hours:
-    """Raises InvalidArgument."""
+    """Validate windows and a time zone. Raises InvalidArgument."""
     if not 1 <= len(windows) <= WINDOWS_MAX:
         raise InvalidArgument(f"opening hours have 1 to {WINDOWS_MAX} windows, not {len(windows):,}")
     hours = Hours(tuple(windows), zone)
@@ -208,11 +208,11 @@ def _checked(windows: Sequence[tuple[int, int]], zone: str) -> Hours:
     return hours
 
 
-# When it is open ------------------------------------------------------------------------------------------------------
+# Opening and closing times --------------------------------------------------------------------------------------------
 
 
 def opening_at(hours: Hours, now_ms: int) -> Opening:
-    """Whether it is open at an instant, since when, and until when. It is open at a window's begin, not at its end."""
+    """Return the status at a given time. A window includes its start and excludes its end."""
     changes = _changes(hours, datetime.fromtimestamp(now_ms // 1000, cron.zone(hours.zone)).date())
     past = sum(at_ms <= now_ms for at_ms in changes)
     return Opening(hours.text, hours.zone, past % 2 == 0, now_ms, changes[past - 1], changes[past])
@@ -220,7 +220,7 @@ def opening_at(hours: Hours, now_ms: int) -> Opening:
 
 @lru_cache(maxsize=4_096)
 def _changes(hours: Hours, today: date) -> tuple[int, ...]:
-    """The instants at which it opens and closes in turns, in the days around this one."""
+    """Return the alternating opening and closing times for the days around `today`."""
     zone = cron.zone(hours.zone)
     midnights = [datetime.combine(today + timedelta(days), time()) for days in range(-_DAYS_AROUND, _DAYS_AROUND + 1)]
     changes: list[int] = []
@@ -235,24 +235,24 @@ def _changes(hours: Hours, today: date) -> tuple[int, ...]:
 
 
 def _instant_ms(midnight: datetime, minute: int, zone: tzinfo) -> int:
-    """When the zone's clocks first show this time, or a later one."""
+    """Return the first instant at which the zone's clocks show this time or a later one."""
     shown = (midnight + timedelta(minutes=minute)).replace(tzinfo=zone)
-    while shown.timestamp() > shown.replace(fold=1).timestamp():  # so it is in a gap alone
+    while shown.timestamp() > shown.replace(fold=1).timestamp():  # true only within a daylight saving gap
         shown += timedelta(minutes=1)
     return round(shown.timestamp()) * 1000
 
 
-# The notes ------------------------------------------------------------------------------------------------------------
+# Storage --------------------------------------------------------------------------------------------------------------
 
 
 def set_hours(store: NoteStore, queue: str, hours: Hours | None) -> None:
-    """Replace a queue's hours, or lift them, and ring the leader. Durable."""
+    """Durably replace or remove a queue's hours, and notify the leader."""
     write = Drop(HOURS, queue) if hours is None else Put(HOURS, queue, encode([hours.windows, hours.zone]))
     store.note([Change((write,), rings=(HOURS,))], durable=True)
 
 
 def openings(store: NoteStore, queues: Sequence[str] | None = None, epoch: Epoch | None = None) -> dict[str, Opening]:
-    """Of all queues that have hours, or of those among `queues`, at the store's time. One read."""
+    """Return the current status of each queue that has hours, optionally only among `queues`, in one read."""
     found = store.notes([InLine(HOURS) if queues is None else These(HOURS, queues)], epoch)
     return {note.id: _opening_of(note, found.now_ms) for note in sorted(found.notes[0])}
 
@@ -266,7 +266,7 @@ def _opening_of(note: Note, now_ms: int) -> Opening:
 
 @lru_cache(maxsize=4_096)
 def _hours_of(data: bytes) -> Hours:
-    """Raises CodecError, and InvalidArgument: also for a zone that this machine does not know."""
+    """Decode stored hours. Raises CodecError, or InvalidArgument, as for a zone unknown to this machine."""
     match decode(data):
         case [list() as windows, str() as zone, *_] if len(zone) <= TEXT_MAX:
             return _checked([_stored_window(one) for one in cast("list[object]", windows)], zone)
@@ -282,26 +282,26 @@ def _stored_window(window: object) -> tuple[int, int]:
             raise CodecError("a window is not two minutes of a day")
 
 
-# What follows from them -----------------------------------------------------------------------------------------------
+# Effects on assignment and alerts -------------------------------------------------------------------------------------
 
 
 def closed_of(found: Mapping[str, Opening]) -> frozenset[str]:
-    """The queues that are closed."""
+    """Return the closed queues."""
     return frozenset(queue for queue, one in found.items() if one.closed)
 
 
 def excused_of(found: Mapping[str, Opening]) -> frozenset[str]:
-    """The queues in which jobs may wait without alarming anybody."""
+    """Return the queues whose backlog should raise no alert."""
     return frozenset(queue for queue, one in found.items() if one.excused)
 
 
 def next_change_s(found: Iterable[Opening]) -> float:
-    """Seconds from their reading until one of them opens or closes; infinite: none does."""
+    """Return the seconds from the read until any of the queues opens or closes, or infinity."""
     return min(((one.until_ms - one.at_ms) / 1000 for one in found if one.until_ms is not None), default=math.inf)
 
 
 def without_closed(survey: Survey, closed: Collection[str]) -> Survey:
-    """The survey as the leader's decision may see it: nothing is ready in a closed queue."""
+    """Remove the ready jobs of closed queues from the leader's snapshot."""
     if not closed:
         return survey
     return survey._replace(ready={queue: jobs for queue, jobs in survey.ready.items() if queue not in closed},
@@ -309,6 +309,6 @@ def without_closed(survey: Survey, closed: Collection[str]) -> Survey:
 
 
 def waiting_since(first_ms: Mapping[str, int], found: Mapping[str, Opening]) -> dict[str, int]:
-    """Since when each queue's next job waits, counted from when the queue opened; a closed one is left out."""
+    """Return the time since which each open queue's next job has waited, counting from the opening at the earliest."""
     return {queue: max(at_ms, found[queue].since_ms) if queue in found else at_ms for queue, at_ms in first_ms.items()
             if queue not in found or not (found[queue].closed and found[queue].excused)}

@@ -1,8 +1,8 @@
-"""Results and steps beyond 64 KiB: they lie beside their job, and what stands in their place says where.
+"""Job and step results over 64 KiB, which are stored separately and replaced by a reference.
 
-They are notes of the kind `data`, which go with the job of their line, or a file. What does not go by itself in time
-has a note of the kind `large`, by which the leader removes it (`core/notes/largeends.py`): each file, and the result of
-a job that is in no workflow.
+They go into `data` entries, which are deleted with the job that their list names, or into a file. Files, and results of
+jobs outside workflows, would not be deleted in time that way. They get a `large` entry, by which the leader removes
+them (`core/notes/largeends.py`).
 
 Each result and each step of a job has one name through all attempts, so a later attempt writes over an earlier one.
 """
@@ -31,44 +31,44 @@ if TYPE_CHECKING:
     from callboard.core.records import Token
 
 LARGE: Final = "large"
-"""Says what the leader has to remove; its place is when to look whether it is time."""
+"""The entry kind for data that the leader must remove. Its position is the time of the next check."""
 PART_BYTES: Final = 512 << 10
 EXPIRING: Final = -1
-"""The place of parts that go before their job."""
+"""The position of parts that expire before their job."""
 SOON_MS: Final = 60_000
-"""After so long the job that writes has mostly ended."""
-_SEALED_MAX_BYTES: Final = (1 << 31) - 1024  # what the cipher takes at once
+"""The delay of the first check, by which the writing job has usually ended."""
+_SEALED_MAX_BYTES: Final = (1 << 31) - 1024  # the cipher's limit for one message
 _SEAL_MAX_BYTES: Final = 1024
 _FILE: Final = "large result"
-"""What a file is sealed as."""
+"""The purpose label with which files are encrypted."""
 
 
 class ResultFiles(Protocol):
-    """The place that CALLBOARD_RESULTS names. Names are 32 hexadecimal digits; each method raises Unavailable."""
+    """The storage that CALLBOARD_RESULTS names. File names are 32 hex digits. Each method may raise Unavailable."""
 
     def new_name(self) -> str:
-        """One that no file has, of whichever store."""
+        """Return a file name that is unique across all stores."""
         ...
 
     def write(self, name: str, data: bytes) -> None:
-        """Durably."""
+        """Write a file durably."""
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
-        """The first bytes; None: there is no such file."""
+        """Return up to `max_bytes` of a file, or None if it does not exist."""
         ...
 
     def remove(self, name: str) -> None:
-        """If it is there."""
+        """Delete a file if it exists."""
 
 
 class Kept(NamedTuple):
-    """What a note of the kind `large` says.
+    """The content of a `large` entry.
 
     Attributes:
-        owner: the job or workflow with which it goes.
-        expires: it is that job's result, and goes when its `result_ttl` is over.
-        parts_bytes: what lies in notes.
-        files: those that may be there.
+        owner: The job or workflow with which the data is deleted.
+        expires: The data is that job's result, and expires with its `result_ttl`.
+        parts_bytes: The size stored in `data` entries.
+        files: The files that may exist.
     """
 
     owner: str
@@ -78,13 +78,13 @@ class Kept(NamedTuple):
 
 
 def files_of(store: NoteStore) -> ResultFiles | None:
-    """Of a store that was opened with CALLBOARD_RESULTS."""
+    """Return the result files of a store that was opened with CALLBOARD_RESULTS, or None."""
     found: ResultFiles | None = getattr(store, "result_files", None)
     return found
 
 
 def kept_in(note: Note) -> Kept | None:
-    """What the note says; None: another program has written it."""
+    """Decode a `large` entry, or return None if it is malformed."""
     try:
         found = decode(note.data)
     except CodecError:
@@ -97,7 +97,7 @@ def kept_in(note: Note) -> Kept | None:
 
 
 def put_aside(store: NoteStore, run: tuple[str, Token], data: bytes, step: str = "") -> bytes:
-    """Keep what a running job, or a step of it, returned; the reference to it. It may be called again after an error.
+    """Store the result of a running job or of one of its steps, and return a reference to it. Safe to retry.
 
     Raises:
         PayloadTooLarge: Raised when it is too large for the store, and there are no files.
@@ -106,7 +106,7 @@ def put_aside(store: NoteStore, run: tuple[str, Token], data: bytes, step: str =
     """
     job_id, files = run[0], files_of(store)
     name = sha256(f"{job_id}\0{step}".encode("utf-8", "surrogatepass")).hexdigest()[:32]
-    owner = job_id if step else flow_of(job_id)  # a workflow has its jobs' results for longer than their rows
+    owner = job_id if step else flow_of(job_id)  # a workflow retains results longer than its jobs' rows
     link = None if step else parent_of(store, job_id)
     if link is not None and job_id.split(MEMBER)[1].partition(MORE)[0] == link.last_step:
         owner = link.parent  # the child may be pruned before its parent reads this
@@ -134,7 +134,7 @@ def _put_parts(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, 
 
 def _put_file(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes, *,
               files: ResultFiles) -> str:
-    """The store knows of each file before it is there, so none is left behind where the process dies."""
+    """Write a result file. It is recorded in the store first, so that a crash leaves no orphan."""
     before, new = _files_before(store, name), files.new_name()
     if (sealing := sealing_of(cast("JobStore", store))) is not None:
         if len(data) > _SEALED_MAX_BYTES:
@@ -147,14 +147,14 @@ def _put_file(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, d
     files.write(new, data)
     try:
         _write(store, run, kept, [_put_kept(name, kept._replace(files=[new]))])
-    except StaleToken:  # who came after this run may have looked for the file before it was there
+    except StaleToken:  # a later attempt or the leader may have tried to delete the file before it existed
         files.remove(new)
         raise
     return new
 
 
 def _files_before(store: NoteStore, name: str) -> list[str]:
-    """Those of earlier attempts."""
+    """Return the files of earlier attempts."""
     (found,) = store.notes([These(LARGE, [name])]).notes
     return [file for note in found if (kept := kept_in(note)) is not None for file in kept.files]
 
@@ -174,7 +174,7 @@ def _parts(size_bytes: int) -> int:
 
 
 def whole(store: NoteStore, data: bytes) -> bytes:
-    """The result that a reference stands for; any other bytes as they are.
+    """Load the result that a reference points to. Return any other bytes unchanged.
 
     Raises:
         ResultLost: Raised when it is not there any more, or this process does not know where files are.

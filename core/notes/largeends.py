@@ -1,4 +1,4 @@
-"""When large results go that don't go with a row of the store; `core/notes/large.py` has how they are kept."""
+"""Cleanup of large results that are not deleted with a job's row. `core/notes/large.py` stores them."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, JobRecord
 
 LATER_MS: Final = 3_600_000
-"""Between two looks whether a job or workflow is still there."""
+"""The interval between checks whether a job or workflow still exists."""
 LOOKS_MAX: Final = 100
 
 
 class Over(NamedTuple):
-    """Files that nobody needs any more, and the note that names them."""
+    """Files that are no longer needed, and the entry that lists them."""
 
     note_id: str
     version: int
@@ -34,12 +34,12 @@ class Over(NamedTuple):
 
 
 class Looked(NamedTuple):
-    """What a look found.
+    """The result of a cleanup check.
 
     Attributes:
-        over: to be given to `remove_files`; else a later look finds them again.
-        more: there may be more that are due.
-        tags_due: the index of tags is to be looked at. The same read asks that, so an idle leader makes no other.
+        over: Files to pass to `remove_files`. Otherwise a later check finds them again.
+        more: More entries may be due.
+        tags_due: The tag index is due for cleanup. This shares the read, to save an idle leader another one.
     """
 
     over: Sequence[Over]
@@ -48,7 +48,7 @@ class Looked(NamedTuple):
 
 
 def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
-    """For how long the large result of a job that is in no workflow stays at least; 0: it goes now."""
+    """Return the minimum remaining lifetime of the large result of a job outside a workflow; 0 to delete it now."""
     if record is None:
         return 0
     if record.state is JobState.COMPLETED:
@@ -60,12 +60,12 @@ def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
 
 
 def look(store: JobStore, epoch: Epoch) -> Looked:
-    """See to the first notes whose time has come: parts that are over go at once. Raises as a leader's act."""
+    """Process the first due entries, and delete expired parts. Raises as `LeaderStore` operations do."""
     found = store.notes([InLine(LARGE, limit=LOOKS_MAX, last=None), ANY_DUE], epoch)
     due = _first(found.notes[0])
     if not due:
         return Looked((), more=False, tags_due=bool(found.notes[1]))
-    # Jobs are read after the notes, and a run that writes changes its note first: so nothing new is taken for old.
+    # Jobs are read after the entries, and a writer updates its entry first, so new data is never taken for expired.
     every = [kept for _, kept in due if kept is not None]
     records = {record.id: record for record in store.records([kept.owner for kept in every if kept.expires])}
     states = store.job_states([kept.owner for kept in every if not kept.expires])
@@ -84,7 +84,7 @@ def look(store: JobStore, epoch: Epoch) -> Looked:
 
 
 def _first(notes: Sequence[Note]) -> list[tuple[Note, Kept | None]]:
-    """As many as one act may remove."""
+    """Decode as many entries as one transaction may clean up."""
     taken: list[tuple[Note, Kept | None]] = []
     room_bytes = LARGE_MAX_BYTES
     for note in notes:
@@ -98,14 +98,14 @@ def _first(notes: Sequence[Note]) -> list[tuple[Note, Kept | None]]:
 def _change(note: Note, kept: Kept | None, stays_ms: int) -> Change:
     writes: list[Put | Drop | Sweep] = [Put(LARGE, note.id, None, place=stays_ms or LATER_MS, from_now=True)]
     if kept is not None and not stays_ms:
-        writes = writes if kept.files else [Drop(LARGE, note.id)]  # files are known until they are gone
+        writes = writes if kept.files else [Drop(LARGE, note.id)]  # keep the entry until its files are gone
         if kept.expires:
             writes.append(Sweep(DATA, kept.owner, EXPIRING))
     return Change(writes, [Expect(LARGE, note.id, note.version)])
 
 
 def remove_files(store: JobStore, files: ResultFiles, over: Sequence[Over]) -> None:
-    """Remove them, and then their notes. Raises Unavailable."""
+    """Delete the files, and then their entries. Raises Unavailable."""
     for one in over:
         for name in one.files:
             files.remove(name)

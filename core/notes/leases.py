@@ -1,7 +1,7 @@
-"""A cluster's leases as notes: the term, locks and members. A note's place is the instant at which its lease ends.
+"""Cluster leases as key-value entries: the term, locks and members. An entry's position is its expiry time.
 
-Each decision is made of what one read found, and its change expects the versions that it was made of. Where that change
-is not carried out, somebody else was quicker: read and decide again.
+Each decision is based on one read, and its change is conditional on the versions read. If the change is not applied,
+another writer won: read and decide again.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LOCK: Final = "lock"
 MEMBER: Final = "member"
 THE_TERM: Final = These(TERM, (TERM,))
 LEASE_TTL_MAX_S: Final = 3_600.0
-"""Of a term and of a membership."""
+"""The maximum TTL of a term or membership."""
 LOCK_TTL_MAX_S: Final = 86_400.0
 KEY_MAX: Final = 255
 """Characters of a lock's key and holder, of an owner, and of each string of a NodeInfo."""
@@ -34,7 +34,7 @@ _SLACK_MS: Final = 1_000
 
 
 class Now(NamedTuple):
-    """When a read was made.
+    """The time of a read.
 
     Attributes:
         ms: by the store's clock.
@@ -46,10 +46,10 @@ class Now(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """What a lease's note says.
+    """The content of a lease's entry.
 
     Attributes:
-        what: whose it is, in the way of its kind; later versions may add to it.
+        what: Fields that identify the holder, depending on the kind. Later versions may append more.
     """
 
     ttl_s: float
@@ -58,7 +58,7 @@ class Lease(NamedTuple):
 
 
 def lease_of(note: Note) -> Lease | None:
-    """Return what the note says; None where it is none of ours."""
+    """Decode a lease's entry, or return None if it is malformed."""
     match fields(note):
         case [float(ttl_s), str(machine), *what]:
             return Lease(ttl_s, machine, what)
@@ -67,7 +67,7 @@ def lease_of(note: Note) -> Lease | None:
 
 
 def live(note: Note | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) -> Lease | None:
-    """Return the lease while it holds. One of another boot, beyond the limit, or from the future holds nobody up."""
+    """Return the lease if it is valid. One from another boot, over the TTL limit or from the future is not."""
     if note is None or note.place <= now.ms or (lease := lease_of(note)) is None:
         return None
     if lease.machine != now.machine or not 0.0 < lease.ttl_s <= ttl_max_s:
@@ -76,7 +76,7 @@ def live(note: Note | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) -> Lea
 
 
 def tidy(kind: str, notes: Sequence[Note], now: Now) -> list[Change]:
-    """Return the changes that remove those of these leases that hold no more."""
+    """Return the changes that delete the expired or invalid ones among these leases."""
     ttl_max_s = LOCK_TTL_MAX_S if kind == LOCK else LEASE_TTL_MAX_S
     return [Change((Drop(kind, note.id),), (Expect(kind, note.id, note.version),))
             for note in notes if live(note, now, ttl_max_s) is None]
@@ -122,7 +122,7 @@ def holds(term: Term, note: Note | None, now: Now) -> bool:
 
 
 def campaign(head: Head, note: Note | None, now: Now, wish: Term) -> tuple[Term, Change] | None:
-    """Return the term that is wished for with the next number, and what begins it; None while a term is in force."""
+    """Return the requested term with the next number, and the change that begins it. None if a term is in force."""
     if in_force(note, now) is not None:
         return None
     number, unchanged, drawn = head.terms.draw()
@@ -132,12 +132,12 @@ def campaign(head: Head, note: Note | None, now: Now, wish: Term) -> tuple[Term,
 
 
 def renewal(term: Term, version: int, machine: str) -> Change:
-    """Return what keeps a term for its ttl from now, if its note has this version still: that needs no read."""
+    """Return the change that renews a term for its TTL if its entry still has this version. It needs no read."""
     return Change((_term(term, machine),), (Expect(TERM, TERM, version, unexpired=True),))
 
 
 def resignation(version: int) -> Change:
-    """Return what ends the term whose note has this version."""
+    """Return the change that ends the term whose entry has this version."""
     return Change((Drop(TERM, TERM),), (Expect(TERM, TERM, version),), rings=(TOPIC,))
 
 
@@ -158,7 +158,7 @@ def lock_of(note: Note | None, now: Now) -> LockToken | None:
 
 
 def acquisition(head: Head, note: Note | None, now: Now, wish: LockToken) -> tuple[LockToken, Change] | None:
-    """Return the lock that is wished for with its number, and what takes it; None while another holds it."""
+    """Return the requested lock with its number, and the change that acquires it. None if another holds it."""
     held = lock_of(note, now)
     if held is None:
         number, unchanged, drawn = head.locks.draw()
@@ -171,7 +171,7 @@ def acquisition(head: Head, note: Note | None, now: Now, wish: LockToken) -> tup
 
 
 def release(token: LockToken, note: Note | None, now: Now) -> Change | None:
-    """Return what releases exactly this lock; None where it has ended or passed on."""
+    """Return the change that releases exactly this lock, or None if it has expired or changed holder."""
     held = lock_of(note, now)
     if held is None or (held.holder, held.number) != (token.holder, token.number):
         return None
@@ -186,13 +186,13 @@ def _lock(token: LockToken, now: Now) -> Put:
 
 
 def description(note: Note | None, now: Now) -> object:
-    """Return what a member has said of itself, not checked; None where it is no member now."""
+    """Return a member's unvalidated self-description, or None if it is not a member now."""
     lease = live(note, now)
     return lease.what[0] if lease is not None and lease.what else None
 
 
 def registration(boot_id: str, described: bytes, ttl_s: float, note: Note | None, now: Now) -> Change:
-    """Return what makes a node a member for ttl_s; only one that is new or has changed is told of."""
+    """Return the change that registers a node for `ttl_s`. Only a new or changed member causes a notification."""
     put = _put(MEMBER, boot_id, ttl_s, now.machine, described)
     if description(note, now) == described:
         return Change((put,), (Expect(MEMBER, boot_id, _version(note), unexpired=True),))
@@ -200,13 +200,13 @@ def registration(boot_id: str, described: bytes, ttl_s: float, note: Note | None
 
 
 def prolongation(boot_id: str, version: int, ttl_s: float) -> Change:
-    """Return what keeps a member whose note has this version still, and this ttl."""
+    """Return the change that renews a membership, with the same TTL, if its entry still has this version."""
     return Change((Put(MEMBER, boot_id, None, place=_ms(ttl_s), from_now=True),),
                   (Expect(MEMBER, boot_id, version, unexpired=True),))
 
 
 def departure(boot_id: str) -> Change:
-    """Return what ends a membership."""
+    """Return the change that ends a membership."""
     return Change((Drop(MEMBER, boot_id), TOUCH), rings=(TOPIC,))
 
 
@@ -216,21 +216,21 @@ def departure(boot_id: str) -> Change:
 def outlook(
     head: Head, term: Note | None, members: Sequence[Note], count: int, now: Now, own: str
 ) -> tuple[object, float | None]:
-    """Return what is another thing after each change of leadership or membership, and seconds until time changes it.
+    """Return a value that changes whenever leadership or membership does, and the seconds until the next expiry.
 
     Args:
-        head: the cluster's own notes.
-        term: the term's note.
-        members: those whose leases end first: all that are over, and two more.
-        count: of all members' notes.
-        now: when all this was read.
-        own: the boot id of who asks: it knows when its own leases end.
+        head: The cluster's permanent entries.
+        term: The term's entry.
+        members: The members that expire first: all expired ones, and two more.
+        count: The total number of member entries.
+        now: The time of the read.
+        own: The caller's boot id. It tracks the expiry of its own leases itself.
     """
     held = in_force(term, now)
     alive = [note for note in members if live(note, now) is not None]
     ends = [note.place for note in alive if note.id != own]
     if term is not None and held is not None and held.owner != own:
         ends.append(term.place)
-    # The last number, too: of a term that began and ended between two looks its losers must hear.
+    # Include the last number, so that the losers learn of a term that began and ended between two polls.
     seen = head.terms.last, held is not None, head.changed, count - len(members) + len(alive)
     return seen, (min(ends) - now.ms) / 1000 if ends else None

@@ -1,4 +1,4 @@
-"""The act that reads who stands first in the lines of jobs, and what is composed of it."""
+"""The store operation that reads the heads of wait lists ("lines"), and the queries built on it."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ if TYPE_CHECKING:
 
 
 class LineStore(Protocol):
-    """See `core/storing/lines.py`."""
+    """Reading of wait lists; see `core/storing/lines.py`."""
 
     def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
-        """Read the first jobs of lines in one round trip; with them how long each line of a kind is.
+        """Read the heads of wait lists, and optionally the lengths of all lists of one kind, in one round trip.
 
         Args:
             fronts: each of `core.checks.PAGE_MAX` jobs at most.
@@ -29,15 +29,15 @@ class LineStore(Protocol):
 
 
 class LineReads(LineStore, Protocol):
-    """Composed of that."""
+    """Queries built on `LineStore.lines`."""
 
     def due_times(self, limit: int) -> tuple[DueTime, ...]:
-        """When the next delayed jobs are due, earliest first, 1,000 at most; without those on shelves."""
+        """Return the due times of up to 1,000 delayed jobs, earliest first, excluding unroutable ones."""
         check_page(limit)
         (first,) = self.lines([Front(LATER, limit)]).fronts
         return tuple(DueTime(one.queue, one.place) for one in first)
 
     def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
-        """Since when (in ms) the job waits that is given away next, by queue; without those that have none."""
+        """Return the time (ms) since which each queue's next job has waited, omitting queues with no ready job."""
         fronts = self.lines([Front(queue, 1) for queue in queues]).fronts
         return {first[0].queue: first[0].due_ms for first in fronts if first}

@@ -1,4 +1,4 @@
-"""The history by minutes: a note for what each part of the cluster says of a minute, whose place is that minute."""
+"""Storage of per-minute history: one entry per minute and reporter (a pool or the leader), sorted by minute."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ MINUTE: Final = "minute"
 
 
 def minute_put(said: MinuteNote) -> Put:
-    """The note of what a part says of a minute."""
+    """Return the write that stores one reporter's minute."""
     return Put(MINUTE, f"{said.minute}:{said.part}", said.data, place=said.minute)
 
 
 def minute_note(note: Note) -> MinuteNote:
-    """What such a note says."""
+    """Parse a stored minute."""
     return MinuteNote(note.place, note.id.partition(":")[2], note.data)
 
 
 def minute_change(said: MinuteNote) -> Change:
-    """Keeps it; the leader's removes those that are a day old."""
+    """Return the change that stores a minute. The leader's also deletes minutes that are a day old."""
     put = minute_put(said)
     return Change((put,) if said.part else (put, Sweep(MINUTE, last=said.minute - DAY_MINUTES)))
 
@@ -35,14 +35,14 @@ class Minutes(StoreTime, Protocol):
     """The history of a day; `core/watching/minutes.py` says what is in it."""
 
     def note_minute(self, part: str, ago_ms: int, data: bytes) -> None:
-        """Keep what `part` says of the minute that began so long ago; replaces what it said of that minute before.
+        """Store or replace the report of `part` for the minute that began `ago_ms` ago.
 
-        Nothing is decided by it, so it is not fenced. Kept for a day: the leader's note (`part` is empty) removes
-        older ones.
+        No decision depends on it, so it is not fenced. It is retained for a day: the leader's report (`part` is empty)
+        deletes older ones.
         """
         self.note([minute_change(MinuteNote(minute_of(self.store_now_ms(), ago_ms), part, data))])
 
     def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
-        """All notes of these minutes, both included, oldest first."""
+        """Return all reports from minute `first` to `last` inclusive, oldest first."""
         (found,) = self.notes([InLine(MINUTE, first=first, last=last)]).notes
         return tuple(map(minute_note, found))

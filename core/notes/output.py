@@ -1,6 +1,6 @@
-"""What a job has printed: its last lines, of all its runs, in one note.
+"""Storage of a job's printed output: its last lines, over all attempts, in one key-value entry.
 
-The note is of the kind `data`, which each version seals, and removes with its job.
+The entry has the kind `data`, which every version encrypts and deletes with its job.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 
 LINES_MAX: Final = 500
 KEPT_MAX_BYTES: Final = 32 << 10
-"""Of one job: the newest lines that are within both."""
+"""The limits per job. The newest lines that fit both are retained."""
 LINE_MAX: Final = 2_000
 """Characters; a longer line is cut."""
 STREAMS: Final = ("stdout", "stderr")
 DROPPED: Final = "dropped"
-"""As the stream of a line of ours, which stands where the job printed too fast."""
+"""The stream of a marker line, inserted where output was dropped because the job printed too fast."""
 _BESIDE_BYTES: Final = 24  # what a line takes beside its text
 
 
@@ -46,16 +46,16 @@ class Line(NamedTuple):
 
     @property
     def size_bytes(self) -> int:
-        """In a note, at most."""
+        """An upper bound on its stored size."""
         return len(self.text.encode()) + _BESIDE_BYTES
 
 
 class Printed(NamedTuple):
-    """What is kept of a job's lines.
+    """A job's retained output.
 
     Attributes:
-        earlier: how many came before these.
-        unreadable: why there are none, if there is a note.
+        earlier: The number of older lines that were discarded.
+        unreadable: The reason why a stored entry gave no lines.
     """
 
     lines: Sequence[Line] = ()
@@ -64,7 +64,7 @@ class Printed(NamedTuple):
 
 
 def line_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object]) -> Line | None:
-    """What a child said, within bounds whatever it was; None: it is of something else than output."""
+    """Convert a worker process's event to a size-limited line, or return None if it is not output."""
     text, dropped = fields.get("line"), fields.get("lines")
     if event == "job.output" and isinstance(text, str):
         cut = text if len(text) <= LINE_MAX else f"{text[:LINE_MAX]}…"
@@ -75,7 +75,7 @@ def line_of(at_ms: int, attempt: int, event: str, fields: Mapping[str, object]) 
 
 
 def newest(lines: Sequence[Line], earlier: int) -> Printed:
-    """As many of the last ones as a job may keep."""
+    """Return the last lines that fit a job's limits."""
     room_bytes, kept = KEPT_MAX_BYTES, 0
     for line in reversed(lines[-LINES_MAX:]):
         room_bytes -= line.size_bytes
@@ -86,7 +86,7 @@ def newest(lines: Sequence[Line], earlier: int) -> Printed:
 
 
 def read(store: NoteStore, job_id: str) -> Printed:
-    """What a job has printed; nothing where it has not, or is gone."""
+    """Return a job's output, which is empty if it printed nothing or is gone."""
     (found,) = store.notes([These(DATA, [_id(job_id)])]).notes
     return _printed_in(found[0]) if found else Printed()
 
@@ -105,7 +105,7 @@ def keep(store: NoteStore, new: Mapping[str, Printed]) -> list[str]:
 
 def _change(job_id: str, more: Printed, note: Note | None) -> Change:
     before = Printed() if note is None else _printed_in(note)
-    known = set(before.lines)  # of a write whose answer was lost; no other line has their instant
+    known = set(before.lines)  # deduplicates a retried write; timestamps make lines unique
     lines = sorted([*before.lines, *(line for line in more.lines if line not in known)], key=lambda line: line.at_ms)
     after = newest(lines, before.earlier + more.earlier)
     data = encode([after.earlier, after.lines], what="a job's output", flat=True)

@@ -1,7 +1,8 @@
-"""The history of weeks: the leader folds the notes of minutes into one for each step of each scale.
+"""Weeks of history: the leader rolls up ("folds") per-minute entries into one entry per step of each time scale.
 
-A note's line is its scale, its place its first minute. One more note says up to which minute all is folded; what is
-younger, readers put together themselves. A step is written once, when it is over, of the steps of the scale before.
+An entry's list is its scale, and its position is its first minute. A watermark entry has the last minute rolled up;
+readers aggregate newer minutes themselves. A step is written once, when it ends, from the steps of the next finer
+scale.
 """
 
 from __future__ import annotations
@@ -26,22 +27,22 @@ if TYPE_CHECKING:
     from callboard.core.watching.stretches import KeyUse, Stretch
 
 PERIOD: Final = "period"
-"""A kind of its own: leaders of older versions sweep `minute` after a day, and pass over this."""
+"""A separate kind, because leaders of older versions delete `minute` entries after a day but ignore this one."""
 LATE_MINUTES: Final = 3
-"""A minute is folded when it began so long ago: the pools' notes of it have come by then."""
+"""The age at which a minute is rolled up. The pools' reports have arrived by then."""
 FOLD_NOTES_MAX: Final = 1_000
 FOLD_MINUTES_MAX: Final = 120
-"""Of one fold, which holds up the leader: what is left over comes a minute later."""
+"""Limits of one rollup, which blocks the leader. The rest follows a minute later."""
 _FOLDED: Final = "folded"
 
 
 class Folded(NamedTuple):
-    """How far the leaders have come.
+    """The rollup watermark.
 
     Attributes:
-        until: the last minute that is folded; -1: none.
-        version: of the note that says so.
-        now_ms: the store's time.
+        until: The last minute rolled up, or -1.
+        version: The version of the watermark's entry.
+        now_ms: The store's time.
     """
 
     until: int
@@ -50,17 +51,17 @@ class Folded(NamedTuple):
 
     @property
     def now_minute(self) -> int:
-        """The minute that goes on."""
+        """The current minute."""
         return self.now_ms // MINUTE_MS
 
 
 def put_keys(minute: int, keys: Mapping[str, KeyUse]) -> Put:
-    """The note of how keys and families were used in a minute; it counts if it comes before that is folded."""
+    """Return the write for a minute's usage of keys and key prefixes. It counts only if it precedes the rollup."""
     return minute_put(MinuteNote(minute, KEYS_PART, keys_note(keys)))
 
 
 def read_folded(store: NoteStore) -> Folded:
-    """One read. A mark in the future, as after the store's clock was set back, counts as if it were of now."""
+    """Read the watermark. One in the future, as after the store's clock was set back, is clamped to the present."""
     found = store.notes([These(PERIOD, [_FOLDED])])
     (notes,) = found.notes
     if not notes:
@@ -70,7 +71,10 @@ def read_folded(store: NoteStore) -> Folded:
 
 
 def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InLine]:
-    """The fewest folded notes for these minutes, none longer than the scale's step; `first` begins one."""
+    """Return queries for the fewest rollups that cover these minutes, none coarser than `scale`.
+
+    `first` must be the start of a step.
+    """
     asks: list[InLine] = []
     for one in reversed(SCALES.values()):
         end = _begin(one, until + 1)
@@ -81,7 +85,7 @@ def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InLine]:
 
 
 def stretches_in(notes: Iterable[Note]) -> tuple[dict[int, Stretch], int]:
-    """What folded notes say, by their first minutes; and how many can't be read."""
+    """Decode rollups by their first minute, and count the unreadable ones."""
     found: dict[int, Stretch] = {}
     unreadable = 0
     for note in notes:
@@ -93,13 +97,13 @@ def stretches_in(notes: Iterable[Note]) -> tuple[dict[int, Stretch], int]:
 
 
 def fold(store: NoteStore, folded: Folded) -> Change:
-    """What folds the next minutes, and removes what is too old; of two leaders one's is carried out. One read.
+    """Read once, and return the change that rolls up the next minutes and deletes expired rollups.
 
-    Notes that can't be read are left out.
+    If two leaders try, only one's change is applied. Unreadable entries are skipped.
     """
     first, last = folded.until + 1, folded.now_minute - LATE_MINUTES
     pairs = list(pairwise(SCALES.values()))
-    # Of each step that ends now, the parts that were folded before.
+    # Read the earlier rollups within each step that ends now.
     begun = [InLine(PERIOD, fine.name, coarse.step_minutes, _begin(coarse, first), first - 1)
              if _begin(coarse, last + 1) > first else These(PERIOD, []) for fine, coarse in pairs]
     raw, *earlier = store.notes([InLine(MINUTE, "", FOLD_NOTES_MAX, first, last), *begun]).notes
@@ -115,19 +119,19 @@ def fold(store: NoteStore, folded: Folded) -> Change:
 
 
 def _begin(scale: Scale, minute: int) -> int:
-    """The first minute of the step that holds this one."""
+    """Return the first minute of the step that contains this minute."""
     return minute - minute % scale.step_minutes
 
 
 def _last_whole(raw: Sequence[Note], last: int) -> int:
-    """The last minute to fold: one of which all notes were read, or else the first."""
+    """Return the last minute to roll up: one whose entries were all read, or else the first."""
     if len(raw) >= FOLD_NOTES_MAX:
         last = max(raw[0].place, raw[-1].place - 1)
     return min(last, raw[0].place + FOLD_MINUTES_MAX - 1) if raw else last
 
 
 def _steps(scale: Scale, parts: dict[int, Stretch], last: int) -> dict[int, Stretch]:
-    """The steps that are over with the last minute."""
+    """Aggregate the steps that are complete as of minute `last`."""
     steps: dict[int, list[Stretch]] = {}
     for minute, part in parts.items():
         if minute < _begin(scale, last + 1):

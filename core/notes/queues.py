@@ -1,4 +1,4 @@
-"""A queue's settings. Pushes and assigns go by them, so they are columns of the queue, and no notes."""
+"""Queue settings. Pushes and assignments depend on them, so they are queue columns rather than key-value entries."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ if TYPE_CHECKING:
 
 
 class QueueStore(Protocol):
-    """The one act of a store that changes them."""
+    """The store operation that changes queue settings."""
 
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
         """Change a queue's settings in one transaction; what is None stays as it is. The queue is known from then on.
 
         Args:
-            queue: its name.
-            paused: while it is, nothing is assigned; pausing withdraws what is assigned, uncharged.
-            limits: they replace the earlier ones, and hold for what is pushed from now on. A push, or a cron tick,
-                that would leave more than max_depth jobs delayed and ready is refused whole; what comes back (retries,
-                releases, an operator's retry) never is. The aging counts for ranks that are made from now on. Pushes
-                within transactions of their callers don't wait for each other: together they may go beyond max_depth.
+            queue: The queue's name.
+            paused: A paused queue assigns nothing. Pausing withdraws its assigned jobs, uncharged.
+            limits: New limits, which replace the old and apply to later pushes. A push or cron tick that would leave
+                more than `max_depth` jobs delayed and ready is refused entirely. Returning jobs (retries, releases, an
+                operator's retry) never are. Aging applies to ranks computed from now on. Pushes in their callers'
+                transactions don't wait for each other, so together they may exceed `max_depth`.
 
         Raises:
             InvalidArgument: Raised for limits out of their ranges; nothing was changed.
@@ -29,7 +29,7 @@ class QueueStore(Protocol):
 
 
 class QueueSettings(QueueStore, Protocol):
-    """Each setting by itself."""
+    """Setters for single queue settings."""
 
     def set_paused(self, queue: str, *, paused: bool) -> None:
         """Pause or resume a queue, as `set_queue` does."""

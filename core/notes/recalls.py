@@ -1,7 +1,7 @@
 """Recall of jobs that nodes have prefetched, for a purge or the stop of a key.
 
 To the store such a job is running, and its start mark comes some milliseconds after its start. So only its node knows
-that it has not started. A `recall` note names the tokens for that node, which drops or returns those that have not.
+that it has not started. A `recall` entry names the tokens for that node, which drops or returns those that have not.
 Nodes send no reply: the caller watches the jobs themselves, so it also sees what an older node does with them.
 """
 
@@ -35,12 +35,12 @@ if TYPE_CHECKING:
     Sleep = Callable[[float], object]
 
 RECALL: Final = "recall"
-"""Its line is a node's name, its place when it was written, and its data whether to purge, and the tokens."""
+"""The entry kind. Its list is a node's name, its position the write time, and its data a purge flag and the tokens."""
 RECALL_TOPIC: Final = "recalls"
 _PAUSES_S: Final = (0.005, 0.01, 0.02, 0.04, 0.08, 0.15, *[0.25] * 19)
 """Between polls while nodes have not reacted: five seconds in all."""
 _KEEP_MS: Final = 3_600_000
-"""A note that nobody waited for to the end stays for a slow node. A later recall removes it after this time."""
+"""An unconfirmed recall stays for a slow node. A later recall removes it after this time."""
 _UNCONFIRMED: Final = ("prefetched job(s) may still start: their nodes have not confirmed, as they are slow, down or "
                        "of an older version; check `callboard status`, and repeat the command")
 _UNREADABLE: Final = ("debounced job(s) were kept because their tenant can't be read: repeat the command with their "
@@ -71,11 +71,11 @@ def purge(store: JobStore, queue: str, tenant: str | None, told: Told | None, sl
     """Delete the jobs of a queue that are not running, wherever they are; with a tenant, only that tenant's.
 
     Args:
-        store: the cluster's.
-        queue: its name.
-        tenant: a tenant's name, or None for all jobs.
-        told: see `Told`.
-        sleep: pauses for so many seconds. None: nodes are notified, but not waited for.
+        store: The job store.
+        queue: The queue's name.
+        tenant: A tenant's name, or None for all jobs.
+        told: A progress callback.
+        sleep: Pauses for a number of seconds. With None, nodes are notified but not waited for.
     """
     began_ms = store.store_now_ms()
     # Read before too: a job that a node or the leader sends back meanwhile may land behind the scan.
@@ -89,7 +89,7 @@ def purge(store: JobStore, queue: str, tenant: str | None, told: Told | None, sl
 
 
 def recall_stopped(store: JobStore, key: str, sleep: Sleep | None) -> Recalled:
-    """Have nodes return the unstarted jobs of a key or family that was just stopped. `sleep`: as for `purge`."""
+    """Have nodes return the unstarted jobs of a key or key prefix that was just stopped. For `sleep`, see `purge`."""
     covers = KeyStop(key).covers
     jobs = _records(store, _admitted(store, lambda about: any(map(covers, about.keys))))
     return _Recall(store, purges=False).run(jobs, sleep)
@@ -99,7 +99,7 @@ def recalls_for(store: NoteStore, node: str) -> dict[Token, bool]:
     """Return the tokens that are recalled from a node, each with whether its job is to be purged.
 
     Raises:
-        CodecError: A note can't be read.
+        CodecError: An entry can't be read.
     """
     found: dict[Token, bool] = {}
     for purges, tokens in sorted(map(_recall_in, store.notes([InLine(RECALL, node)]).notes[0])):  # a purge wins
@@ -198,7 +198,7 @@ class _Recall:
             for first in range(0, len(tokens), IDS_MAX):
                 part = tokens[first : first + IDS_MAX]
                 data = encode([self._purges, [list(token) for token in part]], what="a recall")
-                # The data's digest: two recalls of the same jobs share a note, and any others never do.
+                # The data's digest: two recalls of the same jobs share an entry, and any others never do.
                 puts.append(Put(RECALL, sha256(data).hexdigest()[:32], data, node, now_ms))
         self._notes += [put.id for put in puts]
         self._store.note([Change([Sweep(RECALL, last=now_ms - _KEEP_MS, prefix=True), *puts])])

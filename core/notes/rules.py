@@ -1,4 +1,4 @@
-"""What the stores that are written in Python decide about an act on notes; `noting.lua` says the same for Redis."""
+"""The rules of key-value transactions for stores written in Python. `noting.lua` has the same for Redis."""
 
 from __future__ import annotations
 
@@ -22,15 +22,15 @@ MOVES: Final = frozenset({
     Event.BEGIN, Event.LET_IN, Event.STAND_BACK, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
     Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME, Event.PURGE,
 })
-"""The events that a change may order: none of them needs a token."""
+"""The lifecycle events that a change may apply. None of them needs a token."""
 _OF_GATES: Final = frozenset({Event.LET_IN, Event.STAND_BACK})
 OTHERS_MAX: Final = 2_000
-"""News that are looked through for `Change.unless_news_of`. Only a leader that is behind has more, and it waits."""
+"""Change-feed entries scanned for `Change.unless_news_of`. Only a lagging leader has more, and then it waits."""
 _PLACE_MAX: Final = NUMBER_MAX >> 1  # the store's time may be added
 
 
 class Standing(NamedTuple):
-    """What decides whether an event can happen to a job; `line` is empty where it stands in none."""
+    """The job state that decides whether an event applies. `line` is empty if the job is in no wait list."""
 
     state: JobState
     step: Step
@@ -39,12 +39,12 @@ class Standing(NamedTuple):
 
 
 class Facts(NamedTuple):
-    """What was there before an act, as far as its changes ask.
+    """The state before a transaction, as far as its conditions need it.
 
     Attributes:
-        notes: version and place, by kind and id.
-        news: numbers of those that are there.
-        news_of: numbers of the first news, by workflow.
+        notes: Each entry's version and position, by kind and id.
+        news: The numbers of the change-feed entries that exist.
+        news_of: The numbers of the first change-feed entries, by workflow.
     """
 
     now_ms: int
@@ -55,7 +55,7 @@ class Facts(NamedTuple):
 
 
 class Writes(NamedTuple):
-    """What an act writes, each note once: sweeps come first. Places no longer count from now."""
+    """A transaction's writes, one per entry, with absolute positions. Sweeps are applied first."""
 
     sweeps: Sequence[Sweep]
     drops: Sequence[Drop]
@@ -63,7 +63,7 @@ class Writes(NamedTuple):
 
 
 def check(changes: Sequence[Change]) -> None:
-    """Raise InvalidArgument for what not every store could carry out."""
+    """Raise InvalidArgument for changes that some store could not apply."""
     if any(change.jobs for change in changes) and any(change.moves for change in changes):
         raise InvalidArgument("one act on notes pushes jobs or moves jobs, not both; make two of it")
     for change in changes:
@@ -89,7 +89,7 @@ def _check_put(put: Put, change: Change) -> None:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
     if isinstance(put.data, Heard) and put.data.n not in change.hears:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
-    # Who sends an event locks no job: the leader names it when it sees to the call.
+    # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
     called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)
     if put.kind in OF_A_JOB and put.line not in _named(change) and not called:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} goes with the job of its line, whose run has to put it")
@@ -100,20 +100,20 @@ def _named(change: Change) -> list[str]:
 
 
 def noted_jobs(changes: Iterable[Change]) -> list[str]:
-    """The jobs that get notes which go with them. The store flags these, and looks for the notes of no others."""
+    """Return the jobs that get entries to be deleted with them. The store flags these, and checks no others."""
     return list(dict.fromkeys(
         job_id for change in changes for job_id in _named(change) if job_id == change.owner
         or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.line == job_id for write in change.writes)))
 
 
 def named_jobs(changes: Sequence[Change]) -> list[str]:
-    """The jobs that `Facts` has to tell of."""
+    """Return the jobs whose state `Facts` must include."""
     moved = [move.job_id for change in changes for move in change.moves]
     return list(dict.fromkeys([*moved, *(job_id for change in changes for job_id in _named(change))]))
 
 
 def holds(change: Change, facts: Facts) -> bool:
-    """Whether all conditions of a change hold."""
+    """Return True if all conditions of a change hold."""
     if change.run is not None:
         job = facts.jobs.get(change.run[0])
         if job is None or job.state is not JobState.RUNNING or job.token != change.run[1]:
@@ -132,7 +132,7 @@ def _is_so(expect: Expect, facts: Facts) -> bool:
 
 
 def happens(move: Move, job: Standing | None) -> bool:
-    """Whether the move's event happens to the job."""
+    """Return True if the move's event applies to the job."""
     if job is None or job.state is JobState.RUNNING or transition(job.state, job.step, move.event) is None:
         return False
     if move.event is Event.BEGIN:
@@ -141,7 +141,7 @@ def happens(move: Move, job: Standing | None) -> bool:
 
 
 def moves_of(changes: Iterable[Change], jobs: Mapping[str, Standing]) -> tuple[list[Move], list[str]]:
-    """The moves that happen, and the ids of the running jobs that are to be stopped."""
+    """Return the moves that apply, and the ids of the running jobs to stop."""
     moves: dict[str, Move] = {}
     stops: dict[str, None] = {}
     for move in (move for change in changes for move in change.moves):
@@ -154,7 +154,7 @@ def moves_of(changes: Iterable[Change], jobs: Mapping[str, Standing]) -> tuple[l
 
 
 def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
-    """All their writes, in the order of ids, so that two acts lock rows in one order."""
+    """Collect the changes' writes, sorted by id so that all transactions lock rows in the same order."""
     sweeps: list[Sweep] = []
     last: dict[tuple[str, str], Put | Drop] = {}
     for write in (write for change in changes for write in change.writes):
@@ -170,5 +170,5 @@ def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
 
 
 def shows_data(job_id: str, state: JobState) -> bool:
-    """Whether news are read with their data. What a workflow's job returned may be much, and stays in the store."""
+    """Return True if a change-feed entry is read with its data. Workflow results may be large, so they are not."""
     return state is JobState.RUNNING or job_id.startswith(GATE)

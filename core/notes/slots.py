@@ -1,7 +1,7 @@
-"""Operators' orders to nodes: how many slots a queue has, and who is draining.
+"""Operators' settings for nodes: overrides ("orders") of a queue's slots, and draining.
 
-The orders for slots are a note for each node's name and one for "*", so a beat reads two notes by their ids. Each order
-has a number, and the higher one is the newer.
+Overrides are stored in one entry per node name and one for "*", so a heartbeat reads two entries by id. Each override
+has a number, and a higher one is newer.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
 
 DESIRED: Final = "desired"
 DRAINING: Final = "draining"
-"""A node is draining while a note of this kind has its name. Stores write it in `set_draining`, and look for it."""
+"""A node drains while an entry of this kind has its name. Stores write it in `set_draining`, and check for it."""
 EVERY_NODE: Final = "*"
 
 Rows = list[list[Any]]
-"""Of one note: number, queue and slots of each order, and what a newer version has appended."""
+"""One entry's overrides, each as number, queue, slots, and any fields that a newer version appended."""
 
 
 class Orders(NamedTuple):
-    """What notes of the kind DESIRED say.
+    """The slot overrides in DESIRED entries.
 
     Attributes:
-        desired: the newest last.
-        unreadable: which notes are left out, and why; empty: none.
+        desired: The overrides, newest last.
+        unreadable: The entries that were skipped, and why; empty if none.
     """
 
     desired: tuple[Desired, ...]
@@ -42,7 +42,7 @@ class Orders(NamedTuple):
 
 
 def desired_puts(orders: Sequence[Desired]) -> list[Put]:
-    """The notes of all orders that hold, which are given the newest last."""
+    """Return the writes that store all current overrides, which are given newest last."""
     by_node: dict[str, Rows] = {}
     for number, order in enumerate(orders, 1):
         by_node.setdefault(order.node, []).append([number, order.queue, order.slots])
@@ -50,12 +50,12 @@ def desired_puts(orders: Sequence[Desired]) -> list[Put]:
 
 
 def draining_put(node: str) -> Put:
-    """The note of a node that is draining."""
+    """Return the write that marks a node as draining."""
     return Put(DRAINING, node, b"")
 
 
 def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None = None) -> Orders:
-    """Read notes, each given as its id and data; with `queues`, only the orders for these."""
+    """Decode overrides from (id, data) pairs, optionally only those for `queues`."""
     found: list[tuple[int, Desired]] = []
     unreadable: list[str] = []
     for node, data in notes:
@@ -68,18 +68,18 @@ def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None
 
 
 class Slots(NoteStore, Protocol):
-    """Orders for slots. Nodes are rung, and read them with their next beat."""
+    """Store methods for slot overrides. Nodes are notified, and read them with their next heartbeat."""
 
     def set_desired(self, desired: Desired) -> None:
-        """Order a number of slots for a queue, per node or for all ("*"): that replaces the orders for single nodes."""
+        """Override a queue's slots on one node, or on all ("*"), which replaces its per-node overrides."""
         _order(self, *desired)
 
     def lift_desired(self, queue: str, node: str) -> None:
-        """Forget the order for a queue on this node, or all orders for the queue ("*"): nodes' own settings hold."""
+        """Remove a queue's override on one node, or all its overrides ("*"). Nodes' own settings then apply."""
         _order(self, queue, node, None)
 
     def desired(self) -> tuple[Desired, ...]:
-        """The orders for slots that hold, the newest last. One that can't be read does not hold: its nodes say so."""
+        """Return the current overrides, newest last. Unreadable ones don't apply, and their nodes log that."""
         (found,) = self.notes([InLine(DESIRED)]).notes
         return orders_of((note.id, note.data) for note in found).desired
 
@@ -94,7 +94,7 @@ def _order(store: NoteStore, queue: str, node: str, slots: int | None) -> None:
 
 
 def _ordered(notes: Sequence[Note], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
-    """What an order writes; slots None lifts one. It replaces its own node's note where that can't be read."""
+    """Return the writes that set an override or, for None, remove it. The node's entry is replaced if unreadable."""
     before: dict[str, Rows] = {}
     for note in notes:
         try:
@@ -115,7 +115,7 @@ def _put(node: str, rows: Rows) -> Put:
 
 
 def _rows(data: bytes) -> Rows:
-    """Raises CodecError when the data are no orders."""
+    """Decode an entry's overrides. Raises CodecError."""
     match decode(data, array_max=FRAME_MAX_BYTES):
         case [list() as rows, *_] if all(map(_is_order, cast("list[object]", rows))):
             return cast("Rows", rows)

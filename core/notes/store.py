@@ -1,4 +1,4 @@
-"""The two acts of a store from which all in this folder is composed."""
+"""The two store operations on key-value entries ("notes") on which this package is built."""
 
 from __future__ import annotations
 
@@ -12,28 +12,28 @@ if TYPE_CHECKING:
 
 
 class NoteStore(Protocol):
-    """Each act is one transaction. With an epoch it is a leader's, and raises StaleEpoch as those of `LeaderStore`."""
+    """Key-value access, one transaction per call. With an epoch, a call is fenced and may raise StaleEpoch."""
 
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
     ) -> Found:
-        """Read lists of notes in one round trip; with them the first news, and how long the lines of a kind are."""
+        """Run queries in one round trip, optionally with the head of the change feed and one kind's list lengths."""
         ...
 
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
-        """Carry out the changes whose conditions hold. If it only writes notes, that is two round trips at most.
+        """Apply the changes whose conditions hold. Writing only entries takes at most two round trips.
 
-        All conditions are about what was there before the act. Of two writes of one note the later one counts; of two
-        moves of one job the first.
+        All conditions refer to the state before the transaction. Of two writes to one entry the later wins; of two
+        moves of one job, the first.
 
         Args:
-            changes: they push jobs or move jobs, not both in one act.
-            epoch: the leader's.
-            durable: it is on the disk when this returns, as a push is.
+            changes: The changes. One call may push jobs or move jobs, but not both.
+            epoch: The leader's epoch.
+            durable: Return only when the changes are on disk, as a push does.
 
         Raises:
-            InvalidArgument: Raised for a name, a place or an event beyond the bounds; nothing was written.
-            QueueFull: Raised when jobs don't fit; nothing was written.
-            Conflict: Raised for jobs that are not `fresh`; nothing was written.
+            InvalidArgument: A name, position or event is not allowed. Nothing was written.
+            QueueFull: The jobs don't fit. Nothing was written.
+            Conflict: Jobs that must be `fresh` already exist. Nothing was written.
         """
         ...

@@ -2,11 +2,12 @@
 
 | kind | id | line | place | data |
 |---|---|---|---|---|
-| `tag` | its batch and its line | a digest of the tag | below zero, when it was pushed | ids of jobs |
-| `tagged` | a batch: a digest of ids and lines | | when to look whether its jobs are gone | see `Batch` |
+| `tag` | its batch and tag digest | the tag's digest | the negated push time | job ids |
+| `tagged` | a batch: a digest of ids and tags | | the time of the next cleanup check | see `Batch` |
 
-The index is written before the push, so it misses no job. It may name jobs that never came, or are gone: who reads it
-looks at the jobs themselves, and the leader drops what is over. It has no tag, only digests, keyed by the payload key.
+The index is written before the push, so it misses no job. It may list jobs that were never written or are gone, so
+readers check the jobs themselves, and the leader removes stale entries. It holds no tags, only their digests, keyed
+with the payload key.
 """
 
 from __future__ import annotations
@@ -36,17 +37,17 @@ if TYPE_CHECKING:
 TAG: Final = "tag"
 TAGGED: Final = "tagged"
 ANY_DUE: Final = InLine(TAGGED, limit=1, last=None)
-"""Asks whether the leader has something to look at."""
+"""The query for whether any batch is due for cleanup."""
 FIRST_LOOK_MS: Final = 600_000
 LOOK_MAX_MS: Final = 4 * 3_600_000
-"""Between two looks whether a batch's jobs are gone: each pause is twice the one before, from the first to this."""
+"""The longest interval between cleanup checks of a batch. Intervals double from FIRST_LOOK_MS up to this."""
 _BATCH: Final = 500
 _LOOKED_AT: Final = 1_000
-"""Jobs in one look of the leader's, about."""
+"""The approximate number of jobs in one cleanup check."""
 _ACT_MAX: Final = 1_000
-"""Notes in one act, unless one batch has more: a store may serve nobody else meanwhile."""
+"""Entries per transaction, unless one batch has more. A store may block other clients meanwhile."""
 _READ: Final = 100
-"""Notes of a line in one read."""
+"""Entries of one tag per read."""
 _ELEMENTS_MAX: Final = 1 << 14
 _DIGITS: Final = 32
 
@@ -55,8 +56,8 @@ class Batch(NamedTuple):
     """Jobs with tags that were pushed together.
 
     Attributes:
-        lines: of each of their tags, the places among `ids` of the jobs that have it.
-        pause_ms: from the last look to the next.
+        lines: For each tag's digest, the indexes in `ids` of the jobs that have it.
+        pause_ms: The interval from the last cleanup check to the next.
     """
 
     ids: Sequence[str]
@@ -65,7 +66,7 @@ class Batch(NamedTuple):
 
 
 class Mark(NamedTuple):
-    """Where a read of the index goes on: at this place, behind so many of its jobs."""
+    """A cursor into the index: a position, and the number of jobs already read at that position."""
 
     place: int = -NUMBER_MAX
     passed: int = 0
@@ -76,7 +77,7 @@ class _Pushing(Protocol):
 
 
 def lines_of(store: JobStore, tag: str) -> list[str]:
-    """Where its jobs may stand; new ones stand in the first. Capital letters make no difference."""
+    """Return the lists that may hold a tag's jobs, ignoring case. New jobs go into the first."""
     said = tag.lower().encode("utf-8", "surrogatepass")
     sealing = sealing_of(store)
     return [one.hex()[:_DIGITS] for one in ([sha256(said).digest()] if sealing is None else sealing.digests(said))]
@@ -86,7 +87,7 @@ def lines_of(store: JobStore, tag: str) -> list[str]:
 
 
 def index(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) -> list[list[Put]]:
-    """Write the index of jobs that are about to be pushed; its notes, batch by batch. Harmless when repeated.
+    """Index jobs that are about to be pushed, and return the writes by batch. Idempotent.
 
     For jobs without tags the store is not asked. `now_us` orders the jobs of a tag; the store's time unless given.
     """
@@ -100,12 +101,12 @@ def index(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) ->
             store.note([Change(act)])
             act = []
         act += puts
-    store.note([Change(act)])  # the push takes it to the disk
+    store.note([Change(act)])  # the push makes it durable
     return written
 
 
 def push(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) -> PushReceipt:
-    """As `JobStore.push`, with the index."""
+    """Index the jobs, and push them with `JobStore.push`."""
     written = index(store, jobs, now_us)
     receipt = store.push(jobs)
     if written and not receipt.new and set(receipt.ids).isdisjoint(ids_in(jobs)):  # others hold their unique keys
@@ -114,10 +115,10 @@ def push(store: JobStore, jobs: Sequence[NewJob], now_us: int | None = None) -> 
 
 
 def push_within(store: JobStore, jobs: Sequence[NewJob], connection: object, now_us: int) -> PushReceipt:
-    """The same in a caller's transaction, with which the index comes or never was."""
+    """Push and index jobs in the caller's transaction, so that both commit or neither does."""
     receipt = cast("_Pushing", store).push_within(jobs, connection)
     for number, batch in enumerate(_batches(store, jobs) if receipt.new else ()):
-        # Notes of its own: one that is there would be locked until the caller commits, and the leader would wait.
+        # Use new entries: an existing one would stay locked until the caller commits, and block the leader.
         cast("Joining", store).claim_within(_puts(batch, now_us + number, str(now_us)), connection, rings=TAG)
     return receipt
 
@@ -125,7 +126,7 @@ def push_within(store: JobStore, jobs: Sequence[NewJob], connection: object, now
 def _tagged(jobs: Sequence[NewJob]) -> Iterator[tuple[str, Sequence[str]]]:
     for part in parts_in(jobs):
         job, bodies = (part.job, part.bodies) if isinstance(part, NewPack) else (part, (part.body,))
-        if may_have_tags(job.body):  # the jobs of a pack have all tags or none
+        if may_have_tags(job.body):  # either all jobs of a batch have tags, or none
             for job_id, body in zip(ids_from(job.id, len(bodies)), bodies, strict=True):
                 if tags := _tags_in(body):
                     yield job_id, tags
@@ -153,7 +154,7 @@ def _batches(store: JobStore, jobs: Sequence[NewJob]) -> list[Batch]:
 
 
 def _puts(batch: Batch, at_us: int, salt: str = "") -> list[Put]:
-    """The same jobs have the same notes again, but for `salt`."""
+    """Return a batch's writes. The same jobs and `salt` always give the same entry ids."""
     data = _packed(batch)
     name = sha256(data + salt.encode()).hexdigest()[:_DIGITS]
     return [Put(TAGGED, name, data, place=batch.pause_ms, from_now=True),
@@ -169,12 +170,12 @@ def _packed(batch: Batch) -> bytes:
 
 
 def in_use(store: JobStore) -> bool:
-    """Whether any job is in the index."""
+    """Return True if the index has any job."""
     return bool(store.notes([InLine(TAGGED, limit=1)]).notes[0])
 
 
 def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], Mark | None]:
-    """Ids of jobs that may have the tag, the newest first, in one round trip; and where to go on, if there are more."""
+    """Return the ids of jobs that may have the tag, newest first, and the next cursor or None. One round trip."""
     found = store.notes([InLine(TAG, line, _READ, mark.place) for line in lines_of(store, tag)]).notes
     notes = sorted((note for some in found for note in some), key=lambda note: (note.place, note.id))[:_READ]
     every = [(note.place, job_id) for note in notes for job_id in reversed(_ids_in(note))]
@@ -190,7 +191,7 @@ def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], M
 
 
 def _ids_in(note: Note) -> list[str]:
-    """None where another program has written it: a search goes on without it."""
+    """Decode an entry's job ids. A malformed entry gives none, and the search continues without it."""
     try:
         found = decode(note.data)
     except CodecError:
@@ -206,10 +207,10 @@ def _ids_in(note: Note) -> list[str]:
 
 
 def sweep(store: JobStore, epoch: Epoch, batches_max: int) -> int:
-    """Drop the index of jobs that are gone, of the first batches that are due. Raises as a leader's act.
+    """Remove deleted jobs from the first batches that are due. Raises as `LeaderStore` operations do.
 
     Returns:
-        How many batches to ask for next; 0: no more are due.
+        The number of batches to request next, or 0 if no more are due.
     """
     (notes,) = store.notes([InLine(TAGGED, limit=batches_max, last=None)], epoch).notes
     due: list[tuple[Note, Batch | None]] = []
@@ -222,7 +223,7 @@ def sweep(store: JobStore, epoch: Epoch, batches_max: int) -> int:
     if not due:
         return 0
     there = {job_id for job_id, state in states_of(store, ids).items() if state is not JobState.FORGOTTEN}
-    # A push of the same jobs writes the batch anew before they come: so nothing new is taken for old.
+    # Pushing the same jobs again rewrites the batch first, so a new batch is never taken for stale.
     store.note([Change(_after_look(note, batch, there), [Expect(TAGGED, note.id, note.version)])
                 for note, batch in due], epoch)
     if len(due) == len(notes) < batches_max:
@@ -243,7 +244,7 @@ def _after_look(note: Note, batch: Batch | None, there: set[str]) -> list[Put | 
 
 
 def _batch_in(note: Note) -> Batch | None:
-    """None: another program has written it."""
+    """Decode a batch, or return None if it is malformed."""
     try:
         found = decode(note.data, array_max=_ELEMENTS_MAX)
     except CodecError:

@@ -1,6 +1,6 @@
-"""Which version of its app each node runs: a note for each start of a node that knows one, whose place is that start.
+"""The app version of each node: one entry per start of a node that knows its version, sorted by start time.
 
-They outlast the week of changes, so a restart after a quiet month is no deploy.
+They outlast the week of the audit log, so a restart after a quiet month does not count as a deploy.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 VERSION: Final = "version"
 VERSION_MAX: Final = 100
-"""Characters."""
+"""The maximum length of a version, in characters."""
 ENDED_MAX: Final = 200
-"""Nodes that have ended, and whose notes stay; the newest."""
+"""The number of stopped nodes, the most recent, whose entries are retained."""
 _READ_MAX: Final = 5_000
 _DATA_MAX_BYTES: Final = 4 << 10
 
@@ -38,7 +38,7 @@ class Started(NamedTuple):
 
 
 def replaced(new: Started, known: Sequence[Started], live: Collection[str]) -> str | None:
-    """The version whose place a node takes; empty: it is its app's first one. None: it brings nothing new.
+    """Return the version that a starting node replaces: empty for its app's first node, None if nothing changes.
 
     Args:
         new: the node that starts.
@@ -55,7 +55,7 @@ def replaced(new: Started, known: Sequence[Started], live: Collection[str]) -> s
 
 
 def note_start(store: NoteStore, new: Started, live: Collection[str]) -> None:
-    """Keep a node's version, and the deploy if it is one; `live`: boot ids. Raises as the store does."""
+    """Record a node's version, and the deploy if it is one. `live` has boot ids. Raises the store's errors."""
     (notes,) = store.notes([InLine(VERSION, limit=_READ_MAX)]).notes
     ended = [Drop(VERSION, note.id) for note in notes if note.id not in live]
     put = Put(VERSION, new.boot_id, encode(new[1:], max_bytes=_DATA_MAX_BYTES), from_now=True)
@@ -64,12 +64,12 @@ def note_start(store: NoteStore, new: Started, live: Collection[str]) -> None:
 
 
 def versions_of(store: NoteStore, boot_ids: Sequence[str]) -> dict[str, Started]:
-    """Of those among these nodes that have said one, by boot id."""
+    """Return the versions of those of these nodes that reported one, by boot id."""
     return {one.boot_id: one for one in _started(*store.notes([These(VERSION, boot_ids)]).notes)} if boot_ids else {}
 
 
 def _started(notes: Iterable[Note]) -> list[Started]:
-    """A node whose note can't be read is one whose version is not known."""
+    """Decode entries, skipping unreadable ones. Those nodes' versions are unknown."""
     found: list[Started] = []
     for note in notes:
         with suppress(CodecError):

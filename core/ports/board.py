@@ -1,4 +1,4 @@
-"""The contract of a job store: what the operators' page reads."""
+"""The store interface for the dashboard's queries."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 WAITING_MAX: Final = 10_000
-"""Jobs that wait for something else than time are counted up to here."""
+"""The limit up to which jobs that wait for something other than time are counted."""
 
 
 class BoardStore(Protocol):
@@ -18,13 +18,13 @@ class BoardStore(Protocol):
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
     ) -> JobsInOrder:
-        """Jobs of one state in its own order, 1,000 at most: `after` goes on from an earlier page.
+        """Return a sorted page of up to 1,000 jobs in one state. `after` continues from an earlier page.
 
-        Ready ones: those that are given away next come first; a queue must be named. Delayed and waiting ones: by line,
-        place and push (`core.storing.lines.SPANS`), so delayed ones by when they are due, and shelves last. Those that
-        ended: the newest end first. Others have no order but that of `jobs`.
-        It looks at 10,000 rows at most: where a queue is named, a page may have fewer jobs than asked for, or none,
-        and go on all the same.
+        Ready jobs come in assignment order, and need a queue. Delayed and waiting jobs sort by wait list, position and
+        push order (`core.storing.lines.SPANS`): delayed ones by due time, unroutable ones last. Finished jobs come most
+        recently finished first. For other states, use `jobs`.
+
+        At most 10,000 rows are scanned, so a page filtered by queue may be short or empty and still have a next page.
 
         Raises:
             InvalidArgument: Raised for another state, for ready jobs without a queue, or for a limit out of bounds.
@@ -32,7 +32,7 @@ class BoardStore(Protocol):
         ...
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """The same of workflows' own jobs, which are waiting, or have ended: of both the newest first.
+        """Return a page of workflows' own jobs, waiting or finished, newest first.
 
         Raises:
             InvalidArgument: Raised for another state, or for a limit out of bounds.
@@ -40,5 +40,5 @@ class BoardStore(Protocol):
         ...
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        """How many jobs of each queue wait for something else than time; of each kind, WAITING_MAX are counted."""
+        """Count each queue's jobs that wait for something other than time, up to WAITING_MAX of each kind."""
         ...

@@ -1,4 +1,4 @@
-"""Clocks and bells."""
+"""The interfaces of clocks and notification subscriptions."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ class Clock(Protocol):
     """Two clocks, both readable without I/O."""
 
     def boot_s(self) -> float:
-        """Seconds since the machine started, suspension included; never jumps. For leases and timeouts."""
+        """Return monotonic seconds since boot, including suspension. Use this for leases and timeouts."""
         ...
 
     def wall_s(self) -> float:
-        """Seconds since 1970 by the machine's wall clock; may jump. For showing, never for deciding."""
+        """Return wall-clock seconds since 1970. This may jump, so use it for display and never for decisions."""
         ...
 
 
 class Bell(Protocol):
-    """A subscription to a store's or cluster's hints; close() ends it."""
+    """A subscription to a store's or cluster's notifications."""
 
     def close(self) -> None:
-        """Stop calling back. Harmless when repeated."""
+        """End the subscription. Idempotent."""
         ...

@@ -17,16 +17,16 @@ if TYPE_CHECKING:
 
 
 class ClusterBackend(Protocol):
-    """Coordination only: registration, locks, election, broadcast. Permission, never the truth about jobs."""
+    """Coordination of nodes: membership, locks, leader election and broadcast. It holds no job state."""
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         ...
 
     @property
     def cluster_id(self) -> str:
-        """Names the installation; with `characteristics.name` it goes into the TermClaim."""
+        """The installation's id. It goes into the TermClaim with `characteristics.name`."""
         ...
 
     def register(self, info: NodeInfo, ttl_s: float) -> None:
@@ -34,34 +34,34 @@ class ClusterBackend(Protocol):
         ...
 
     def unregister(self, boot_id: str) -> None:
-        """Leave at once. Harmless when repeated."""
+        """End a node's membership at once. Idempotent."""
         ...
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """Members now."""
+        """Return the current members."""
         ...
 
     def acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
-        """Take a lock for at most ttl_s, or None when another holds it. Never waits.
+        """Acquire a lock for at most `ttl_s`, or return None if another holder has it. Never waits.
 
-        The holder's own call, sent again, gets the same lock (the same number) for ttl_s from now.
+        A repeated call by the holder returns the same lock, with the same number, for `ttl_s` from now.
         """
         ...
 
     def release_lock(self, token: LockToken) -> bool:
-        """Release exactly this lock; False when it had expired or passed on: nothing is changed then."""
+        """Release exactly this lock. If it has expired or changed holder, change nothing and return False."""
         ...
 
     def campaign(self, owner: str, ttl_s: float) -> Term | None:
-        """Become leader, or None while any term is in force, also one of the owner's own. Never waits.
+        """Try to become leader without waiting. Return None while any term is in force, even the owner's own.
 
-        A term that is granted always has a new number: an answer that comes late can then be resigned, whatever was
-        granted since. `watch` tells when to try again.
+        Every granted term has a new number, so one whose reply arrives late can be resigned without affecting later
+        terms. `watch` signals when to try again.
         """
         ...
 
     def renew(self, term: Term, ttl_s: float) -> bool:
-        """Keep exactly this term for ttl_s (at least the ttl_s that was granted); False when it is over.
+        """Extend exactly this term by `ttl_s` from now (at least the granted TTL). Return False if it has ended.
 
         Uses a connection of its own.
         """
@@ -72,13 +72,13 @@ class ClusterBackend(Protocol):
         ...
 
     def leader(self) -> Term | None:
-        """The term in force now, or None."""
+        """Return the current term, or None."""
         ...
 
     def watch(self, callback: Callable[[], None]) -> Bell:
-        """Call back, from a thread of the backend's own, when leadership or membership may have changed. A hint.
+        """Call `callback` from a backend thread when leadership or membership may have changed. This is only a hint.
 
-        Called once soon after it began, too: what changed just before is not missed.
+        It is also called once soon after subscribing, so that a change just before is not missed.
         """
         ...
 

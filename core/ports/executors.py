@@ -13,26 +13,26 @@ if TYPE_CHECKING:
 
 
 class ExecutorEvents(Protocol):
-    """Who an executor tells what happened. Called from the executor's own thread; must not block."""
+    """The receiver of an executor's events. Methods are called from the executor's thread and must not block."""
 
     def on_ends(self, completed: Sequence[TokenRun], others: Sequence[RunEnd]) -> None:
-        """Runs ended: those that simply completed (the hot path), and the others with what became of them.
+        """Receive finished executions: ranges that simply completed (the hot path), and the others with details.
 
-        Each of the former is within one hand that was submitted.
+        Each range lies within one submitted assignment.
         """
         ...
 
     def on_poised(self, tokens: Sequence[Token]) -> None:
-        """Each of these careful jobs has a slot kept free for it, and starts when it is admitted."""
+        """Receive `careful` jobs that have a slot reserved and will start on `Executor.admit`."""
         ...
 
     def on_notes(self, notes: Sequence[ChildNote]) -> None:
-        """Something worth an event: output of a job, its progress, a child started, recycled, killed or dead."""
+        """Receive job output, progress, and reports of worker processes that started, were recycled, killed or died."""
         ...
 
 
 class Executor(Protocol):
-    """One pool's children and slots. The node's own process runs no user code.
+    """One pool's worker processes ("children") and slots. The node's own process runs no user code.
 
     Each job given to `submit` comes back through `on_ends` exactly once, whatever happens to its child, unless
     `abandon` dropped it.
@@ -43,23 +43,23 @@ class Executor(Protocol):
         ...
 
     def submit(self, hands: Sequence[Hand]) -> None:
-        """Run these, as slots come free. A job with losses runs with nothing queued behind it. Never blocks.
+        """Run jobs as slots become free. A job with losses runs with nothing queued behind it. Never blocks.
 
-        A careful job gets a free slot with nothing queued behind it, is told of by `on_poised`, and starts only when it
-        is admitted; the others go on meanwhile. One whose child ends before that is told of again.
+        A `careful` job gets a free slot with nothing queued behind it, is reported through `on_poised`, and starts only
+        on `admit`. Other jobs continue meanwhile. If its child exits before that, it is reported again.
         """
         ...
 
     def admit(self, tokens: Sequence[Token], refused: Sequence[Token] = ()) -> None:
-        """Start careful jobs now; the refused ones end as NOT_STARTED. Those that have no slot kept are left alone."""
+        """Start `careful` jobs, and end the refused ones as NOT_STARTED. Ignore jobs without a reserved slot."""
         ...
 
     def capacity(self, ahead_s: float) -> int:
-        """Rows the pool may hold now: slots, and for each of them so many seconds of expected work ahead."""
+        """Return the number of jobs that the pool may hold: its slots plus `ahead_s` of expected work for each."""
         ...
 
     def recall(self) -> None:
-        """Give back, as NOT_STARTED, what waits for a slot outside of the children; not who waits for its turn."""
+        """Release as NOT_STARTED the jobs that wait for a slot outside the children, but not those awaiting a key."""
         ...
 
     def withdraw(self, tokens: frozenset[Token]) -> None:
@@ -71,43 +71,46 @@ class Executor(Protocol):
         ...
 
     def set_timeout(self, timeout_s: float) -> None:
-        """The time limit of jobs that name none themselves; for runs that start from now on."""
+        """Set the default time limit for jobs that start from now on."""
         ...
 
     def set_lease(self, deadline_boot_s: float) -> None:
-        """No job starts after this instant of CLOCK_BOOTTIME; children check it before each job."""
+        """Set the CLOCK_BOOTTIME deadline after which no job starts. Children check it before each job."""
         ...
 
     def cancel(self, token: Token) -> None:
-        """Stop one job: in the backlog at once, running by its child's death. Ends as CANCELLED."""
+        """End a job as CANCELLED: at once if it is in the backlog, by killing its child if it is running."""
         ...
 
     def running(self) -> tuple[RunningJob, ...]:
-        """What runs now."""
+        """Return the running jobs."""
         ...
 
     def abandon(self) -> int:
-        """The session is over: kill all children now and wait for their death, drop what they held, fork anew.
+        """Kill all children after the session has ended, wait for them to exit, drop their jobs and fork new ones.
 
-        How many jobs were dropped; no end is reported for them.
+        Return the number of jobs dropped. No outcome is reported for them.
         """
         ...
 
     def hold(self) -> None:
-        """Start nothing more; what waits comes back as NOT_STARTED. First half of a graceful stop."""
+        """Stop starting jobs, and release waiting ones as NOT_STARTED.
+
+        This is the first half of a graceful shutdown.
+        """
         ...
 
     def stop(self, deadline_boot_s: float) -> None:
-        """hold(), let what runs end until the deadline, then kill it, wait for its death, report it INTERRUPTED.
+        """Call `hold`, let running jobs finish until the deadline, then kill the rest and report them INTERRUPTED.
 
-        Returns when no child is left and every end was reported. May be called again meanwhile, from another thread,
-        with an earlier deadline: the earliest holds.
+        Return when all children have exited and every outcome is reported. Another thread may call this meanwhile with
+        an earlier deadline; the earliest applies.
         """
         ...
 
 
 class ExecutorHost(Protocol):
-    """The template process of a node: imports the user's modules once, and forks every pool's children."""
+    """A node's fork server ("template"), which imports the app once and forks every pool's children."""
 
     def start(self) -> tuple[JobSpec, ...]:
         """Start the template and wait until it has imported the app.
@@ -118,7 +121,7 @@ class ExecutorHost(Protocol):
         ...
 
     def executor(self, pool: str, slots: int) -> Executor:
-        """An executor for one pool, not started yet."""
+        """Create an executor for one pool without starting it."""
         ...
 
     def stop(self) -> None:

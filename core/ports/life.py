@@ -11,16 +11,15 @@ if TYPE_CHECKING:
 
 
 class LifeStore(Protocol):
-    """What a node tells of the runs under way, and what is made of it."""
+    """Store operations for recording starts, awaiting results and adopting a cluster."""
 
     def mark_started(
         self, session: SessionId, jobs: Sequence[Held], meanwhile: Callable[[], None] | None = None
     ) -> tuple[Held, ...]:
-        """Note that these runs have begun, each once: the first instant stays.
+        """Record that these executions have started. A repeated call keeps the first start time.
 
-        Returns those that were refused: their token is not the job's any more, it does not run, or not in this session,
-        or the session has ended. A careful job starts only after it was marked. Never raises SessionEnded, and is no
-        sign of life.
+        Return the refused jobs: their token is stale, they are not running in this session, or the session has ended. A
+        `careful` job starts only after it is marked. This never raises SessionEnded and does not count as a heartbeat.
 
         `meanwhile` is called once the marks are on their way to a server, which gets them even if this process is
         killed then. A store without a server does not call it. It must not raise.
@@ -28,16 +27,16 @@ class LifeStore(Protocol):
         ...
 
     def await_end(self, job_id: str) -> JobRecord | None:
-        """The job now, or None. While it has not ended, its end rings the topic `job-<id>` from now on.
+        """Return the job or None. If it has not ended, arrange for its end to notify the topic `job-<id>`.
 
         It ends as completed, failed, cancelled or forgotten; listen first, then call this.
         """
         ...
 
     def adopt(self, cluster_id: str, backend: str) -> None:
-        """Take this cluster and backend at the next begin_term, whatever its number; the epoch grows as ever.
+        """Accept this cluster and backend at the next `begin_term`, whatever its number. The epoch still increases.
 
-        The old cluster's claims are refused from now on; its epoch goes on until that term begins. Also for the store's
-        own cluster and backend, whose terms may then start from 1 again.
+        The old cluster's claims are refused from now on, but its epoch lasts until the new term begins. This also works
+        for the store's current cluster and backend, whose terms may then restart from 1.
         """
         ...

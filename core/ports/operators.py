@@ -1,4 +1,4 @@
-"""The contract of a job store: what operators read and order."""
+"""The store interface for operators' queries and admin commands."""
 
 from __future__ import annotations
 
@@ -24,52 +24,52 @@ if TYPE_CHECKING:
 
 
 Told = Callable[[int], None]
-"""Called after each slice of a long order, with how many jobs it dealt with."""
+"""A progress callback, called after each chunk of a bulk command with the number of jobs in it."""
 
 
 class OperatorStore(QueueStore, Protocol):
-    """What operators read and order.
+    """Operators' queries and admin commands.
 
-    Each is one transaction, but for those "in slices": they may concern millions of jobs, so all others get their turn
-    in between. Jobs that come meanwhile are left alone.
+    Each is one transaction, except those that work in chunks. They may affect millions of jobs, so other operations run
+    between the chunks. Jobs that arrive meanwhile are left alone.
     """
 
     def counts(self, queues: Sequence[str] | None = None) -> tuple[QueueCounts, ...]:
-        """Jobs by queue and state; None: every queue that is known."""
+        """Count jobs by queue and state. None selects every known queue."""
         ...
 
     def fence(self) -> FenceView:
-        """The epoch that counts, and whose it is; epoch 0 before the first term."""
+        """Return the current epoch and its owner. The epoch is 0 before the first term."""
         ...
 
     def sessions(self) -> tuple[SessionView, ...]:
-        """Live sessions."""
+        """Return the live sessions."""
         ...
 
     def shelves(self) -> Shelves:
-        """Jobs that wait for a node that knows them, and what each live session's node knows."""
+        """Return the unroutable jobs, and the job names that each live session defines."""
         ...
 
     def job(self, job_id: str) -> JobRecord | None:
-        """One job, or None."""
+        """Return a job, or None if it is unknown."""
         ...
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """These jobs, 1,000 at most, in any order; those that are unknown are left out."""
+        """Return up to 1,000 jobs by id, in any order, omitting unknown ones."""
         ...
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """The states of these jobs, 1,000 at most; those that are gone are left out."""
+        """Return the states of up to 1,000 jobs, omitting those that are gone."""
         ...
 
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:
-        """Jobs of one state, newest first, at most limit (1 to 1,000); before_id pages on."""
+        """Return up to `limit` (1 to 1,000) jobs in one state, newest first. `before_id` continues from a page."""
         ...
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
-        """Compare-and-set on the failed row's last token (None: whatever it is): ready again, counts from zero.
+        """Make a failed job ready and reset its counters, if `token` is its last token or None.
 
         It does not expire any more. A unique key that is held until the job is done is taken again; others are not.
 
@@ -80,50 +80,51 @@ class OperatorStore(QueueStore, Protocol):
         ...
 
     def retry_these(self, jobs: Mapping[str, Token | None]) -> Retried:
-        """As `retry_failed`, for many in one act: ids, each with its token. What it would refuse is left as it is."""
+        """Apply `retry_failed` to many (id, token) pairs in one operation, skipping those that it would refuse."""
         ...
 
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """As `retry_failed`, for all jobs that failed until then (None: now), of the queue if given; in slices."""
+        """Retry, in chunks, all jobs that failed up to `until_ms` (None: now), optionally in one queue."""
         ...
 
     def forget_failed(
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """Take failed jobs off the list; ids and keys are free. How many. In slices.
+        """Delete failed jobs in chunks, free their ids and unique keys, and return their number.
 
         Args:
-            job_ids: None: all that failed until `until_ms` (None: now).
-            queue: only jobs of this one.
-            until_ms: by the store's clock.
-            told: see `Told`.
+            job_ids: The jobs, or None for all that failed up to `until_ms`.
+            queue: Restricts the command to this queue.
+            until_ms: A time by the store's clock; None for now.
+            told: A progress callback.
         """
         ...
 
     def prune_finished(self, *, until_ms: int | None = None, told: Told | None = None) -> int:
-        """Remove completed and cancelled jobs that ended until then (None: now), however young. How many. In slices.
+        """Delete, in chunks, jobs that completed or were cancelled up to `until_ms` (None: now). Return their number.
 
-        Their results go, too; their ids stay known as those of jobs that the leader prunes.
+        Retention periods are ignored, and results are deleted too. The ids are remembered, as when the leader prunes.
         """
         ...
 
     def cancel(self, job_id: str) -> CancelResult:
-        """Cancel a job that waits; ask the node of one that runs. Raises NotFound."""
+        """Cancel a waiting job, or ask its node to stop a running one. Raises NotFound."""
         ...
 
     def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
-        """Forget the queue's delayed, ready and assigned jobs; running ones are left alone. How many. In slices.
+        """Delete a queue's delayed, ready and assigned jobs in chunks, and return their number.
 
-        With a tenant, only those that were pushed for it.
+        Running jobs are left alone. With `tenant`, only that tenant's jobs are deleted.
         """
         ...
 
     def set_draining(self, node: str, *, draining: bool) -> None:
-        """Order that a node gets nothing new, by its name: write or drop the note `core.notes.slots.draining_put`.
+        """Start or stop draining a node by name, by writing or deleting the entry `core.notes.slots.draining_put`.
 
-        It is no mere note, for the act waits for an assign to that node, and rings nodes and leader.
+        Unlike a plain key-value write, this waits for an assignment to that node that is under way, and notifies the
+        nodes and the leader.
         """
         ...

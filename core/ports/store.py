@@ -43,15 +43,15 @@ if TYPE_CHECKING:
 
 
 class Producer(Protocol):
-    """What a program that pushes needs."""
+    """The store interface for enqueuing jobs."""
 
     def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
         """Write the jobs in one transaction: all or none; durable when this returns.
 
-        The packs of `NewJobs` become one row each; nothing else differs from a push of their single jobs.
-        An id that the store knows (also of a finished job) is left as it is; one that was purged or forgotten is free.
-        A leader that waits (see `assign`) is rung for a ready job in a queue that it saw empty.
-        Or the act carries out the order that this leader left: the job is running at once, and its node hears of it.
+        Each batch in `NewJobs` becomes one row, and otherwise behaves like its single jobs. A job whose id the store
+        knows, even a finished one, is left unchanged; a purged or forgotten id is free. A waiting leader (see `assign`)
+        is notified of a ready job in a queue that it saw empty. If it left a direct-dispatch rule, the job is instead
+        marked running at once and sent to its node.
 
         Raises:
             QueueFull: Raised when a bound is reached; nothing was written.
@@ -61,7 +61,7 @@ class Producer(Protocol):
 
 
 class LeaderStore(Protocol):
-    """The leader's acts: each is one round trip that compares epoch and owner with the fence for equality.
+    """The leader's operations. Each is one round trip that checks that its epoch and owner equal the fence.
 
     Each raises StaleEpoch when they differ, and StoreReset when the store is not the one that was opened.
     """
@@ -78,35 +78,37 @@ class LeaderStore(Protocol):
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
         """Read live sessions, what they hold, and how much is ready, each queue counted up to ready_limit.
 
-        A leader that keeps the views (`core/leading/surveys.py`) tells the number of the last survey or look, or 0.
-        Then a store may answer with the sessions alone whose view changed since, but for the counter, which each beat
-        moves.
-        It answers with all of them to a number that it can't go on from.
+        A leader that caches sessions (`core/leading/surveys.py`) passes the number of its last `survey` or `look` as
+        `known`, or 0. The store may then return only the sessions that changed since, ignoring heartbeat counters. If
+        it can't continue from that number, it returns all.
         """
         ...
 
     def look(self, epoch: Epoch) -> Look:
-        """Read the live sessions, and whether there is anything to do, in one act."""
+        """Poll the live sessions and check for pending work, in one operation."""
         ...
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
         """Move the first ready jobs by rank to `assigned` with a new token each; the store issues the tokens.
 
-        Never more than the pool's capacity less what it holds; never to a session that has ended or is draining;
-        never from a paused queue; never a job that has expired: such a one is cancelled, and the next one given.
-        From a shelf, which the plan must name, jobs go by their push, and always to `assigned`.
-        For `take_for` the other rows go to `running` at once and are returned.
-        Arguments of `core.running.prefetch.TAKE_MAX_BYTES` at most are returned by one act, but for the job that
-        exceeds that:
-        the rest stays ready. A store that rewrites them at each move gives others no more than that, too.
-        After a plan that gave nothing (an empty one too) the leader waits: the first job that becomes ready in a queue
-        that had none rings it, and so does room on a node for what is ready; then no more until it waits again. A
-        backlog in one queue silences no other one. Jobs that came since the leader last waited ring at once.
-        With such a plan it may leave `standing` orders, in place of those before. Whatever ends its wait ends them: a
-        ring, jobs that it gives, another epoch. None is left while a job waits to run alone. A push of one job that
-        `core.leading.standing.may_be_given` carries its queue's order out, under a new token of this epoch, only where
-        `assign` would give the job to that pool, which holds fewer than `most`, no job of the queue is ready, and the
-        node beats (`core.leading.standing.beats`) and hears (see `hear`).
+        A pool never gets more than its free capacity. Nothing goes to an ended or draining session, or comes from a
+        paused queue. An expired job is cancelled, and the next one is assigned.
+
+        Unroutable jobs, whose wait list the plan must name, go in push order and always to `assigned`. The other jobs
+        for `take_for` go straight to `running` and are returned. One call returns at most
+        `core.running.prefetch.TAKE_MAX_BYTES` of arguments, plus the job that crosses that limit; the rest stay ready.
+        A store that rewrites arguments at each move applies this limit to other sessions too.
+
+        After a plan that assigned nothing, including an empty one, the leader is waiting. It is notified once, when a
+        job becomes ready in a queue that had none or a node gains capacity for ready jobs, and then not until it waits
+        again. A backlog in one queue does not suppress notifications for another. Jobs that arrived since it last
+        waited notify it at once.
+
+        Such a plan may set direct-dispatch rules (`standing`), which replace the previous ones. They end when the wait
+        does: on a notification, an assignment or a new epoch. None is set while a job waits to run alone. A push of a
+        single job that `core.leading.standing.may_be_given` follows its queue's rule, with a new token of this epoch,
+        only if `assign` would give the job to that pool, the pool holds fewer than `most` jobs, the queue has no ready
+        job, and the node sends heartbeats (`core.leading.standing.beats`) and is listening (see `hear`).
         """
         ...
 
@@ -120,33 +122,33 @@ class LeaderStore(Protocol):
         ...
 
     def end_session(self, epoch: Epoch, session: SessionId, reason: str, counter: int | None = None) -> Released:
-        """End a node's session and release its rows, in one act. A session that has ended already releases nothing.
+        """End a node's session and release its jobs atomically. A session that has already ended releases nothing.
 
-        What had begun (by its start mark) is a loss; what had not goes back uncharged (`core.lifecycle.release_event`).
-        With `counter` only if that is the session's counter still: a node that has beaten since the leader looked goes
-        by the beat's answer, and starts jobs. Otherwise nothing is changed, and the receipt's `ended` is false.
+        A job with a start mark is charged a loss; others are released uncharged (`core.lifecycle.release_event`). If
+        `counter` is given and the session's counter differs, nothing changes and the receipt's `ended` is false: that
+        node has sent a heartbeat since the leader's check, trusts the reply, and is starting jobs.
         """
         ...
 
     def prune(self, epoch: Epoch, limit: int) -> int:
         """Prune up to `limit` finished rows over the bounds of age and number, and as many ids that are old enough.
 
-        Jobs that ended in one run are one row, and their ids go as one. How many jobs and ids went, together: if
-        `limit` or more, another call may find more. Ended sessions go, too.
-        Also recounts what sessions hold and follows the wall clock (see `core/storing/storeclock.py`).
+        Jobs that finished as one range are one row, and their ids are pruned as one. Return the total of jobs and ids
+        removed; if it is `limit` or more, another call may find more. This also removes ended sessions, recounts the
+        jobs that sessions hold, and follows the wall clock (see `core/storing/storeclock.py`).
         """
         ...
 
 
 class NodeStore(Protocol):
-    """A node's acts, fenced by its session and by tokens."""
+    """A node's operations, fenced by its session and by tokens."""
 
     def open_session(
         self, info: NodeInfo, ttl_s: float, pools: Sequence[PoolReport], known: Collection[str] = ()
     ) -> SessionId:
-        """Begin a life of a node. An earlier session of the same node and boot id is returned to it, not doubled.
+        """Open a session for a node, or return the existing one with the same name and boot id.
 
-        `known` are the names of the jobs that its app defines: of those beyond 4,000 nothing is said.
+        `known` has the names of the jobs that its app defines. Only 4,000 are recorded.
 
         Raises:
             Conflict: Raised when a live session of the same node name has another boot id; the message says so.
@@ -154,7 +156,7 @@ class NodeStore(Protocol):
         ...
 
     def beat(self, session: SessionId, pools: Sequence[PoolReport]) -> BeatReply:
-        """Move the session's counter and replace its pools' reports.
+        """Record a heartbeat: increment the session's counter and replace its pool reports.
 
         Raises:
             SessionEnded: Raised when the leader ended it.
@@ -162,23 +164,22 @@ class NodeStore(Protocol):
         ...
 
     def report(self, session: SessionId, pools: Sequence[PoolReport]) -> None:
-        """Replace the pools' reports between two beats; a raised capacity rings the leader. Raises SessionEnded."""
+        """Replace the pool reports between heartbeats. More capacity notifies the leader. Raises SessionEnded."""
         ...
 
     def close_session(self, session: SessionId, why: str = CLOSED) -> Released:
         """End the session of a node that is dead or about to be, and release its rows as `end_session` does.
 
-        Its children are dead. Whoever has proof of that may call this: the node itself, or one that saw it die, which
-        says so in `why`.
+        The caller must have proof that the node's children are dead. It is either the node itself or one that saw it
+        die, and says which in `why`.
         """
         ...
 
     def take(self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None) -> TakenJobs:
         """Move the session's assigned rows of these queues to running and return them.
 
-        With `holding` it also returns the session's running rows of these queues that the list does not name
-        (a lost reply heals itself).
-        So many bytes at most as `assign` returns; the rest stays assigned.
+        With `holding`, also return the session's running jobs of these queues that are not listed there, which recovers
+        from a lost reply. The size limit of `assign` applies; the rest stay assigned.
 
         Raises:
             SessionEnded: Raised when the session has ended; nothing was moved.
@@ -186,19 +187,20 @@ class NodeStore(Protocol):
         ...
 
     def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
-        """Call back, from a thread of the store's own, with each job that a push gave to this pool.
+        """Call `callback` from a store thread with each job that a push dispatched directly to this pool.
 
-        It is running already. Like any ring, this may be late or lost; `take` with `holding` finds the job then.
+        The job is already marked running. Like any notification this may be late or lost, in which case `take` with
+        `holding` finds the job.
         """
         ...
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once, all in one transaction; the others are stale.
 
-        Needs the state running; a hand-back also assigned. Works after the session has ended, as long as the
-        token is still the job's. Frees capacity: a waiting leader is rung when jobs are ready. Where an operator asked
-        for the run to be cancelled, a job that would run again is cancelled instead.
-        A run that has completed is the same as the outcomes of its jobs: the receipt counts and names single jobs.
+        A job must be running or, to be released, assigned. This works after the session has ended, as long as the token
+        is current. It frees capacity, so a waiting leader is notified if jobs are ready. If an operator asked to cancel
+        the execution, a job that would run again is cancelled instead. A completed range is equivalent to its jobs'
+        outcomes: the receipt counts and names single jobs.
         """
         ...
 
@@ -206,30 +208,30 @@ class NodeStore(Protocol):
 class StoreActs(
     Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, NoteStore, LineStore, Protocol,
 ):
-    """What each store has to write itself. It gets no further operation: what is new is a note."""
+    """The operations that each store implements. The set is closed: new features build on key-value entries."""
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The store's guarantees and limits."""
         ...
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
-        """Call back, from a thread of the store's own, when `topic` is rung: "leader" or "session-<id>" or "nodes".
+        """Call `callback` from a store thread on each notification of `topic`: "leader", "session-<id>" or "nodes".
 
-        "due" is rung by who wrote a job that is soon due (`core.leading.due`), not by the store. A hint only: it may be
-        late, doubled or lost; a slow poll backs it up.
+        "due" is notified by the writer of a job that is due soon (`core.leading.due`), not by the store. Notifications
+        may be late, duplicated or lost, so a slow poll backs them up.
         """
         ...
 
     def rings_surely(self) -> bool:
-        """Whether whoever listens here is rung each time, as far as this process can tell: else polls must do.
+        """Return True if, as far as this process knows, its listeners get every notification. Otherwise they poll.
 
-        It is asked often, and asks no server.
+        This is called often and does not contact a server.
         """
         ...
 
     def ring(self, topic: str) -> None:
-        """Wake who listens. Never blocks, never raises."""
+        """Notify a topic's listeners. Never blocks or raises."""
         ...
 
     def close(self) -> None:
@@ -238,4 +240,4 @@ class StoreActs(
 
 
 class JobStore(StoreActs, Composed, Protocol):
-    """Where jobs live and survive. It is the truth, also about who runs what."""
+    """A job store: the source of truth for jobs and for which node runs each."""

@@ -1,4 +1,4 @@
-"""What the operators' page reads beyond single jobs: pages in a state's own order, and the history by minutes."""
+"""Records for the dashboard: sorted pages of jobs, and per-minute history."""
 
 from typing import NamedTuple
 
@@ -6,10 +6,10 @@ from callboard.core.records.operators import JobRecord
 
 
 class PageMark(NamedTuple):
-    """Where a page ended: what its state is ordered by (a rank, an instant in ms), and the number of the row.
+    """A pagination cursor: the last row's sort key (a rank, or a time in ms) and its row number.
 
     Attributes:
-        line: of delayed and waiting jobs, which are in the order of their lines first.
+        line: The wait list of a delayed or waiting job. Those states sort by it first.
     """
 
     place: int
@@ -18,11 +18,11 @@ class PageMark(NamedTuple):
 
 
 class JobsInOrder(NamedTuple):
-    """Jobs of one state, in the order in which it goes on with them, or ended with them.
+    """A page of jobs in one state, in the order in which they will proceed or have ended.
 
     Attributes:
-        next: to be given back for the page that follows; None: there is none.
-        looked_at: rows that were looked at for these.
+        next: The cursor for the next page, or None on the last.
+        looked_at: The number of rows scanned for this page.
     """
 
     jobs: tuple[JobRecord, ...]
@@ -38,12 +38,12 @@ class DueTime(NamedTuple):
 
 
 class MinuteNote(NamedTuple):
-    """What one part of the cluster says of one minute.
+    """One minute's statistics from one pool or from the leader.
 
     Attributes:
-        minute: of the store's clock, in minutes since 1970.
-        part: who says it: a pool of a session; empty: the leader.
-        data: see `core/watching/minutes.py`.
+        minute: Minutes since 1970, by the store's clock.
+        part: The reporting pool of a session; empty for the leader.
+        data: See `core/watching/minutes.py`.
     """
 
     minute: int
@@ -52,11 +52,11 @@ class MinuteNote(NamedTuple):
 
 
 class WaitingCount(NamedTuple):
-    """Jobs of a queue that count as delayed, and wait for something else than time.
+    """Counts of a queue's jobs that are reported as delayed but wait for something other than time.
 
     Attributes:
-        others: those that wait for other jobs.
-        lines: those that wait to be let in, see `core/limits/gates.py`.
+        others: Jobs that wait for other jobs.
+        lines: Jobs that wait for admission; see `core/limits/gates.py`.
     """
 
     queue: str

@@ -1,4 +1,4 @@
-"""What the leader hears of workflows, and what it has the store do for them."""
+"""Workflow records: the change feed that the leader reads, and the updates that it writes."""
 
 from enum import Enum
 from typing import Any, NamedTuple
@@ -7,13 +7,13 @@ from callboard.core.records.jobs import JobState
 
 
 class News(NamedTuple):
-    """Something that the store wrote for the leader, in the act that did it.
+    """A change-feed entry for the leader, written in the same transaction as the change.
 
     Attributes:
-        n: grows; what happened to one job has growing numbers.
-        job_id: a workflow's, or one of its jobs'.
-        state: what the job became. RUNNING: it adds steps; of a workflow: a step is to be done once more.
-        data: what it returned, the steps that it adds, or that step's name.
+        n: A sequence number. The changes of one job have increasing numbers.
+        job_id: The id of a workflow or of one of its jobs.
+        state: The new state. RUNNING means that a job adds steps or, for a workflow, that a step is to be rerun.
+        data: The job's result, the steps that it adds, or the name of the step to rerun.
     """
 
     n: int
@@ -26,9 +26,9 @@ class FlowRow(NamedTuple):
     """A workflow as the leader last wrote it.
 
     Attributes:
-        version: another one after each change; 0: none was written yet.
-        plan: see `core/workflows/flowplan.py`.
-        body: of the workflow's own job, for the first plan; None where that job is gone.
+        version: Changes with each write; 0 before the first.
+        plan: See `core/workflows/flowplan.py`.
+        body: The body of the workflow's own job, which holds the initial plan; None if that job is gone.
     """
 
     flow: str
@@ -38,13 +38,13 @@ class FlowRow(NamedTuple):
 
 
 class FlowNews(NamedTuple):
-    """News, oldest first, and each workflow that they are about or that is to be looked at.
+    """A page of the change feed, oldest first, with the workflows that it concerns or that are due for a check.
 
     Attributes:
-        more: there are more news than these.
-        looks: workflows whose jobs are to be compared with their plan.
-        calls: notes that say where somebody may have to be woken, with the store's time `now_ms`.
-        saga_ms: when the next saga is to be checked; None: there is none.
+        more: The feed has further entries.
+        looks: Workflows whose jobs must be compared with their plan.
+        calls: Key-value entries that point to sleeping jobs which may need waking, as of the store's time `now_ms`.
+        saga_ms: The time of the next saga check, or None.
     """
 
     news: tuple[News, ...]
@@ -57,7 +57,7 @@ class FlowNews(NamedTuple):
 
 
 class FlowEnd(Enum):
-    """What becomes of the workflow's own job."""
+    """A state change of the workflow's own job."""
 
     CONCLUDE = "conclude"
     GIVE_UP = "give up"
@@ -66,25 +66,24 @@ class FlowEnd(Enum):
 
 
 class FlowMove(NamedTuple):
-    """What is to happen to one workflow: all of it in one act, or nothing.
+    """An atomic update of one workflow.
 
     Attributes:
-        version: of the row that this was decided by; with another one nothing is done.
-        plan: from now on; None: the workflow is over and gone, and so are its plan and what its jobs returned.
-        look_s: seconds until it is to be looked at, whatever the news.
-        heard: numbers of the news that are dealt with.
-        keep: those of them whose results later steps may ask for, each with its job.
-        found: jobs of which no news told that they completed: their results are in their rows.
-        rests: it rests on a failure, or on a look: nothing is done if there are news of this workflow that were not
-            heard.
-        begin: jobs that wait no more, and after how many seconds they may start.
-        retry: failed jobs that begin anew.
-        cancel: jobs to be cancelled.
-        stop: of these, ask those to stop that run; else they are left alone.
-        end: what becomes of the workflow's own job.
-        error: for GIVE_UP: msgpack of an ErrorRecord.
-        anew: jobs that are over and wait for their turn once more, without what they did and returned.
-        asks: jobs of which the leader has to know first whether they can.
+        version: The row version that the update is based on. If it has changed, nothing is done.
+        plan: The new plan. None deletes the plan and the stored results of a workflow that is gone.
+        look_s: Seconds until the next check, regardless of the change feed.
+        heard: The numbers of the change-feed entries that were processed.
+        keep: The processed entries whose results later steps may need, each with its job id.
+        found: Jobs that completed without a change-feed entry. Their results are in their rows.
+        rests: The update is based on a failure or a check, so it is skipped if the workflow has unprocessed changes.
+        begin: Jobs to release, each with its delay in seconds.
+        retry: Failed jobs to restart.
+        cancel: Jobs to cancel.
+        stop: Also ask the running jobs in `cancel` to stop. Otherwise they are left alone.
+        end: The state change of the workflow's own job.
+        error: For GIVE_UP, an ErrorRecord as msgpack.
+        anew: Finished jobs to reset to waiting, discarding their work and results.
+        asks: Jobs for which the leader must first check whether they can be rerun.
     """
 
     flow: str
@@ -106,11 +105,11 @@ class FlowMove(NamedTuple):
 
 
 class FlowReceipt(NamedTuple):
-    """What an advance did.
+    """The result of applying workflow updates.
 
     Attributes:
-        moved: workflows whose moves were carried out.
-        ready: jobs that may be given away by now.
+        moved: The number of workflows updated.
+        ready: The number of jobs that can now be assigned.
     """
 
     moved: int

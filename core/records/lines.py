@@ -1,22 +1,22 @@
-"""Jobs as they stand in lines: see `core/storing/lines.py`."""
+"""Records for reading wait lists ("lines"); see `core/storing/lines.py`."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
 
 class Front(NamedTuple):
-    """Asks for the first jobs of a line."""
+    """A request for the head of a wait list."""
 
     line: str
     limit: int
 
 
 class Waiter(NamedTuple):
-    """A job in its line.
+    """A job in a wait list.
 
     Attributes:
-        due_ms: 0: at no time.
-        gate: as `NewJob` has it.
+        due_ms: 0 if it has no due time.
+        gate: As in `NewJob`.
     """
 
     id: str
@@ -27,11 +27,11 @@ class Waiter(NamedTuple):
 
 
 class Lines(NamedTuple):
-    """What one read of lines found.
+    """The result of reading wait lists.
 
     Attributes:
-        fronts: for each that was asked for, by place and then by push.
-        lengths: by line; no line is empty.
+        fronts: The head of each requested list, sorted by position and then by push order.
+        lengths: The length of each non-empty list.
     """
 
     fronts: tuple[tuple[Waiter, ...], ...]

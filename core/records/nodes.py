@@ -1,4 +1,4 @@
-"""Nodes' sessions and pools, what the leader sees of them, and what it decides."""
+"""Records of node sessions and pools, the leader's view of them, and its assignment plans."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -9,7 +9,7 @@ from callboard.core.records.jobs import Token
 from callboard.core.records.packs import TakenJobs
 
 SessionId = NewType("SessionId", int)
-"""One life of a node, issued by the store; grows, is never used twice."""
+"""The id of one registration of a node. The store issues increasing ids and never reuses one."""
 
 
 class QueueShare(NamedTuple):
@@ -21,12 +21,12 @@ class QueueShare(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PoolReport:
-    """One Worker actor's offer: slots that serve one or more queues. A queue is in one pool of a node only.
+    """The slots that one Worker actor offers for one or more queues. On a node, a queue belongs to only one pool.
 
     Attributes:
-        name: the pool's name (its first queue).
-        slots: jobs that run side by side.
-        capacity: rows the pool may hold at once: slots and the little that is prefetched; 0 takes nothing.
+        name: The pool's name (its first queue).
+        slots: The number of jobs that run concurrently.
+        capacity: The number of jobs that it may hold: its slots plus a small prefetch. 0 accepts nothing.
     """
 
     name: str
@@ -37,7 +37,17 @@ class PoolReport:
 
 @dataclass(frozen=True, slots=True)
 class NodeInfo:
-    """What a node says of itself when it registers and opens a session. All strings are at most 255 characters."""
+    """A node's identity, given when it registers and opens a session. Strings have at most 255 characters.
+
+    Attributes:
+        node: The node's name.
+        boot_id: An id that is new each time the node starts.
+        host: The name of its machine.
+        pid: Its process id.
+        version: Its version of callboard.
+        socket: The address of its control socket; empty if it has none.
+        started_ms: Its start time in milliseconds since 1970.
+    """
 
     node: str
     boot_id: str
@@ -60,10 +70,10 @@ class SessionView(NamedTuple):
     """A live session as the leader sees it.
 
     Attributes:
-        counter: the heartbeat counter; only its standing still matters.
-        ttl_s: how long it may stand still.
-        draining: gets nothing new.
-        isolating: holds a job that must run alone on its node: gets nothing new until it is done.
+        counter: The heartbeat counter. Only whether it changes matters.
+        ttl_s: Seconds for which the counter may stay unchanged.
+        draining: The node gets no new jobs.
+        isolating: The node holds a job that must run alone, and gets no new jobs until that ends.
     """
 
     session: SessionId
@@ -89,13 +99,13 @@ class IsolatedJob(NamedTuple):
 
 
 class Survey(NamedTuple):
-    """What the leader decides from: counts, never payloads.
+    """The snapshot from which the leader plans a round: counts, never payloads.
 
     Attributes:
-        ready: queue to ready jobs, counted up to the limit asked for; isolated ones and paused queues left out.
-        isolated: the first few jobs that must run alone.
-        number: what the next survey may be told to be known; 0: nothing, it reads all sessions.
-        live: None: `sessions` are all that live. Else they are those that changed, and so many live.
+        ready: Ready jobs per queue, counted up to the requested limit, without isolated jobs and paused queues.
+        isolated: The first few jobs that must run alone.
+        number: The value to pass as `known` to the next survey. With 0, that survey reads all sessions.
+        live: None if `sessions` has all live sessions. Otherwise it has only the changed ones, and this is the total.
     """
 
     sessions: tuple[SessionView, ...]
@@ -106,15 +116,15 @@ class Survey(NamedTuple):
 
 
 class Look(NamedTuple):
-    """What a leader at rest reads now and then, in one act.
+    """The result of an idle leader's periodic poll, read in one operation.
 
     Attributes:
-        ready: a job that is ready could be given away, if there is room.
-        due_s: seconds until the next delayed job is due, or a job expires; infinite: neither.
-        shelved: jobs wait for a node that knows them.
-        entries: another value than before when a cron entry was written, paused or removed: the version of
-            the guard `WRITTEN` of `core/notes/cron.py`.
-        number: as in `Survey`.
+        ready: A ready job could be assigned, given capacity.
+        due_s: Seconds until the next job is due or expires; infinite if there is none.
+        shelved: Unroutable jobs are waiting.
+        entries: The version of the guard `WRITTEN` in `core/notes/cron.py`. It changes when a cron entry is written,
+            paused or removed.
+        number: As in `Survey`.
     """
 
     sessions: tuple[SessionView, ...]
@@ -126,7 +136,7 @@ class Look(NamedTuple):
 
 
 class Assignment(NamedTuple):
-    """Give up to so many ready jobs of a queue to a session's pool; the store takes the first by rank."""
+    """An assignment of up to `jobs` ready jobs of a queue to a session's pool. The store picks them by rank."""
 
     session: SessionId
     pool: str
@@ -135,7 +145,7 @@ class Assignment(NamedTuple):
 
 
 class IsolatedAssignment(NamedTuple):
-    """Give one isolated job to a session that holds nothing."""
+    """An assignment of one isolated job to a session that holds nothing."""
 
     session: SessionId
     pool: str
@@ -143,13 +153,12 @@ class IsolatedAssignment(NamedTuple):
 
 
 class Shelf(NamedTuple):
-    """Jobs of one queue and name that wait for a node that knows them: see `core/leading/shelves.py`.
+    """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leading/shelves.py`.
 
     Attributes:
-        line: the shelf's.
-        jobs: how many, counted up to 1,000.
-        need: what their arguments need of a node's function, once one of them was looked at: see
-            `core/defining/needs.py`.
+        line: Their wait list.
+        jobs: Their number, counted up to 1,000.
+        need: The signature that their arguments require, once one job was inspected; see `core/defining/needs.py`.
     """
 
     queue: str
@@ -161,11 +170,11 @@ class Shelf(NamedTuple):
 
 
 class Shelves(NamedTuple):
-    """What waits for a node that knows it.
+    """The groups of unroutable jobs, and the job names that each node defines.
 
     Attributes:
-        shelves: the first 100.
-        known: by live session, the digests of the names that its node knows; empty where no shelf is.
+        shelves: The first 100 groups.
+        known: Digests of the job names that each live session defines; empty if no job is unroutable.
     """
 
     shelves: tuple[Shelf, ...] = ()
@@ -173,7 +182,7 @@ class Shelves(NamedTuple):
 
 
 class ShelfAssignment(NamedTuple):
-    """Give up to so many jobs of a shelf to a session's pool, those first that were pushed first."""
+    """An assignment of up to `jobs` previously unroutable jobs to a session's pool, in push order."""
 
     session: SessionId
     pool: str
@@ -183,10 +192,12 @@ class ShelfAssignment(NamedTuple):
 
 
 class StandingOrder(NamedTuple):
-    """Give a lone job of the queue to a session's pool as soon as it is pushed: see `core/leading/standing.py`.
+    """A direct-dispatch rule: a job pushed alone to the queue goes straight to a session's pool.
+
+    See `core/leading/standing.py`.
 
     Attributes:
-        most: how many jobs the pool holds then, at most, that one included.
+        most: The maximum number of jobs that the pool may then hold, including the new one.
     """
 
     session: SessionId
@@ -196,10 +207,10 @@ class StandingOrder(NamedTuple):
 
 
 class Plan(NamedTuple):
-    """What the leader decided in one round.
+    """The leader's assignments for one round.
 
     Attributes:
-        standing: what pushes may give away while the leader waits; one for a queue, at most.
+        standing: Direct-dispatch rules that apply while the leader waits, at most one per queue.
     """
 
     assignments: tuple[Assignment, ...] = ()
@@ -209,23 +220,23 @@ class Plan(NamedTuple):
 
     @property
     def empty(self) -> bool:
-        """Nothing is to be assigned."""
+        """True if the plan assigns nothing."""
         return not self.assignments and not self.isolated and not self.shelved
 
     @property
     def jobs(self) -> int:
-        """How many are to be assigned, at most."""
+        """The maximum number of jobs that the plan assigns."""
         given = sum(part.jobs for part in self.assignments) + sum(part.jobs for part in self.shelved)
         return given + len(self.isolated)
 
 
 class AssignReceipt(NamedTuple):
-    """What the store did with a plan.
+    """The result of applying a plan.
 
     Attributes:
-        assigned: jobs assigned per session, in all.
-        taken: with `take_for`, that session's jobs, running already; empty otherwise.
-        idle: the plan gave nothing, and no queue that is not paused has a ready job.
+        assigned: The total number of jobs assigned to each session.
+        taken: With `take_for`, that session's jobs, already marked running; otherwise empty.
+        idle: The plan assigned nothing, and no unpaused queue has a ready job.
     """
 
     assigned: dict[SessionId, int]
@@ -234,14 +245,14 @@ class AssignReceipt(NamedTuple):
 
 
 class Released(NamedTuple):
-    """What ending a session did with its rows.
+    """Counts of the jobs released when a session ended.
 
     Attributes:
-        handed_back: had not begun (were only assigned, or careful and without a start mark): uncharged.
-        lost: had begun: a loss charged, ready again; or cancelled, or failed, because they run at most once.
-        quarantined: ids on the failed list now, because their losses ran out.
-        ended: False: the session goes on, for it had beaten meanwhile.
-        doubted: were running and had no start mark: uncharged, but each runs carefully from now on.
+        handed_back: Jobs that had not started (only assigned, or `careful` with no start mark). They are not charged.
+        lost: Jobs that had started and are charged a loss. They are ready again, cancelled or, if at-most-once, failed.
+        quarantined: The ids of jobs that failed because they reached the limit of losses.
+        ended: False if the session continues because a heartbeat arrived meanwhile.
+        doubted: Running jobs whose start was unconfirmed. They are not charged, but are `careful` from now on.
     """
 
     handed_back: int
@@ -252,7 +263,7 @@ class Released(NamedTuple):
 
 
 class Promoted(NamedTuple):
-    """What promote_due did: jobs moved, seconds until the next one is due (None: none waits), jobs that expired."""
+    """The result of `promote_due`: jobs moved, seconds until the next is due (or None), and jobs expired."""
 
     moved: int
     next_due_s: float | None
@@ -267,11 +278,11 @@ class CancelRequest(NamedTuple):
 
 
 class Desired(NamedTuple):
-    """What an operator ordered for a queue: durable, reconciled by nodes, late joiners too.
+    """A slot count that an operator set for a queue. It is stored, and also applies to nodes that join later.
 
     Attributes:
-        node: a node's name, or "*" for every node.
-        slots: jobs side by side.
+        node: A node's name, or "*" for every node.
+        slots: The number of concurrent jobs.
     """
 
     queue: str
@@ -280,15 +291,15 @@ class Desired(NamedTuple):
 
 
 class BeatReply(NamedTuple):
-    """What a node learns with each heartbeat.
+    """The store's reply to a heartbeat.
 
     Attributes:
-        desired: all rows for this node's queues, the newest order last.
-        draining: this node shall get nothing new.
-        cancels: running jobs of this session to be stopped.
-        waiting: rows assigned to this session and not taken yet.
-        running: rows that it runs, as far as the store knows.
-        unreadable: which orders for this node's slots are left out, and why; empty: none.
+        desired: All slot settings for this node's queues, newest last.
+        draining: The node gets no new jobs.
+        cancels: The session's running jobs that must be stopped.
+        waiting: The number of jobs assigned to the session and not yet fetched.
+        running: The number of jobs that it runs, as far as the store knows.
+        unreadable: The slot settings that were skipped, and why; empty if none.
     """
 
     desired: tuple[Desired, ...]

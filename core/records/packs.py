@@ -1,7 +1,7 @@
-"""Jobs that travel together: a pack into the store, a hand to a node, a run of them that has completed.
+"""Groups of jobs: a batch stored in one row ("pack"), an assignment ("hand"), and a range of jobs ("run").
 
-Those of one pack are alike but for their bodies. Their ids, refs and tokens count on from the first one's, so each of
-these values names its first job, and stands for exactly the single jobs that it gives.
+The jobs of a batch differ only in their bodies. Their ids, refs and tokens are consecutive, so each of these records
+names its first job, and is equivalent to the single jobs that it expands to.
 """
 
 from bisect import bisect_right
@@ -17,38 +17,38 @@ T = TypeVar("T")
 
 
 class NewPack(NamedTuple):
-    """Two or more new jobs for one row: see `core.storing.packs.packable`.
+    """A batch of two or more new jobs for one row; see `core.storing.packs.packable`.
 
     Attributes:
-        job: the first one; its id is the first of a new head (`core/storing/ids.py`).
-        bodies: of all, the first one too.
+        job: The first job. Its id is the first with a new prefix (`core/storing/ids.py`).
+        bodies: The bodies of all jobs, including the first.
     """
 
     job: NewJob
     bodies: Sequence[bytes]
 
     def at(self, place: int) -> NewJob:
-        """One of its jobs."""
+        """Return the job at a position."""
         return replace(self.job, id=id_after(self.job.id, place), body=self.bodies[place])
 
     def each(self) -> list[NewJob]:
-        """All of them."""
+        """Expand the batch into single jobs."""
         return [self.at(place) for place in range(len(self.bodies))]
 
 
 class TokenRun(NamedTuple):
-    """So many jobs of one hand, from this token on."""
+    """A range of `jobs` consecutive tokens within one assignment, starting at `token`."""
 
     token: Token
     jobs: int = 1
 
     def each(self) -> list[Token]:
-        """Their tokens."""
+        """Return all tokens of the range."""
         epoch, seq = self.token
         return [Token(epoch, one) for one in range(seq, seq + self.jobs)]
 
     def among(self, tokens: Collection[Token]) -> list[Token]:
-        """Those of them that are in a set or a dict, for the price of the smaller one."""
+        """Return the range's tokens that are in a set or dict, iterating over whichever is smaller."""
         if self.jobs < len(tokens):
             return [token for token in self.each() if token in tokens]
         till = self.token[0], self.token[1] + self.jobs
@@ -56,13 +56,13 @@ class TokenRun(NamedTuple):
 
 
 class Hand(NamedTuple):
-    """Jobs that follow each other in a pack, and were given to one pool at once.
+    """An assignment: consecutive jobs of a batch that were assigned to one pool at once.
 
-    Where they are several, none has had a run before, or is careful.
+    If there are several, none has run before and none is `careful`.
 
     Attributes:
-        job: the first one.
-        bodies: of all, the first one too.
+        job: The first job.
+        bodies: The bodies of all jobs, including the first.
     """
 
     job: TakenJob
@@ -70,63 +70,63 @@ class Hand(NamedTuple):
 
     @classmethod
     def of(cls, job: TakenJob) -> "Hand":
-        """A hand of one."""
+        """Return an assignment of a single job."""
         return cls(job, (job.body,))
 
     @property
     def tokens(self) -> TokenRun:
-        """Of all its jobs."""
+        """The token range of its jobs."""
         return TokenRun(self.job.token, len(self.bodies))
 
     def held(self, offset: int) -> Held:
-        """Names the job that is so many behind the first."""
+        """Return the reference to the job at an offset."""
         job = self.job
         return Held(job.ref + offset, id_after(job.id, offset), Token(job.token[0], job.token[1] + offset))
 
     def at(self, offset: int) -> TakenJob:
-        """That job."""
+        """Return the job at an offset."""
         job = self.job
         return TakenJob._make((*self.held(offset), *job[3:5], self.bodies[offset], *job[6:])) if offset else job
 
     def each(self) -> list[TakenJob]:
-        """All of them."""
+        """Expand the assignment into single jobs."""
         return [self.at(offset) for offset in range(len(self.bodies))]
 
     def part(self, start: int, stop: int) -> "Hand":
-        """Those from one offset up to, but without, another; one at least."""
+        """Return the slice `[start:stop]`, which must not be empty."""
         return self if stop - start == len(self.bodies) else Hand(self.at(start), self.bodies[start:stop])
 
 
 class Completed(NamedTuple):
-    """So many jobs of one hand, from this one on, have completed and returned nothing."""
+    """A range of jobs within one assignment that completed without a result, starting at `held`."""
 
     held: Held
     jobs: int
 
     @property
     def tokens(self) -> TokenRun:
-        """Of all its jobs."""
+        """The token range of its jobs."""
         return TokenRun(self.held.token, self.jobs)
 
     def each(self) -> list[Outcome]:
-        """The same, job by job."""
+        """Expand the range into one outcome per job."""
         ref, job_id, (epoch, seq) = self.held
         return [Outcome(Held(ref + offset, one, Token(epoch, seq + offset)), OutcomeKind.COMPLETED)
                 for offset, one in enumerate(ids_from(job_id, self.jobs))]
 
 
 def outcomes_in(ends: Iterable[Outcome | Completed]) -> list[Outcome]:
-    """One for each job."""
+    """Expand ranges, and return one outcome per job."""
     return [one for end in ends for one in (end.each() if isinstance(end, Completed) else (end,))]
 
 
 def jobs_in(ends: Iterable[Outcome | Completed]) -> int:
-    """How many they are."""
+    """Count the jobs in these outcomes and ranges."""
     return sum(end.jobs if isinstance(end, Completed) else 1 for end in ends)
 
 
 class _Singly(Sequence[T]):
-    """Groups of jobs as one sequence of jobs, which are made only when they are asked for."""
+    """A flat sequence over groups of jobs, which builds each job on access."""
 
     __slots__ = ("_ends",)
 
@@ -134,7 +134,7 @@ class _Singly(Sequence[T]):
         self._ends = [0, *accumulate(sizes)]
 
     def _at(self, group: int, offset: int) -> T:
-        """One item of a group: each subclass makes its own."""
+        """Build one item of a group. Subclasses implement this."""
         raise NotImplementedError
 
     def __len__(self) -> int:
@@ -157,7 +157,7 @@ class _Singly(Sequence[T]):
         return self._at(group, index - self._ends[group])
 
     def __eq__(self, other: object) -> bool:
-        return tuple(self) == (tuple(other) if isinstance(other, _Singly) else other)  # pyright: ignore[reportUnknownArgumentType]  # of any jobs
+        return tuple(self) == (tuple(other) if isinstance(other, _Singly) else other)  # pyright: ignore[reportUnknownArgumentType]  # of any item type
 
     def __hash__(self) -> int:
         return hash(tuple(self))
@@ -166,7 +166,7 @@ class _Singly(Sequence[T]):
         return *self, *other
 
     def __radd__(self, other: tuple[T, ...]) -> tuple[T, ...]:
-        """Behind a tuple only: `+=` would make one of a list."""
+        """Append to a tuple only. Otherwise `+=` would turn a list into a tuple."""
         return (*other, *self) if type(other) is tuple else NotImplemented
 
     def __repr__(self) -> str:
@@ -174,12 +174,12 @@ class _Singly(Sequence[T]):
 
 
 class NewJobs(_Singly[NewJob]):
-    """What one push writes. Who takes it job by job gets the same jobs as who takes its packs."""
+    """The jobs of one push, readable job by job or as batches through `parts`."""
 
     __slots__ = ("parts",)
 
     def __init__(self, parts: Sequence[NewJob | NewPack]) -> None:
-        """Of single jobs and packs, in their order."""
+        """Wrap single jobs and batches, keeping their order."""
         super().__init__(len(part.bodies) if isinstance(part, NewPack) else 1 for part in parts)
         self.parts = parts
 
@@ -189,12 +189,12 @@ class NewJobs(_Singly[NewJob]):
 
 
 class TakenJobs(_Singly[TakenJob]):
-    """What one act gave a node. A node hands its hands on; all others may take it for a tuple of jobs."""
+    """The jobs that a node fetched in one operation, readable like a tuple or as assignments through `hands`."""
 
     __slots__ = ("hands",)
 
     def __init__(self, hands: Iterable[Hand] = ()) -> None:
-        """Of these, in their order."""
+        """Wrap assignments, keeping their order."""
         self.hands = tuple(hands)
         super().__init__(len(hand.bodies) for hand in self.hands)
 

@@ -1,23 +1,23 @@
-"""Leadership and locks: what a cluster backend grants, and what the store makes of it."""
+"""Records of leadership terms, epochs and locks."""
 
 from typing import NamedTuple
 
 
 class Epoch(NamedTuple):
-    """What a leader shows with each fenced act: compared for equality with the store's fence."""
+    """The credential that a leader passes with each fenced operation. It must equal the store's fence."""
 
     number: int
     owner: str
 
 
 class Term(NamedTuple):
-    """A leadership that a cluster backend granted.
+    """A period of leadership granted by a cluster backend.
 
     Attributes:
-        number: grows with each term of this backend (its fencing number).
-        owner: boot id of the node that holds it.
-        ttl_s: how long the backend keeps it without a renewal: what was granted, not what was asked for.
-        handle: what the backend needs to renew or resign exactly this term; opaque.
+        number: The fencing number, which increases with each term of this backend.
+        owner: The boot id of the node that holds the term.
+        ttl_s: Seconds for which the term lasts without renewal, as granted, which may differ from the request.
+        handle: An opaque value with which the backend renews or resigns exactly this term.
     """
 
     number: int
@@ -27,7 +27,7 @@ class Term(NamedTuple):
 
 
 class TermClaim(NamedTuple):
-    """How a new leader introduces itself to the store."""
+    """The claim with which a new leader begins its term in the store."""
 
     cluster_id: str
     backend: str
@@ -36,7 +36,14 @@ class TermClaim(NamedTuple):
 
 
 class LockToken(NamedTuple):
-    """A held lock: key, holder's secret, and a fencing number that only grows for the key."""
+    """Proof of holding a distributed lock.
+
+    Attributes:
+        key: The lock's name.
+        holder: The secret that identifies the holder.
+        number: A fencing number that only increases for this key.
+        ttl_s: Seconds after which the lock expires.
+    """
 
     key: str
     holder: str

@@ -1,4 +1,4 @@
-"""How a value is made of which there is one for each job and that is no tuple."""
+"""A decorator for per-job value classes that are not tuples."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ T = TypeVar("T")
 
 @dataclass_transform(frozen_default=True)
 def record(cls: type[T]) -> type[T]:
-    """A dataclass that is frozen for those who check types.
+    """Make a dataclass that is frozen only for type checkers.
 
-    At run time it is not: that would make its making take five times as long.
+    Freezing it at run time would make construction five times slower.
     """
     return dataclass(slots=True, unsafe_hash=True)(cls)

@@ -1,1 +1,1 @@
-"""Cron lines, and which of their ticks fire."""
+"""Cron expressions, and the decision which of their ticks fire."""

@@ -1,20 +1,21 @@
-"""Cron lines with time zones: when the next tick is. `cronsim` parses and steps them as Debian's cron does.
+"""Cron expressions with time zones, and their next ticks. `cronsim` evaluates them as Debian's cron does.
 
-Five fields: minute, hour, day of month, month, day of week; with `*`, lists, ranges, steps, names (`MON`, `JAN`), and
-`L` (last day; `5L` last Friday), `LW` (last weekday), `MON#2` (second Monday). `@hourly`, `@daily` and their like work.
-`@every 30s` (`s`, `m`, `h`) fires at the whole multiples of that time since 1970, in whatever zone: all leaders agree.
-Ranges of hours, months and days of the week go round: `FRI-SUN`, `22-2`.
-Where neither day field starts with `*`, either may match; otherwise both must.
+Five fields: minute, hour, day of month, month, day of week; with `*`, lists, ranges, steps, names (`MON`, `JAN`), `L`
+(last day; `5L` last Friday), `LW` (last weekday) and `MON#2` (second Monday). Aliases such as `@hourly` and `@daily`
+work. `@every 30s` (`s`, `m`, `h`) fires at whole multiples of that period since 1970, regardless of time zone, so all
+leaders agree. Ranges of hours, months and weekdays wrap around: `FRI-SUN`, `22-2`. If neither day field starts with
+`*`, either may match; otherwise both must.
 
-Where clocks change, the rule is:
-- A line whose minute and hour both name times (`30 2 * * *`) fires once on each day it names. A time that is jumped
-  over fires at the first minute that exists after the gap (Europe/Berlin, 2026-03-29: 02:30 fires at 03:00 CEST). A
-  time that comes twice fires the first time only (2026-10-25: 02:30 CEST).
-- A line whose minute or hour starts with `*` (`*/30 * * * *`, `0 * * * *`) follows real time: what is jumped over does
-  not fire, what comes twice fires twice.
-Ticks are instants: strictly ascending, on whole seconds. Two times that fall on one instant are one tick.
-Known limit: where a clock changes by half an hour (Australia/Lord_Howe alone), a line that starts with `*` can lose
-its ticks in the first half hour after the change.
+At daylight saving changes:
+- An expression with a fixed minute and hour (`30 2 * * *`) fires once on each matching day. A skipped time fires at the
+  first minute after the gap (Europe/Berlin, 2026-03-29: 02:30 fires at 03:00 CEST). A repeated time fires only the
+  first time (2026-10-25: 02:30 CEST).
+- An expression whose minute or hour starts with `*` (`*/30 * * * *`, `0 * * * *`) follows real time: skipped times
+  don't fire, and repeated ones fire twice.
+
+Ticks are strictly ascending instants on whole seconds. Two times that fall on the same instant are one tick. Known
+limit: where clocks change by half an hour (only Australia/Lord_Howe), an expression that starts with `*` can lose its
+ticks in the first half hour after the change.
 
 Zone data comes from `zoneinfo`, which caches what it reads.
 """
@@ -33,7 +34,7 @@ from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidSchedule
 
 LINE_MAX: Final = 200
-"""Limit of a cron line, in characters."""
+"""The maximum length of a cron expression, in characters."""
 _CACHED_MAX: Final = 10_000
 """A search takes a millisecond, and a leader asks each second for each schedule's next tick after the last one."""
 ALIASES: Final = {
@@ -53,20 +54,20 @@ _FIELDS: Final = 5
 _DAYS: Final = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
 _MONTHS: Final = ("", "JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
 _ROUND: Final = {1: (0, 24, ()), 3: (1, 12, _MONTHS), 4: (0, 7, _DAYS)}
-"""Fields whose ranges go round: the first value, how many there are, and their names."""
+"""Fields whose ranges wrap around: the first value, the number of values, and their names."""
 _RANGE: Final = re.compile(r"(\d{1,2}|[A-Z]{3})-(\d{1,2}|[A-Z]{3})(?:/(\d{1,2}))?")
 _STEP: Final = re.compile(r"\*/(\d{1,9})")
 _STEPS: Final = ((60, "minutes", "hour"), (24, "hours", "day"), (31, "days", "month"), (12, "months", "year"),
                  (7, "days", "week"))
 _LATEST_MS: Final = 253_370_764_800_000 - 60 * 366 * 86_400_000  # the year 9999, less what a search looks ahead
-_FROM: Final = datetime(2023, 12, 31, 23, 59, tzinfo=UTC)  # any: a line that ever fires does so within 50 years of it
+_FROM: Final = datetime(2023, 12, 31, 23, 59, tzinfo=UTC)  # arbitrary: whatever fires does so within 50 years of it
 _ABBREVIATION: Final = 4
-"""Names of zones up to so many letters differ by one letter and by hours."""
+"""Zone names up to this length can differ by one letter and yet by hours."""
 _REGIONS: Final = frozenset({"africa", "america", "asia", "atlantic", "australia", "europe", "indian", "pacific"})
 
 
 class CronLine(NamedTuple):
-    """A checked cron line.
+    """A validated cron expression and its time zone.
 
     Attributes:
         line: five fields, an alias resolved; or `@every 30s`.
@@ -79,10 +80,10 @@ class CronLine(NamedTuple):
 
 @lru_cache(maxsize=_CACHED_MAX)
 def parse(line: str, timezone: str) -> CronLine:
-    """Check a cron line and its time zone.
+    """Validate a cron expression and its time zone.
 
     Raises:
-        InvalidSchedule: Raised when the line can't be parsed or never fires, or the zone is unknown.
+        InvalidSchedule: The expression is malformed or never fires, or the zone is unknown.
     """
     zone(timezone)
     if len(line) > LINE_MAX:
@@ -115,7 +116,7 @@ def parse(line: str, timezone: str) -> CronLine:
 
 
 def _every(text: str) -> str:
-    """The line as it is kept. Raises InvalidSchedule."""
+    """Validate and normalise an `@every` expression. Raises InvalidSchedule."""
     line = " ".join(text.lower().split())
     if not 0 < _period_s(line) <= _EVERY_MAX_S:
         raise InvalidSchedule(f"cron line {text!r} can't be read: @every takes a whole number with s, m or h, from a "
@@ -124,16 +125,16 @@ def _every(text: str) -> str:
 
 
 def _period_s(line: str) -> int:
-    """Of an `@every` line; 0 of others."""
+    """Return the period of an `@every` expression in seconds, or 0 for other expressions."""
     found = _EVERY.fullmatch(line)
     return 0 if found is None else int(found[1]) * _UNITS_S[found[2]]
 
 
 def check_steps(cron: CronLine) -> None:
-    """Refuse a step that its field can't hold: `*/90` would fire each hour. Only for new lines: old ones go on.
+    """Reject a step larger than its field: `*/90` would fire hourly. Stored expressions are not checked.
 
     Raises:
-        InvalidSchedule: Raised when there is one; says why.
+        InvalidSchedule: A step is too large.
     """
     if _period_s(cron.line):
         return
@@ -147,7 +148,7 @@ def check_steps(cron: CronLine) -> None:
 
 
 def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> str:
-    """The field with its ranges that go round written out: `FRI-SUN` is `5,6,0`."""
+    """Expand a field's wrap-around ranges: `FRI-SUN` becomes `5,6,0`."""
     def number(word: str) -> int:
         return int(word) if word.isdecimal() else names.index(word) if word in names else -1
 
@@ -162,10 +163,10 @@ def _rolled_out(field: str, first: int, count: int, names: tuple[str, ...]) -> s
 
 
 def zone(timezone: str) -> tzinfo:
-    """The time zone of an IANA name.
+    """Return the time zone for an IANA name.
 
     Raises:
-        InvalidSchedule: Raised when there is none; says "did you mean" where one is near.
+        InvalidSchedule: The name is unknown. The message suggests a similar one, if any.
     """
     if timezone == "UTC":
         return UTC
@@ -180,7 +181,7 @@ def zone(timezone: str) -> tzinfo:
 
 @lru_cache(maxsize=_CACHED_MAX)
 def next_after(cron: CronLine, after_ms: int) -> int | None:
-    """The first tick after an instant (milliseconds since 1970); None where none comes within 50 years.
+    """Return the first tick after a time (milliseconds since 1970), or None if there is none within 50 years.
 
     None also for an instant before 1970 or too close to the year 9999.
 
@@ -204,7 +205,7 @@ def next_after(cron: CronLine, after_ms: int) -> int | None:
 
 
 def ticks_between(cron: CronLine, last_ms: int, now_ms: int, limit: int) -> tuple[int, ...]:
-    """The ticks after `last_ms` up to and with `now_ms`, oldest first, at most `limit` of them."""
+    """Return up to `limit` ticks in `(last_ms, now_ms]`, oldest first."""
     ticks: list[int] = []
     tick = next_after(cron, last_ms)
     while tick is not None and tick <= now_ms and len(ticks) < limit:
@@ -214,7 +215,7 @@ def ticks_between(cron: CronLine, last_ms: int, now_ms: int, limit: int) -> tupl
 
 
 def newest_tick(cron: CronLine, last_ms: int, now_ms: int) -> int | None:
-    """The newest tick after `last_ms` up to and with `now_ms`, or None; in some 40 steps, however many there are."""
+    """Return the last tick in `(last_ms, now_ms]`, or None. A binary search takes about 40 steps at most."""
     newest = None
     low, high = last_ms, now_ms
     while low < high:
@@ -228,9 +229,10 @@ def newest_tick(cron: CronLine, last_ms: int, now_ms: int) -> int | None:
 
 
 def _is_slip(typed: str, name: str) -> bool:
-    """Whether one letter is wrong, missing or too many, two are swapped, the case is another, or a city stands alone.
+    """Return True if `typed` looks like a typo of a zone's name.
 
-    Names that are only alike are hours apart: Europe/Munich is not Europe/Zurich, GMT+2 not GMT+0, and PST not EST.
+    That is one wrong, missing or extra letter, two swapped letters, another case, or a city without its region. Merely
+    similar names are other zones: Europe/Munich is not Europe/Zurich, GMT+2 not GMT+0, and PST not EST.
     """
     a, b = typed.casefold().replace(" ", "_"), name.casefold()
     region, _, city = b.partition("/")
@@ -249,7 +251,7 @@ def _is_slip(typed: str, name: str) -> bool:
 
 
 def _fields_are_valid(fields: list[str]) -> bool:
-    """Each field by itself can be read."""
+    """Return True if each field is valid on its own."""
     try:
         for index in range(_FIELDS):
             CronSim(" ".join(field if at == index else "*" for at, field in enumerate(fields)), _FROM)
@@ -259,5 +261,5 @@ def _fields_are_valid(fields: list[str]) -> bool:
 
 
 def _reason(error: CronSimError) -> str:
-    """What cronsim says, as part of a sentence: `bad hour`."""
+    """Return cronsim's message for use within a sentence: `bad hour`."""
     return str(error).lower()

@@ -1,4 +1,4 @@
-"""A cron line in words."""
+"""Plain-English descriptions of cron expressions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _TIMES_MAX: Final = 6
 
 
 def in_words(line: str) -> str:
-    """What a checked cron line says, such as "At 08:00, on Monday"; the line itself where words would be longer."""
+    """Describe a valid cron expression, as in "At 08:00, on Monday". Return it unchanged if it is too complex."""
     fields = line.upper().split()
     match fields:
         case ["@EVERY", period] if period[:-1].isdecimal() and period[-1] in _UNITS:
@@ -36,7 +36,7 @@ def in_words(line: str) -> str:
 
 
 def _times(minute: str, hour: str) -> str:
-    """`*/20 *` is "Every 20 minutes", `30 2` is "At 02:30"; empty where it is neither."""
+    """Describe the time fields: `*/20 *` is "Every 20 minutes", `30 2` is "At 02:30". Empty if too complex."""
     if hour == "*":
         if minute == "*":
             return "Every minute"
@@ -52,7 +52,7 @@ def _times(minute: str, hour: str) -> str:
 
 
 def _numbers(field: str) -> list[int]:
-    """Of a list; none where it has anything else in it."""
+    """Parse a comma-separated list of numbers. Return an empty list for anything else."""
     parts = field.split(",")
     return sorted(map(int, parts)) if all(part.isdecimal() for part in parts) else []
 
@@ -68,7 +68,7 @@ def _ending(day: int) -> str:
 
 
 def _names(field: str, names: tuple[str, ...]) -> str:
-    """Days or months by number or by their first three letters, alone, in lists and ranges; empty for anything else."""
+    """Spell out weekdays or months given as numbers, abbreviations, lists or ranges. Empty for anything else."""
     short = {name[:3].upper(): name for name in names if name}
 
     def name(word: str) -> str:

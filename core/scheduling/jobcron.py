@@ -1,4 +1,4 @@
-"""`@job(cron=...)`: cron lines that stand at the job itself. The nodes whose app defines it keep them in the store."""
+"""Periodic jobs declared with `@job(cron=...)`. Nodes whose app defines the job write its entries to the store."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from datetime import timedelta
 
 _SPELLED: Final = str.maketrans({" ": "_", "*": "any", ",": "+", "#": "n"})
-"""A cron line within the characters of a name; `@daily` and its like need no more."""
+"""Maps a cron expression to the characters allowed in names. Aliases such as `@daily` need no change."""
 
 
 class _Unsaid(str):
-    """A time zone that nobody has named: it reads as UTC, and gives way to a project's own."""
+    """The default time zone: it equals "UTC", but a project's own zone overrides it."""
 
     __slots__ = ()
 
@@ -31,17 +31,20 @@ _UTC: Final = _Unsaid("UTC")
 
 @dataclass(frozen=True, slots=True)
 class Cron:
-    """When a job is pushed: `@job(cron=Cron("0 9 * * MON-FRI", timezone="Europe/Berlin"))`.
+    """A periodic job's schedule: `@job(cron=Cron("0 9 * * MON-FRI", timezone="Europe/Berlin"))`.
 
     Args:
-        line: minute, hour, day of month, month, day of week; or `@daily` and its like.
-        timezone: an IANA name; unless given UTC, and in a Django project its TIME_ZONE.
-        missed: which ticks fire late, when no leader was there: "skip", "once" or "all", as for `Scheduler.add`.
-        window: how late a tick may fire, in seconds (or timedelta): 60 for "skip", a day for the others.
+        line: A cron expression (minute, hour, day of month, month, day of week), an alias such as `@daily`, or an
+            interval such as `@every 30s`.
+        timezone: An IANA name. Defaults to UTC or, in a Django project, to its TIME_ZONE.
+        missed: The policy for ticks missed while there was no leader. "skip" (the default) and "all" fire every tick
+            that is still within `window`; "once" fires only the latest.
+        window: The time by which a tick may be late, in seconds or as a timedelta. Defaults to 60 seconds for "skip",
+            and to a day otherwise.
 
     Raises:
-        InvalidSchedule: Raised when the line can't be read or never fires, or the time zone or policy is unknown.
-        InvalidArgument: Raised when the window is out of range.
+        InvalidSchedule: The expression is malformed or never fires, or the time zone or policy is unknown.
+        InvalidArgument: The window is out of range, or `line` is not 1 to 200 printable characters.
     """
 
     line: str
@@ -54,7 +57,19 @@ class Cron:
         self.entry("any")
 
     def entry(self, job: str, zone: str = "UTC") -> CronEntry:
-        """The entry of a job, whose name has no version here; `zone` counts where this names none."""
+        """Build the cron entry for a job.
+
+        Args:
+            job: The job's name, without its version.
+            zone: The time zone to use if this schedule names none. Defaults to UTC.
+
+        Returns:
+            The entry, named after the job and the expression.
+
+        Raises:
+            InvalidSchedule: `zone` is needed and unknown.
+            InvalidArgument: The entry's name would be invalid or exceed 200 characters.
+        """
         line = self.line
         if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
             line = line.replace("\t", " ")  # as a crontab has it
@@ -67,11 +82,11 @@ class Cron:
 
 
 def entries_of(job: str, given: object, zone: str = "UTC") -> tuple[CronEntry, ...]:
-    """The entries of a job from a line, a Cron, or several of them; in `zone` where they name none.
+    """Build a job's entries from a cron expression, a Cron, or a list of them. `zone` is the default time zone.
 
     Raises:
-        InvalidSchedule: Raised when one can't be read, or two have the same line.
-        InvalidArgument: Raised when it is anything else.
+        InvalidSchedule: The list is empty, or an expression is invalid or occurs twice.
+        InvalidArgument: A value has another type.
     """
     several = cast("Sequence[object]", given if isinstance(given, (list, tuple)) else (given,))
     if not several:
@@ -84,13 +99,13 @@ def entries_of(job: str, given: object, zone: str = "UTC") -> tuple[CronEntry, .
 
 
 def entry_name(job: str, line: str) -> str:
-    """A name that can be read: `report@0_9_any_any_any`, `report@daily`. Raises InvalidArgument for a long one."""
+    """Return a readable entry name: `report@0_9_any_any_any`, `report@daily`. Raises InvalidArgument if too long."""
     spelled = " ".join(line.split()).translate(_SPELLED)
     return name_of(f"{job}{'' if spelled.startswith('@') else '@'}{spelled}", "name")
 
 
 def program_of(app: Sequence[str]) -> str:
-    """Whose the entries of an app's jobs are: one name in each of its releases, wherever scripts are."""
+    """Return the program name that owns an app's entries. It is stable across releases and script locations."""
     modules = sorted(name.rpartition("/")[2].removesuffix(".py") for name in app)
     program = f"app:{'+'.join(modules)}"
     try:

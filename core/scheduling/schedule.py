@@ -1,12 +1,13 @@
-"""Which ticks of a cron entry fire now. Pure: the Scheduler carries it out, one compare-and-set of `last_tick` a step.
+"""The decision which ticks of a cron entry fire now. The Scheduler applies it by compare-and-set on `last_tick`.
 
-A tick is due from its instant on, and may still fire for `window_s` after it: a scheduler polls, and a failover takes
-seconds. What is older by the time somebody looks was missed for good. Of the ticks that are due:
-- "skip" and "all" fire every one, oldest first. They differ in the window they get where none is given: 60 s for
-  "skip" (a failover, not an outage), a day for "all".
-- "once" fires the newest only, whatever came together; its window is a day where none is given.
-Ticks up to `last_tick` were decided: they never fire again, also where the clock goes back. So were those that come due
-while an operator has paused the entry, whatever its policy.
+A tick may fire up to `window_s` after its time, because the scheduler polls and a failover takes seconds. An older one
+is missed permanently. Of the ticks within the window:
+- "skip" and "all" fire every one, oldest first. They differ only in the default window: 60 s for "skip" (a failover,
+  not an outage), a day for "all".
+- "once" fires only the newest. Its default window is a day.
+
+Ticks up to `last_tick` are decided and never fire again, even if the clock goes back. Ticks that come due while the
+entry is paused never fire either, whatever its policy.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ STEPS_MAX: Final = 100
 MISSED_MAX: Final = 1_000
 """Missed ticks are counted up to here, for the event."""
 NAME_PLAIN_MAX: Final = 150
-"""Schedule names up to this length stand in the ids of their jobs as they are."""
+"""Schedule names up to this length appear verbatim in their jobs' ids."""
 
 
 class TickStep(NamedTuple):
@@ -46,12 +47,12 @@ class TickStep(NamedTuple):
 
 
 class Decision(NamedTuple):
-    """What to do about a schedule now.
+    """The actions due for a schedule.
 
     Attributes:
-        steps: in this order; where one finds another last_tick, the others are void: read the row again.
-        missed: ticks that are passed over, counted up to MISSED_MAX.
-        next_ms: instant of the store's clock at which to look again; at once if it has passed; None: never.
+        steps: The steps in order. If one finds a different last_tick, the rest are void and the row must be reread.
+        missed: The number of skipped ticks, counted up to MISSED_MAX.
+        next_ms: The store time of the next check, which is immediate if it has passed; None for never.
     """
 
     steps: tuple[TickStep, ...]
@@ -60,7 +61,7 @@ class Decision(NamedTuple):
 
 
 def check_policy(missed: str) -> str:
-    """The policy for missed ticks, if it is one.
+    """Validate a policy for missed ticks.
 
     Raises:
         InvalidSchedule: Raised when it is not "skip", "once" or "all".
@@ -79,8 +80,8 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
         now_ms: the store's clock.
 
     Raises:
-        InvalidSchedule: Raised when the row can't be read, is sealed, or its line, zone, policy or window is wrong
-                (another version wrote it).
+        InvalidSchedule: The row is unreadable or encrypted, or its expression, zone, policy or window is invalid
+            because another version wrote it.
     """
     if row.unreadable:
         raise InvalidSchedule(row.unreadable)
@@ -113,14 +114,14 @@ def due(row: ScheduleRow, now_ms: int) -> Decision:
 
 
 def _steps(last: int, fires: tuple[int, ...]) -> tuple[TickStep, ...]:
-    """A chain of compare-and-sets; the first one passes over what was missed before it."""
+    """Chain one compare-and-set per tick. The first also skips the ticks missed before it."""
     return tuple(TickStep(before, tick, fires=True) for before, tick in zip((last, *fires), fires, strict=False))
 
 
 def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
-    """The jobs of all ticks that fire now, oldest first: for who is about to take the entry's line away.
+    """Return the jobs of all due ticks, oldest first, for a caller about to replace the entry's expression.
 
-    None of an entry that can't be read: it does not fire.
+    An unreadable entry does not fire, so it has none.
     """
     jobs: list[NewJob] = []
     try:
@@ -133,7 +134,7 @@ def overdue(row: ScheduleRow, now_ms: int) -> tuple[NewJob, ...]:
 
 
 def pushed_jobs(row: ScheduleRow, job_id: str) -> tuple[NewJob, ...]:
-    """The entry's job for the store, or all jobs of its workflow, whose own one is the first."""
+    """Return the entry's job under this id or, for a workflow, all its jobs with the workflow's own first."""
     if row.job.name != FLOW_NAME:
         return (replace(row.job, id=job_id),)
     from callboard.core.workflows.copies import with_id  # noqa: PLC0415 - for such entries alone
@@ -142,12 +143,12 @@ def pushed_jobs(row: ScheduleRow, job_id: str) -> tuple[NewJob, ...]:
 
 
 def tick_jobs(row: ScheduleRow, tick_ms: int) -> tuple[NewJob, ...]:
-    """What a tick pushes."""
+    """Return the jobs that a tick pushes."""
     return pushed_jobs(row, tick_job_id(row.name, tick_ms))
 
 
 def job_name(job: NewJob) -> str:
-    """The name of an entry's job, or that of its workflow where that can be read."""
+    """Return the name of an entry's job, or of its workflow if that is readable."""
     if job.name != FLOW_NAME:
         return job.name
     try:
@@ -157,13 +158,13 @@ def job_name(job: NewJob) -> str:
 
 
 def ticks_of(row: ScheduleRow, decision: Decision) -> list[Tick]:
-    """The decision for the store, which carries it out tick by tick."""
+    """Convert a decision into ticks, which the store applies in order."""
     return [Tick(row.name, step.last_tick_ms, step.tick_ms, tick_jobs(row, step.tick_ms) if step.fires else ())
             for step in decision.steps]
 
 
 def tick_job_id(name: str, tick_ms: int) -> str:
-    """The id of the job that a tick pushes: the same for the same tick, so that a tick pushed twice is one job.
+    """Return the job id for a tick. It is deterministic, so a tick that is pushed twice makes one job.
 
     At most 200 characters: `cron:NAME:20260329T010000Z`, or a digest of the name where it is long.
     """

@@ -1,1 +1,1 @@
-"""Text that people type, and text that they are shown."""
+"""Parsing of user input, and formatting of text for display."""

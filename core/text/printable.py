@@ -1,4 +1,4 @@
-"""Text for terminals and stores: what comes from elsewhere made harmless, and durations as a person says them."""
+"""Text for terminals and stores: escaping of untrusted values, and readable durations."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _PAST_ASCII: Final = re.compile("[\x7f-\U0010ffff]")
 
 
 def printable(value: object) -> str:
-    """A value as text; control characters (escape sequences begin with one) are shown escaped."""
+    """Convert a value to text, escaping control characters and thereby terminal escape sequences."""
     text = str(value)
     if text.isprintable():
         return text
@@ -19,14 +19,14 @@ def printable(value: object) -> str:
 
 
 def printable_lines(text: str) -> str:
-    """As printable, but lines stay lines."""
+    """Escape text as `printable` does, but keep line breaks."""
     return "\n".join(printable(line.expandtabs(4)) for line in text.split("\n"))
 
 
 def json_text(value: object, *, indent: int | None = None, compact: bool = False) -> str:
-    """JSON in which letters of all languages stay, and what steers a terminal or ends a line for some reader does not.
+    """Encode JSON that keeps non-ASCII letters but escapes terminal controls and Unicode line separators.
 
-    What is no JSON is shown as text. JSON itself escapes only the control characters of ASCII.
+    Values that JSON lacks become strings. JSON itself escapes only ASCII control characters.
     """
     encoder = json.JSONEncoder(default=str, ensure_ascii=False, allow_nan=False, indent=indent,
                                separators=(",", ":") if compact else None)
@@ -50,15 +50,15 @@ def _for_json(value: Any) -> Any:
 
 
 def storable(text: str) -> str:
-    """The text; what UTF-8 or a store can't carry (half a character of two, NUL) is escaped."""
+    """Escape the characters that UTF-8 or a store can't hold: lone surrogates and NUL."""
     return text.encode("utf-8", "backslashreplace").decode("utf-8").replace("\0", "\\x00")
 
 
 def quoted(value: object) -> str:
-    """The beginning of any value in quotes, for a message: also of one that is nested too deeply to be shown."""
+    """Quote the start of any value for a message, even one that is nested too deeply to print."""
     try:
         text = str(value)
-    except Exception:  # noqa: BLE001 - a RecursionError, or whatever its own __str__ raises: the message is of another error
+    except Exception:  # noqa: BLE001 - a RecursionError or a broken __str__ must not hide the error being reported
         text = object.__repr__(value)
     return repr(text[:60])
 
@@ -77,7 +77,7 @@ _MS_BELOW_S: Final = 0.1
 
 
 def span(ms: float) -> str:
-    """A duration in one unit, such as `1.5 s` or `3 h`."""
+    """Format a duration in one unit, such as `1.5 s` or `3 h`."""
     seconds = ms / 1000
     if 0 < seconds < _MS_BELOW_S:
         return f"{ms:.0f} ms"

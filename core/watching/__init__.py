@@ -1,1 +1,1 @@
-"""What operators are told: health, history, causes, and why a job waits."""
+"""Monitoring: health, history, failure causes, and the reasons why jobs wait."""

@@ -1,4 +1,4 @@
-"""What waits for a person: nothing in the cluster mends it by itself."""
+"""Problems that need an operator, because the cluster can't resolve them itself."""
 
 from __future__ import annotations
 
@@ -12,10 +12,9 @@ if TYPE_CHECKING:
 BURST_JOBS: Final = 10
 BURST_MINUTES: Final = 5
 BURST_TIMES: Final = 4
-"""So many failures within so many minutes are a burst, if the hour has a quarter of that on average: a trickle calls
-nobody."""
+"""A burst is BURST_JOBS failures in BURST_MINUTES, at this multiple of the hour's average. A trickle is not."""
 DIED: Final = ("ChildDied", "NodeLost")
-"""Errors of processes that died: whoever looks at them finds no exception of the job's own."""
+"""The error kinds of processes that died. They carry no exception from the job."""
 REMEDIES: Final = {
     "unknown_job": "no node knows this job: start one whose app defines it",
     "no_key": "no node has the payload key that they are sealed with",
@@ -32,12 +31,11 @@ class Stuck(NamedTuple):
     """Jobs that wait until a person does something.
 
     Attributes:
-        kind: paused, unserved, hours (they can't be read); stopped or limit (of their key); step (one failed); or what
-            is missing on the nodes: unknown_job, no_key, not_sealed, or in words the function that their arguments
-            would fit.
-        jobs: 0: that is not known.
-        name: of the jobs, where it is theirs alone; else empty.
-        about: the key, or the workflow whose step failed.
+        kind: paused, unserved, hours (unreadable), stopped or limit (their key), step (one failed); or what the nodes
+            lack: unknown_job, no_key, not_sealed, or a description of the function that their arguments need.
+        jobs: Their number, or 0 if unknown.
+        name: The job name, if the problem concerns only that one; otherwise empty.
+        about: The key, or the workflow whose step failed.
     """
 
     kind: str
@@ -48,7 +46,7 @@ class Stuck(NamedTuple):
 
     @property
     def what(self) -> str:
-        """Who is meant, and what is wrong."""
+        """A headline that names the affected jobs and the problem."""
         if self.kind == "paused":
             return f"{self.queue} is paused"
         if self.kind == "step":
@@ -62,14 +60,14 @@ class Stuck(NamedTuple):
 
     @property
     def text(self) -> str:
-        """How bad it is, or what to do."""
+        """The problem's extent or remedy."""
         if self.kind == "paused":
             return f"{self.jobs:,} job{'s' * (self.jobs != 1)} wait{'s' * (self.jobs == 1)}"
         return REMEDIES.get(self.kind) or f"no node has {self.kind}: start one with such code, or cancel them"
 
 
 class Counted(Protocol):
-    """What is counted of a queue, by a store or in a Status."""
+    """A queue's counts, from a store or a Status."""
 
     @property
     def queue(self) -> str:
@@ -88,12 +86,12 @@ class Counted(Protocol):
 
     @property
     def paused(self) -> bool:
-        """Nothing of it is started."""
+        """True if the queue is paused."""
         ...
 
 
 def stuck(counts: Iterable[Counted], unserved: Mapping[str, int], unknown: Iterable[Stuck]) -> list[Stuck]:
-    """Paused queues in which jobs wait, queues without a node, and jobs that no node can run: the most jobs first."""
+    """List paused queues with waiting jobs, unserved queues and unroutable jobs, largest first."""
     paused = [Stuck("paused", one.queue, one.ready + one.delayed) for one in counts
               if one.paused and one.ready + one.delayed]
     names = {one.queue for one in paused}
@@ -102,7 +100,7 @@ def stuck(counts: Iterable[Counted], unserved: Mapping[str, int], unknown: Itera
 
 
 def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]:
-    """What waits in a queue for a key that never lets it in, or for a step that failed."""
+    """List a queue's jobs that are blocked indefinitely by a key or a failed step."""
     jobs = waits.limit.jobs if len(waits.keys) == 1 and not waits.limit.at_least else 0
     found = [Stuck("limit" if one.by_limit else "stopped", queue, jobs, about=one.key)
              for one in stopped if one.until_ms is None][:1]
@@ -110,13 +108,13 @@ def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]
 
 
 def most_telling(found: Sequence[Stuck], most: int) -> list[Stuck]:
-    """So many at most, in their order. What somebody has ordered is left out last: he may have forgotten it."""
+    """Select up to `most` problems, in order. Those that an operator caused, and may have forgotten, come first."""
     kept = set(sorted(found, key=lambda one: one.kind not in {"paused", "stopped", "limit"})[:most])
     return [one for one in found if one in kept]
 
 
 def burst(failures: Sequence[int]) -> bool:
-    """Whether an hour's failures, by minutes, have a burst."""
+    """Return True if an hour's per-minute failure counts contain a burst."""
     most = max((sum(failures[at : at + BURST_MINUTES]) for at in range(len(failures))), default=0)
     usual = sum(failures) * BURST_MINUTES / max(1, len(failures))
     return most >= BURST_JOBS and most >= BURST_TIMES * usual

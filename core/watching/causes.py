@@ -1,7 +1,7 @@
-"""Why jobs failed, put together: those of one name, with one error, from one place of the app's code.
+"""Grouping of failed jobs by cause: the same job name, error type and location in the app's code.
 
-The failed list is counted in slices. Jobs join it at its head alone, so what is new is counted once; where jobs have
-left it, their slices are counted again. `core/notes/causes.py` reads, and keeps the count.
+Failed jobs are counted in slices. New failures appear only at the head, so they are counted once. Slices from which
+jobs were removed are recounted. `core/notes/causes.py` reads the jobs and stores the count.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ PAST_MINUTES: Final = 60
 """Failures are kept by the minute for so long."""
 SLICES_MAX: Final = 48
 CAUSES_MAX: Final = 150
-"""Of one slice: those with the most jobs. The others are there as one."""
+"""The number of causes, the largest, that a slice keeps apart. The rest are merged."""
 OTHERS: Final = ""
-"""Their key."""
+"""The key of the merged causes."""
 _FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
 _OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<")
 _VARYING: Final = re.compile(r"\d+|(?<=did not complete, first )[^\s;]+")  # the second: the id of a workflow's job
@@ -36,11 +36,11 @@ _TEXT_MAX: Final = 200
 
 
 class Cause(NamedTuple):
-    """What failed jobs have in common.
+    """The properties by which failed jobs are grouped.
 
     Attributes:
-        place: file and function of the app's own code, the innermost; without a traceback the message, without digits.
-        in_code: which of the two it is.
+        place: The file and function of the app's innermost frame or, without one, the message with digits removed.
+        in_code: True if `place` is a location in the code.
     """
 
     name: str
@@ -50,12 +50,12 @@ class Cause(NamedTuple):
 
     @property
     def key(self) -> str:
-        """Names it in a count and in an order; says nothing of what its jobs said."""
+        """A digest that identifies the cause in counts and commands without revealing error text."""
         return hashlib.sha256(repr(tuple(self)).encode("utf-8", "surrogatepass")).hexdigest()[:32]
 
 
 class Failure(NamedTuple):
-    """What an order needs of a failed job."""
+    """The fields of a failed job that an admin command needs."""
 
     id: str
     token: Token | None
@@ -80,11 +80,11 @@ class Group(NamedTuple):
 
 
 class Count(NamedTuple):
-    """Failed jobs of one cause, without a word that they said.
+    """Statistics of one cause's failed jobs, without any error text.
 
     Attributes:
-        newest: its id.
-        minutes: how many failed in each of the last ones, by minutes since 1970.
+        newest: The id of the newest job.
+        minutes: Recent failures per minute, keyed by minutes since 1970.
     """
 
     jobs: int
@@ -95,11 +95,11 @@ class Count(NamedTuple):
 
 
 class Slice(NamedTuple):
-    """A part of the failed list, down to where the next one begins.
+    """A range of the failed jobs, extending to the start of the next slice.
 
     Attributes:
-        top: where it begins, as `place_in_list` says it.
-        counts: by the keys of causes.
+        top: Its start, as a `place_in_list` value.
+        counts: The counts by cause key.
     """
 
     top: tuple[int, int]
@@ -107,12 +107,12 @@ class Slice(NamedTuple):
 
     @property
     def jobs(self) -> int:
-        """Of all causes."""
+        """The number of jobs over all causes."""
         return sum(one.jobs for one in self.counts.values())
 
 
 class Counted(NamedTuple):
-    """The failed list by causes.
+    """All failed jobs, counted by cause.
 
     Attributes:
         slices: the newest first.
@@ -124,17 +124,17 @@ class Counted(NamedTuple):
 
     @property
     def jobs(self) -> int:
-        """That were counted."""
+        """The number of jobs counted."""
         return sum(one.jobs for one in self.slices)
 
 
 def place_in_list(job: JobRecord) -> tuple[int, int]:
-    """The list has the highest first."""
+    """Return a failed job's sort key. The highest comes first."""
     return job.finished_ms or 0, job.ref
 
 
 def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
-    """Of failed jobs, the newest first."""
+    """Count failed jobs, given newest first, by cause."""
     keys: dict[tuple[str, bytes | None], str] = {}
     alike: dict[str, list[JobRecord]] = {}
     for job in jobs:
@@ -148,7 +148,7 @@ def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
 
 
 def added(parts: Iterable[Mapping[str, Count]]) -> dict[str, Count]:
-    """Several counts as one; the newest part first."""
+    """Merge counts, given newest first."""
     alike: dict[str, list[Count]] = {}
     for part in parts:
         for key, one in part.items():
@@ -168,7 +168,7 @@ def _sum(some: Sequence[Count]) -> Count:
 
 
 def slice_of(top: tuple[int, int], parts: Iterable[Mapping[str, Count]]) -> Slice:
-    """One of these parts, with CAUSES_MAX causes at most."""
+    """Merge counts into a slice with at most CAUSES_MAX causes."""
     counts = added(parts)
     named = [key for key in counts if key != OTHERS]
     if len(named) <= CAUSES_MAX:
@@ -179,7 +179,7 @@ def slice_of(top: tuple[int, int], parts: Iterable[Mapping[str, Count]]) -> Slic
 
 
 def fewer(slices: Iterable[Slice]) -> tuple[Slice, ...]:
-    """Without empty ones, and SLICES_MAX at most: the smallest neighbours become one."""
+    """Drop empty slices, and merge the smallest neighbours until at most SLICES_MAX remain."""
     found = [one for one in slices if one.counts]
     while len(found) > SLICES_MAX:
         sizes = [one.jobs for one in found]
@@ -189,7 +189,7 @@ def fewer(slices: Iterable[Slice]) -> tuple[Slice, ...]:
 
 
 def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
-    """A count, with what its newest job said."""
+    """Combine a count with its newest job's error."""
     error, last = error_of(newest), now_ms // MINUTE_MS
     return Group(cause_of(newest.name, error), " ".join(error.message.split())[:_TEXT_MAX], count.jobs,
                  Failure(newest.id, newest.token, count.newest_ms), count.oldest_ms,
@@ -197,7 +197,7 @@ def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
 
 
 def error_of(job: JobRecord) -> ErrorRecord:
-    """Why a job failed; what can't be read is said so."""
+    """Return a job's error, or a placeholder if it is unreadable."""
     if job.error is None:
         return ErrorRecord("", "")
     try:
@@ -207,13 +207,13 @@ def error_of(job: JobRecord) -> ErrorRecord:
 
 
 def cause_of(name: str, error: ErrorRecord) -> Cause:
-    """What a failed job has in common with others."""
+    """Return the cause under which a failed job is grouped."""
     place = place_of(error.traceback)
     return Cause(name, error.kind, place or _VARYING.sub("", error.message)[:_TEXT_MAX], in_code=bool(place))
 
 
 def place_of(traceback: str) -> str:
-    """File and function of the app's own code, the innermost; empty without one."""
+    """Return the file and function of the app's innermost frame, or an empty string."""
     frames = [(found[1], found[2]) for found in _FRAME.finditer(traceback) if is_own(found[1])]
     if not frames:
         return ""
@@ -222,12 +222,12 @@ def place_of(traceback: str) -> str:
 
 
 def is_own(path: str) -> bool:
-    """Whether a file of a traceback is the app's: no library's, nor Python's, nor callboard's."""
+    """Return True if a traceback's file belongs to the app rather than a library, Python or callboard."""
     return not _OTHERS.search(path)
 
 
 def own_lines(traceback: str) -> list[tuple[str, bool]]:
-    """A traceback's lines, and whether each is about the app's own code."""
+    """Return a traceback's lines, each flagged True if it belongs to the app's code."""
     lines: list[tuple[str, bool]] = []
     own = False
     for line in traceback.rstrip().splitlines():

@@ -24,14 +24,15 @@ class ChildView:
     """A job or workflow that a job has started with `job.run` or `job.wait_first`.
 
     Attributes:
-        id: For `queue.cancel`, `queue.result` and `queue.steps`. A single job runs as a workflow of one step.
+        id: The id for `queue.cancel`, `queue.result` and `queue.steps`. A single job runs as a workflow of one step.
         name: The name that the parent gave it; `NAME/KEY` for a choice of `wait_first`.
-        state: As `JobView.state`, or `gone` if it was pruned, purged or forgotten before the parent took a result.
-            A workflow is `waiting` while its steps run.
-        jobs, done, failed: Its jobs in all steps, those that completed, and those that failed or were cancelled.
-            All are 0 once it is pruned.
+        state: As `JobView.state`, or `gone` if it was pruned, purged or forgotten before the parent took a result. A
+            workflow is `waiting` while its steps run.
+        jobs: The number of its jobs in all steps. Like `done` and `failed`, it is 0 once the child is pruned.
+        done: The number of its jobs that completed.
+        failed: The number of its jobs that failed or were cancelled.
         job_id: The id of its job if it has only one, else None.
-        progress: What that job last reported, as `JobView.progress`.
+        progress: That job's last progress report, as `JobView.progress`.
     """
 
     id: str
@@ -45,7 +46,7 @@ class ChildView:
 
 
 class Remedy(NamedTuple):
-    """What helps a failed job.
+    """The way to recover a failed job.
 
     Attributes:
         retry: The job to retry: the topmost parent that has failed with it, else the job itself.

@@ -1,4 +1,4 @@
-"""When a backlog ends, by the minutes that were: plain arithmetic, for the board, `status` and `why`."""
+"""Forecasts of when a backlog clears, from recent minutes, for the dashboard, `status` and `why`."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 LOOK_BACK_MINUTES: Final = 15
-"""Medians of these: with means, one push of thousands of jobs would say for an hour that the queue falls back."""
+"""The window for medians. With means, one push of thousands of jobs would show the queue as losing for an hour."""
 _TURN_MINUTES: Final = 3
-"""So many in a row that go against the medians are a turn."""
+"""This many consecutive minutes against the medians count as a change of trend."""
 _NAMES_MAX: Final = 3
 _FAR_MINUTES: Final = 14 * 1_440
-"""What ends later than this is no forecast any more."""
+"""The forecast horizon."""
 
 
 class Pace(NamedTuple):
-    """Jobs a minute: those that end while others wait, and those that come."""
+    """Jobs per minute: the throughput while there is a backlog, and the arrival rate."""
 
     ended: float
     came: float
 
 
 def pace(ended: Sequence[int], waiting: Sequence[int | None]) -> Pace | None:
-    """How fast a queue is.
+    """Estimate a queue's throughput and arrival rate.
 
     Args:
-        ended: runs that ended in each minute, however they did, oldest first.
-        waiting: what waited at the end of each minute; None where nobody looked.
+        ended: The executions that ended in each minute, with any outcome, oldest first.
+        waiting: The backlog at the end of each minute; None if it was not sampled.
 
     Returns:
         None where no minute is known.
@@ -51,7 +51,7 @@ def _pace(known: Sequence[tuple[int, int, int]]) -> Pace:
 
 
 def minutes_left(waiting: int, fast: Pace | None, factor: float = 1.0) -> float | None:
-    """How long a backlog lasts, if `factor` times as many slots work on it; None where it does not end, or unknown."""
+    """Return the minutes until a backlog clears with `factor` times the slots, or None if never or unknown."""
     if fast is None or not waiting:
         return None
     gained = fast.ended * factor - fast.came
@@ -60,12 +60,12 @@ def minutes_left(waiting: int, fast: Pace | None, factor: float = 1.0) -> float 
 
 
 def growth(fast: Pace | None) -> int:
-    """By how many jobs a minute a backlog grows; 0 where it does not, or that is not known."""
+    """Return a backlog's growth in jobs per minute, or 0 if it is not growing or unknown."""
     return 0 if fast is None else max(0, round(fast.came - fast.ended))
 
 
 def ends_ms(started_ms: int, now_ms: int, fraction: float | None) -> int | None:
-    """When a running job is done that says how far it is."""
+    """Extrapolate a running job's end time from its reported progress."""
     if fraction is None or not 0 < fraction <= 1 or now_ms <= started_ms:
         return None
     return round(started_ms + (now_ms - started_ms) / fraction)
@@ -86,13 +86,13 @@ class Backlog(NamedTuple):
 
 
 def headline(behind: Sequence[Backlog], queues: int, held: Sequence[str] = (), *, long_waits: bool = False) -> str:
-    """The board's first sentence about queues: which wait for a person, which keep up, until when others are behind.
+    """Return the dashboard's headline: which queues need an operator, keep up, or are behind and until when.
 
     Args:
-        behind: queues that are.
-        queues: how many there are.
-        held: those in which nothing goes on until a person does something.
-        long_waits: jobs have waited long for other steps, which is no backlog; but "keep up" would read as a denial.
+        behind: The queues with a backlog.
+        queues: The total number of queues.
+        held: The queues that are blocked until an operator acts.
+        long_waits: Jobs have waited long for other steps. That is not a backlog, but "keep up" would seem to deny it.
     """
     if not behind and long_waits:
         return f"{_for_a_person(held)}{'; no other queue is behind' * (queues > len(held))}." if held else (

@@ -1,4 +1,4 @@
-"""Whether a queue is well: counts and thresholds in, a word out."""
+"""Queue health: a status and alerts, computed from counts and thresholds."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ Status = Literal["healthy", "warning", "critical"]
 
 @dataclass(frozen=True, slots=True)
 class QueueStats:
-    """Jobs of a queue, in the words of the public API.
+    """Job counts of one or more queues. Cancelled jobs are not counted.
 
     Attributes:
-        total_jobs: all four together.
-        pending_jobs: waiting, those that are delayed included.
-        processing_jobs: given to a node: assigned or running.
-        failed_jobs: on the failed list now.
-        completed_jobs: since the store began.
+        total_jobs: The sum of the other four.
+        pending_jobs: Jobs that are waiting, including delayed ones.
+        processing_jobs: Jobs that are assigned to a node or running.
+        failed_jobs: Permanently failed jobs that are still stored (the dead-letter queue).
+        completed_jobs: Jobs completed since the store was created.
     """
 
     total_jobs: int
@@ -36,7 +36,12 @@ class QueueStats:
 
 @dataclass(frozen=True, slots=True)
 class QueueHealth:
-    """A queue's state in one word, and what it was judged by."""
+    """A queue's health, and the counts on which it is based.
+
+    Attributes:
+        status: "healthy", "warning" or "critical". It depends on the number of failed jobs, not on the backlog.
+        stats: The queue's job counts.
+    """
 
     status: Status
     stats: QueueStats
@@ -44,10 +49,16 @@ class QueueHealth:
 
 @dataclass(frozen=True, slots=True)
 class Thresholds:
-    """More than these many jobs is too many; None turns one off.
+    """The job counts above which a health check alerts. None disables a threshold.
+
+    Args:
+        failed_warning: Failed jobs above which the status is "warning". Defaults to 100.
+        failed_critical: Failed jobs above which the status is "critical". Defaults to 1,000.
+        pending: Waiting jobs above which there is a backlog alert. Defaults to 1,000.
+        processing: Assigned and running jobs above which there is an alert. Defaults to 100.
 
     Raises:
-        InvalidArgument: Raised when one is negative or no whole number, or failed_critical is below failed_warning.
+        InvalidArgument: A value is negative or not an integer, or `failed_critical` is below `failed_warning`.
     """
 
     failed_warning: int | None = 100
@@ -88,9 +99,9 @@ DEFAULT_THRESHOLDS: Final = Thresholds()
 
 def unserved(counts: Iterable[QueueCounts], served: Collection[str], waiting: Iterable[WaitingCount] = (),
              ) -> dict[str, int]:
-    """Queues in which jobs wait and that no node serves, and how many wait there.
+    """Return the number of waiting jobs in each queue that no node serves.
 
-    What waits for other jobs needs no node yet, and a workflow's own job never does.
+    Jobs that wait for other jobs need no node yet, and a workflow's own job never does.
     """
     others = {one.queue: one.others for one in waiting}
     found = {one.queue: one.ready + one.delayed - others.get(one.queue, 0) for one in counts
@@ -99,9 +110,9 @@ def unserved(counts: Iterable[QueueCounts], served: Collection[str], waiting: It
 
 
 def without_sleepers(counts: Iterable[QueueCounts], asleep: int, waiting: Iterable[WaitingCount]) -> list[QueueCounts]:
-    """Less the jobs that sleep, and the steps of workflows, which may wait for those.
+    """Subtract sleeping jobs from the counts, and also workflow steps, which may be waiting for them.
 
-    No store counts sleepers by queue: so many of the delayed jobs are taken for them. What is ready always counts.
+    No store counts sleeping jobs by queue, so their total is deducted from the delayed jobs. Ready jobs always count.
     """
     others = {one.queue: one.others for one in waiting}
     found: list[QueueCounts] = []
@@ -113,7 +124,7 @@ def without_sleepers(counts: Iterable[QueueCounts], asleep: int, waiting: Iterab
 
 
 def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:
-    """The API's numbers from the store's counts, of one queue or several together; cancelled jobs are in none."""
+    """Sum the store's counts of one or more queues into QueueStats. Cancelled jobs are not counted."""
     pending = processing = failed = completed = 0
     for queue in counts:
         pending += queue.delayed + queue.ready
@@ -124,9 +135,9 @@ def stats_of(counts: Iterable[QueueCounts]) -> QueueStats:
 
 
 def judge(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stuck: bool = False) -> Status:
-    """`healthy`, `warning` or `critical`, by the number of failed jobs: a backlog may be a good day's work.
+    """Return the status by the number of failed jobs. The backlog is ignored, as a large one may be normal.
 
-    Where jobs wait that no live node can run (stuck), it is a warning at least.
+    With `stuck` (jobs wait that no live node can run), the status is at least `warning`.
     """
     for alert in alerts(stats, thresholds):
         if alert.kind == "failed":
@@ -135,12 +146,12 @@ def judge(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS, *, stu
 
 
 def health_of(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> QueueHealth:
-    """The judgement together with its stats."""
+    """Return the status together with its counts."""
     return QueueHealth(judge(stats, thresholds), stats)
 
 
 def alerts(stats: QueueStats, thresholds: Thresholds = DEFAULT_THRESHOLDS) -> tuple[Alert, ...]:
-    """What a HealthChecker should tell: at most one alert each for failed jobs, backlog and processing."""
+    """Return a HealthChecker's alerts: at most one each for failed jobs, backlog and processing."""
     found: list[Alert] = []
     if thresholds.failed_critical is not None and stats.failed_jobs > thresholds.failed_critical:
         found.append(Alert("failed", stats.failed_jobs, thresholds.failed_critical, "critical"))

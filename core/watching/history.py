@@ -1,4 +1,4 @@
-"""What a job did under names, and the events that were sent to it, as one list by time."""
+"""A job's durable steps and received events, merged into one chronological list."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ _OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "undo": "register
 
 
 class Entry(NamedTuple):
-    """A line of a job's history.
+    """One entry of a job's history.
 
     Attributes:
-        at_ms: by the store's clock; None: no time was stored, as of a failure.
+        at_ms: The time by the store's clock; None if none was stored, as for a failure.
         what: step, sleep, run, event, first (`wait_first`) or undo (a compensation).
-        state: of a step: done. Of a sleep: begun. Of a run: begun, done. Of an event: awaited; came; missed (the
-            deadline was first); unawaited (it came, and the job has not asked for it); shared (it came to a workflow).
-            Of a first: awaited, done, missed. Of an undo: registered. Besides: caught (a failure that the job went on
-            from); retrying (a step with attempts of its own).
-        until_ms: the end of a sleep, the deadline of an event.
-        child: the id of what it runs.
-        value: of an event that was sent.
-        attempts, error, winner: as in `Did`.
+        state: For a step: done. For a sleep: begun. For a run: begun, done. For an event: awaited, came, missed (the
+            deadline passed), unawaited (it came, but the job has not asked for it), shared (it came to a workflow). For
+            a first: awaited, done, missed. For an undo: registered. Also: caught (a failure that the job handled),
+            retrying (a step with its own attempts).
+        until_ms: The end of a sleep, or an event's deadline.
+        child: The id of the child that it runs.
+        value: The value of an event that was sent.
+        attempts, error, winner: As in `Did`.
     """
 
     at_ms: int | None
@@ -48,12 +48,12 @@ class Entry(NamedTuple):
 
     @property
     def has_value(self) -> bool:
-        """None is a value, too."""
+        """True if the entry carries an event's value, which may be None."""
         return self.state in {"came", "unawaited", "shared"}
 
 
 class History(NamedTuple):
-    """Oldest first.
+    """A job's history, oldest first.
 
     Attributes:
         left_out: what is missing, and why, in sentences.
@@ -64,7 +64,7 @@ class History(NamedTuple):
 
 
 def history_of(job: JobRecord, did: Sequence[Did] | None, answers: Sequence[Answer]) -> History:
-    """Of a job or workflow; did: None where that can't be read."""
+    """Build the history of a job or workflow. `did` is None if its steps are unreadable."""
     entries = [_entry(one) for one in did or ()]
     awaited = {one.name for one in did or () if one.what == "event"}
     other = "shared" if is_member(job.id) or job.name == FLOW_NAME else "came" if did is None else "unawaited"
@@ -94,7 +94,7 @@ def _entry(did: Did) -> Entry:
 
 
 def told_entry(entry: Entry, job: JobRecord, until: str) -> str:
-    """A few words of it; until: its `until_ms` as the reader has instants."""
+    """Describe an entry in a few words. `until` is its `until_ms`, formatted for the reader."""
     if entry.what == "sleep":
         return f"until {until}"
     if entry.error is not None:

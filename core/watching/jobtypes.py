@@ -1,4 +1,4 @@
-"""Which job type eats the time: each one's part of a period, and how it compares with the time before, in words."""
+"""Each job type's share of execution time in a period, and a comparison with an earlier period in words."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ if TYPE_CHECKING:
     from callboard.core.watching.periods import Period
 
 DIFFERS: Final = 1.5
-"""So many times as much, or as little, is a difference."""
+"""The factor, in either direction, that counts as a difference."""
 FAILING_SHARE: Final = 0.05
-"""From here on, a job type fails much."""
+"""The failure rate from which a job type counts as failing."""
 _WORSE: Final = 2.0
 _FEW_RUNS: Final = 3
 _QUICK_S: Final = 0.1
 """Among times below this, a busy machine makes more of a difference than the job."""
 _DEVIATIONS: Final = 3
-"""Jobs that come at random differ from day to day by the root of their number, and seldom by so many times that."""
+"""Random arrivals vary by the square root of their number, and rarely by this multiple of it."""
 _DECIMAL_BELOW: Final = 10
 WHAT_OTHERS_ARE: Final = (f"The others are job types beyond the {NAMES_MAX} that took most time, ran most or failed "
                           "most at a time, and all jobs on nodes of an older version, whose times are not known.")
@@ -36,13 +36,13 @@ class Verdict(NamedTuple):
 
 
 class JobType(NamedTuple):
-    """What the jobs of one name did in a period.
+    """The statistics of one job name in a period.
 
     Attributes:
-        name: OTHERS: all that are not told apart.
-        queues: where they ran, the one with most runs first.
-        share: of the time of all, from 0 to 1.
-        before: in the time that it is compared with.
+        name: The job name, or OTHERS for all that are not tracked separately.
+        queues: The queues in which it ran, busiest first.
+        share: Its share of all execution time, from 0 to 1.
+        before: Its statistics in the comparison period.
     """
 
     name: str
@@ -55,12 +55,12 @@ class JobType(NamedTuple):
 
     @property
     def failing(self) -> bool:
-        """Many of its runs fail."""
+        """True if many of its executions fail."""
         return _is_failing(self.runs)
 
 
 def job_types_of(period: Period) -> list[JobType]:
-    """Who took most time first, the others last; also those that ran only in the time before."""
+    """List job types by execution time, with OTHERS last. Include those that ran only in the comparison period."""
     total = period.total
     now, before = total.by_name(), period.total_before.by_name()
     took_s = all_runs(now.values()).took_s or 1.0
@@ -75,14 +75,14 @@ def job_types_of(period: Period) -> list[JobType]:
 
 
 def headline_of(types: list[JobType]) -> str:
-    """Who eats the time, as a part of a sentence; empty where no time is known."""
+    """Return a clause that names the most time-consuming job type; empty if no durations are known."""
     if not types or types[0].name == OTHERS or not types[0].share:
         return ""
     return f"{types[0].name} takes {percent(types[0].share)} of all job time"
 
 
 class _Comparison:
-    """Of one period with the time before it, by what happened in a minute: either may have gaps."""
+    """A comparison of two periods by per-minute rates, since either may have gaps."""
 
     def __init__(self, period: Period, others: Runs, others_before: Runs) -> None:
         self._word = period.scale.before
@@ -90,7 +90,7 @@ class _Comparison:
         self._others, self._others_before = others.ended, others_before.ended
 
     def of(self, now: Runs, before: Runs) -> Verdict:
-        """What matters most of the differences."""
+        """Return the most significant difference."""
         if not self._minutes_before:
             return Verdict()
         times = _times_as_long(now, before)
@@ -107,7 +107,7 @@ class _Comparison:
         return Verdict(self._how_many(now, before))
 
     def _how_many(self, now: Runs, before: Runs) -> str:
-        """Empty where the jobs that are not told apart could be the difference."""
+        """Compare the numbers of executions. Return an empty string if OTHERS could explain the difference."""
         scale = self._minutes / self._minutes_before
         ended, usual = now.ended, before.ended * scale
         if before == Runs():
@@ -128,7 +128,10 @@ def _is_failing(runs: Runs) -> bool:
 
 
 def _fails_more(now: Runs, before: Runs) -> bool:
-    """Also a small share, where chance does not explain it: all runs of two minutes are a thirtieth of an hour's."""
+    """Return True if the failure rate has at least doubled.
+
+    A low rate counts too if chance does not explain it: a two-minute outage fails only a thirtieth of an hour's jobs.
+    """
     return (before.ended > 0 and now.failed_share >= _WORSE * before.failed_share
             and (_is_failing(now) or _is_more(now.raised, before.failed_share * now.ended)))
 
@@ -138,7 +141,7 @@ def _is_more(runs: float, than: float) -> bool:
 
 
 def _times_as_long(now: Runs, before: Runs) -> float:
-    """By their 95th percentiles; 1 where that says nothing."""
+    """Return the ratio of the 95th percentiles, or 1 if they are unknown or too short to compare."""
     now_s, before_s = now.p95_s, before.p95_s
     return 1.0 if now_s is None or before_s is None or max(now_s, before_s) < _QUICK_S else now_s / before_s
 
@@ -149,7 +152,7 @@ def _times(factor: float) -> str:
 
 
 def figure(number: float) -> str:
-    """Small ones with a decimal; what is more than nothing is never 0."""
+    """Format a number, with one decimal if it is small. A positive number never shows as 0."""
     if number >= _DECIMAL_BELOW:
         return f"{number:,.0f}"
     text = f"{number:.1f}".removesuffix(".0")
@@ -157,12 +160,12 @@ def figure(number: float) -> str:
 
 
 def percent(share: float) -> str:
-    """A part of 1; what is less than all is never 100."""
+    """Format a fraction as a percentage. Anything below 1 never shows as 100."""
     return f"{figure(100 * share if share >= 1 else min(99.0, 100 * share))} %"
 
 
 def quicker_than(runs: Runs) -> str:
-    """Their 95th percentile; empty where no time is known."""
+    """Format the 95th percentile of the durations; empty if none is known."""
     p95_s = runs.p95_s
     if p95_s is None:
         return ""

@@ -1,4 +1,4 @@
-"""How fast the jobs of a key are let in, and come, by the minutes that were."""
+"""The admission and arrival rates of a limit key's jobs, from recent minutes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def key_pace(name: str, minutes: Sequence[Stretch]) -> Pace | None:
-    """Of a key or a family; None where that is not known. Once it goes on after a standstill, only that counts."""
+    """Return the rates of a key or prefix, or None if unknown. After a standstill, only the time since counts."""
     if not any(name in one.keys for one in minutes):
         return None
     uses = [one.keys.get(name, KeyUse()) if one.keys else None for one in minutes]

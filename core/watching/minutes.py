@@ -1,7 +1,7 @@
-"""The history of a day by minutes: what each pool ended, and what the leader saw waiting.
+"""A day's history by minute: each pool's finished jobs, and the backlog that the leader sampled.
 
-Nobody counts for a page: a pool writes one note for each minute in which it did something, the leader one for each
-minute. Whoever looks puts them together.
+Nothing is counted at page load. A pool writes one report for each minute in which it was active, and the leader one for
+every minute. Readers aggregate them.
 """
 
 from __future__ import annotations
@@ -18,23 +18,23 @@ if TYPE_CHECKING:
     from callboard.core.records import MinuteNote, QueueCounts
 
 DAY_MINUTES: Final = 1_440
-"""How long notes are kept."""
+"""The retention of minute reports."""
 QUEUES_MAX: Final = 100
-"""Queues that one note names; the busiest. The others are there as one."""
+"""The number of queues, the busiest, that a report lists. The rest are merged."""
 OTHERS: Final = ""
-"""Stands for them: no queue has an empty name."""
+"""The name of the merged queues. No real queue has an empty name."""
 NOTE_MAX_BYTES: Final = 64 << 10
 MINUTE_MS: Final = 60_000
 _COUNTED: Final = (OutcomeKind.COMPLETED, OutcomeKind.FAILED, OutcomeKind.RETRY, OutcomeKind.LOST)
 
 
 def minute_of(now_ms: int, ago_ms: int) -> int:
-    """The minute that began so long ago, by a clock whose seconds need not agree with the teller's."""
+    """Return the minute that began `ago_ms` ago, rounded because the reporter's clock may be offset from this one."""
     return (now_ms - ago_ms + MINUTE_MS // 2) // MINUTE_MS
 
 
 class Ended(NamedTuple):
-    """How runs of one queue ended within a minute: completed, failed for good, to be tried again, lost."""
+    """A queue's executions in one minute by outcome: completed, failed permanently, to be retried, lost."""
 
     completed: int = 0
     failed: int = 0
@@ -43,7 +43,7 @@ class Ended(NamedTuple):
 
 
 class PoolMinute(NamedTuple):
-    """What one pool of a node did in a minute.
+    """One pool's report of a minute.
 
     Attributes:
         busy: slots that were busy, on average.
@@ -57,7 +57,7 @@ class PoolMinute(NamedTuple):
 
 
 class Waiting(NamedTuple):
-    """What waited in a queue at a minute's end; `wait_s`: how long the next in line had waited."""
+    """A queue's counts at the end of a minute. `wait_s` is the age of its next job."""
 
     ready: int
     delayed: int
@@ -66,30 +66,30 @@ class Waiting(NamedTuple):
 
 
 class Tally:
-    """Counts what a pool does, until its minute is over.
+    """A pool's counters for the current minute.
 
     Attributes:
-        begun_s: when that began.
+        begun_s: The minute's start time.
     """
 
     def __init__(self) -> None:
-        """Nothing was done yet."""
+        """Start with zero counts."""
         self._ended: dict[str, dict[OutcomeKind, int]] = {}
         self._busy = 0
         self._busy_s = self._seen_s = self.begun_s = 0.0
 
     def begin(self, now_s: float) -> None:
-        """A minute begins. What is busy goes on."""
+        """Start a new minute. Busy slots carry over."""
         self._ended.clear()
         self._busy_s, self.begun_s, self._seen_s = 0.0, now_s, now_s
 
     def see(self, busy: int, now_s: float) -> None:
-        """So many slots are busy from now on."""
+        """Record the number of slots that are busy from now on."""
         self._busy_s += self._busy * (now_s - self._seen_s)
         self._busy, self._seen_s = busy, now_s
 
     def add(self, queue: str, kind: OutcomeKind, jobs: int = 1) -> None:
-        """So many runs ended so."""
+        """Count executions that ended with this outcome."""
         counts = self._ended.get(queue)
         if counts is None:
             counts = self._ended[queue] = {}
@@ -97,11 +97,11 @@ class Tally:
 
     @property
     def idle(self) -> bool:
-        """Nothing was done in this minute."""
+        """True if nothing ran in this minute."""
         return not self._ended and not self._busy and self._busy_s == 0.0
 
     def note(self, node: str, pool: str, slots: int, now_s: float) -> bytes:
-        """What is to be kept of the minute so far."""
+        """Encode the report of the minute so far."""
         self.see(self._busy, now_s)
         ended = {queue: [counts.get(kind, 0) for kind in _COUNTED] for queue, counts in self._ended.items()}
         busy = self._busy_s / max(now_s - self.begun_s, 0.001)
@@ -109,12 +109,12 @@ class Tally:
 
 
 def leaders_note(counts: Iterable[QueueCounts], first_ms: Mapping[str, int], now_ms: int) -> bytes:
-    """What the leader notes of a minute: each queue in which something is.
+    """Encode the leader's report of a minute, with every non-empty queue.
 
     Args:
-        counts: of all queues.
-        first_ms: since when the next in line waits.
-        now_ms: by the store's clock.
+        counts: The counts of all queues.
+        first_ms: The time since which each queue's next job has waited.
+        now_ms: The store's clock.
     """
     queues = {
         one.queue: [one.ready, one.delayed, one.running + one.assigned,
@@ -124,7 +124,7 @@ def leaders_note(counts: Iterable[QueueCounts], first_ms: Mapping[str, int], now
 
 
 def _busiest(rows: dict[str, list[int]], join: Callable[[Iterable[int]], int] = sum) -> dict[str, list[int]]:
-    """The busiest queues, and all others as one; `join` makes one of their last numbers, the rest are added up."""
+    """Keep the busiest queues and merge the rest. `join` merges the last column, and the others are summed."""
     names = sorted(rows, key=lambda name: sum(rows[name][:3]), reverse=True)
     found = {name: rows[name] for name in names[:QUEUES_MAX]}
     if len(names) > QUEUES_MAX:
@@ -138,7 +138,7 @@ def _encode(value: object) -> bytes:
 
 
 def pool_minute(data: bytes) -> PoolMinute:
-    """What a pool's note says. Raises CodecError when it is none."""
+    """Decode a pool's report. Raises CodecError."""
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [str(node), str(pool), int(slots), int() | float() as busy, dict() as ended, *_]:
             return PoolMinute(node, pool, slots, float(busy), {
@@ -148,7 +148,7 @@ def pool_minute(data: bytes) -> PoolMinute:
 
 
 def leaders_minute(data: bytes) -> Mapping[str, Waiting]:
-    """What the leader's note says, by queue. Raises CodecError when it is none."""
+    """Decode the leader's report, by queue. Raises CodecError."""
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [dict() as queues, *_]:
             return {queue: Waiting(*row) for queue, row in rows_in(queues, len(Waiting._fields))}
@@ -157,7 +157,7 @@ def leaders_minute(data: bytes) -> Mapping[str, Waiting]:
 
 
 def rows_in(found: dict[Any, Any], columns: int) -> Iterable[tuple[str, Sequence[int]]]:
-    """Rows of numbers by queue; columns that a newer version appended are left out."""
+    """Validate and yield rows of numbers by queue, dropping columns that a newer version appended."""
     for queue, row in found.items():
         if not (isinstance(queue, str) and isinstance(row, list) and len(row) >= columns
                 and all(type(one) is int and one >= 0 for one in row)):
@@ -166,15 +166,15 @@ def rows_in(found: dict[Any, Any], columns: int) -> Iterable[tuple[str, Sequence
 
 
 class QueueLine:
-    """One queue's minutes, oldest first.
+    """One queue's time series by minute, oldest first.
 
     Attributes:
-        completed, failed, retried: runs that ended so; 0 where nothing is known.
-        waiting, wait_s: what the leader saw at each minute's end; None where no leader was.
+        completed, failed, retried: Executions with that outcome; 0 if unknown.
+        waiting, wait_s: The leader's sample at each minute's end; None if there was no leader.
     """
 
     def __init__(self, minutes: int) -> None:
-        """Nothing is known."""
+        """Create empty series."""
         self.completed = [0] * minutes
         self.failed = [0] * minutes
         self.retried = [0] * minutes
@@ -183,22 +183,22 @@ class QueueLine:
 
     @property
     def ended(self) -> list[int]:
-        """Runs that ended in each minute, however they did."""
+        """The executions that completed, failed or were retried in each minute."""
         return [sum(one) for one in zip(self.completed, self.failed, self.retried, strict=True)]
 
 
 class History:
-    """Minutes put together from notes.
+    """Time series aggregated from minute reports.
 
     Attributes:
-        first: the minute that all lines begin with.
-        queues: by name; OTHERS is what only stands in sums.
-        nodes: busy slots on average, by node.
-        pools: the same by node and pool.
+        first: The first minute of every series.
+        queues: The series by queue. OTHERS has the queues that were merged.
+        nodes: The average number of busy slots, by node.
+        pools: The same by node and pool.
     """
 
     def __init__(self, notes: Iterable[MinuteNote], first: int, last: int) -> None:
-        """Put together these minutes, both included; notes that can't be read are left out."""
+        """Aggregate the minutes `first` to `last` inclusive, skipping unreadable reports."""
         self.first = first
         self._minutes = last - first + 1
         self.queues: dict[str, QueueLine] = {}
@@ -210,14 +210,14 @@ class History:
                 try:
                     self._add(note)
                 except CodecError:
-                    continue  # of another version: the rest of the history can be seen
-        for line in self.queues.values():  # of a queue in which nothing waits the leader says nothing
+                    continue  # written by another version; the rest is still shown
+        for line in self.queues.values():  # the leader's report omits empty queues
             for at in self._led:
                 if line.waiting[at] is None:
                     line.waiting[at], line.wait_s[at] = 0, 0.0
 
     def queue(self, name: str) -> QueueLine:
-        """A queue's minutes; empty ones if nothing is known of it."""
+        """Return a queue's series, which are empty if it is unknown."""
         line = self.queues.get(name)
         if line is None:
             line = self.queues[name] = QueueLine(self._minutes)

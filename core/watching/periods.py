@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
 
 class Scale(NamedTuple):
-    """How much is looked at, and how closely.
+    """A time scale: the length of a period and its resolution.
 
     Attributes:
-        back_minutes: what it is compared with lies so far before it.
-        before: that, in words.
-        kept_minutes: how long notes of its steps are kept.
+        back_minutes: The offset of the comparison period.
+        before: That offset in words.
+        kept_minutes: The retention of its rollups.
     """
 
     name: str
@@ -30,7 +30,7 @@ class Scale(NamedTuple):
     kept_minutes: int
 
     def first_of(self, last: int) -> int:
-        """The minute that a period begins with whose last step holds this one."""
+        """Return the first minute of the period whose last step contains `last`."""
         return (last // self.step_minutes - self.steps + 1) * self.step_minutes
 
 
@@ -42,13 +42,13 @@ SCALES: Final = {scale.name: scale for scale in (HOUR, DAY, WEEK)}
 
 
 def finest_at(last: int, now_minute: int) -> Scale:
-    """The finest scale of which a period that ends with this minute is still kept."""
+    """Return the finest scale at which a period that ends with minute `last` is still retained."""
     return next((one for one in SCALES.values() if one.first_of(last) > now_minute - one.kept_minutes), WEEK)
 
 
 @dataclass(frozen=True)
 class Period:
-    """Minutes are those since 1970, by the store's clock.
+    """A period of history with its comparison period. Minutes count from 1970, by the store's clock.
 
     Attributes:
         last: the last minute in it; its step may not be over.
@@ -65,31 +65,31 @@ class Period:
 
     @property
     def first(self) -> int:
-        """The minute that it begins with."""
+        """Its first minute."""
         return self.scale.first_of(self.last)
 
     def step_of(self, minute: int) -> int | None:
-        """Which step holds a minute; None: none."""
+        """Return the index of the step that contains a minute, or None."""
         at = (minute - self.first) // self.scale.step_minutes
         return at if 0 <= at < self.scale.steps else None
 
     def minute_of(self, step: int) -> int:
-        """The minute that a step begins with."""
+        """Return a step's first minute."""
         return self.first + step * self.scale.step_minutes
 
     @cached_property
     def total(self) -> Stretch:
-        """All its steps as one."""
+        """The sum of its steps."""
         return joined(self.steps)
 
     @cached_property
     def total_before(self) -> Stretch:
-        """The same of what it is compared with."""
+        """The sum of the comparison period's steps."""
         return joined(self.before)
 
 
 def in_steps(scale: Scale, last: int, stretches: Iterable[tuple[int, Stretch]]) -> tuple[Stretch, ...]:
-    """The steps of the period that ends with this minute, of stretches by their first minutes; none is longer."""
+    """Group (first minute, rollup) pairs into the steps of the period ending at `last`. None may exceed a step."""
     first = scale.first_of(last)
     parts: list[list[Stretch]] = [[] for _ in range(scale.steps)]
     for minute, one in stretches:

@@ -1,4 +1,4 @@
-"""Runs of one kind, counted so that counts can be added up: how they ended, what they raised, how long they took."""
+"""Additive statistics of job executions ("runs"): outcomes, error types and durations."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
 K = TypeVar("K")
 
 SHORTEST_S: Final = 0.005
-"""Runs up to this are not told apart: a pool looks no more often what runs."""
+"""The resolution of durations. A pool samples its running jobs no more often than this."""
 BUCKET_MAX: Final = 120
-"""Some two months."""
+"""The last bucket, at about two months."""
 KINDS_MAX: Final = 5
-"""Kinds of errors that a note names of one job type in one queue: the most frequent. The rest is OTHERS."""
+"""The number of error types, the most frequent, stored per job type and queue. The rest count as OTHERS."""
 _PER_DOUBLING: Final = 4
 
 JobKey = tuple[str, str]
@@ -26,7 +26,7 @@ JobKey = tuple[str, str]
 
 
 def bucket_of(took_s: float) -> int:
-    """Each bucket ends a fifth later than the one before, so its middle is less than a tenth off."""
+    """Return a duration's histogram bucket. Bounds grow by a fifth, so a bucket's middle is within 10 %."""
     if took_s <= SHORTEST_S:
         return 0
     return min(BUCKET_MAX, math.ceil(_PER_DOUBLING * math.log2(took_s / SHORTEST_S)))
@@ -34,15 +34,15 @@ def bucket_of(took_s: float) -> int:
 
 @dataclass(slots=True)
 class Runs:
-    """What runs came to.
+    """Statistics of a set of executions.
 
     Attributes:
-        failed: for good.
-        retried: failed, and are tried again.
-        took_s: for so long they held slots; a long run counts in each minute that it goes on in.
-        buckets: runs by `bucket_of` their whole time. Nodes of an older version tell no times.
-        errors: runs that failed or are tried again, by the kind of their error; with a payload key all are OTHERS.
-        failures: those of them that failed for good.
+        failed: Executions that failed permanently.
+        retried: Executions that failed and will be retried.
+        took_s: The total time for which they held slots. A long one counts in each minute that it spans.
+        buckets: A histogram by `bucket_of` their whole duration. Nodes of older versions report no durations.
+        errors: Failed and retried executions by error type. With a payload key, all count as OTHERS.
+        failures: The same for permanent failures only.
     """
 
     completed: int = 0
@@ -56,27 +56,27 @@ class Runs:
 
     @property
     def ended(self) -> int:
-        """Runs that came to an end of their own, however they did."""
+        """The number of executions that completed or failed, without lost ones."""
         return self.completed + self.failed + self.retried
 
     @property
     def raised(self) -> int:
-        """Those that failed, for good or not."""
+        """The number of executions that failed, permanently or not."""
         return self.failed + self.retried
 
     @property
     def failed_share(self) -> float:
-        """Their part of all, from 0 to 1."""
+        """The failure rate, from 0 to 1."""
         return self.raised / self.ended if self.ended else 0.0
 
     @property
     def timed(self) -> int:
-        """Runs whose time is known."""
+        """The number of executions with a known duration."""
         return sum(self.buckets.values())
 
     @property
     def p95_s(self) -> float | None:
-        """95 of 100 were as quick, or quicker; None: no time is known."""
+        """The 95th percentile of the durations, or None if none is known."""
         left = (95 * self.timed + 99) // 100
         for bucket in sorted(self.buckets):
             left -= self.buckets[bucket]
@@ -90,7 +90,7 @@ class Runs:
         return max((kind for kind in self.errors if kind != OTHERS), key=self.errors.__getitem__, default="")
 
     def join(self, other: Runs) -> None:
-        """Those, too."""
+        """Add another set's statistics in place."""
         self.completed += other.completed
         self.failed += other.failed
         self.retried += other.retried
@@ -102,13 +102,13 @@ class Runs:
 
 
 def add_up(counts: dict[K, int], more: Mapping[K, int]) -> None:
-    """Add those to these."""
+    """Add `more` to `counts` in place."""
     for key, number in more.items():
         counts[key] = counts.get(key, 0) + number
 
 
 def all_runs(many: Iterable[Runs]) -> Runs:
-    """All as one."""
+    """Return the sum of several statistics."""
     whole = Runs()
     for one in many:
         whole.join(one)
@@ -116,7 +116,7 @@ def all_runs(many: Iterable[Runs]) -> Runs:
 
 
 def grouped(rows: Iterable[tuple[K, Runs]]) -> dict[K, Runs]:
-    """Those of one key as one; what is given stays as it is."""
+    """Sum statistics by key, without changing the inputs."""
     found: dict[K, Runs] = {}
     for key, runs in rows:
         if key not in found:
@@ -126,9 +126,9 @@ def grouped(rows: Iterable[tuple[K, Runs]]) -> dict[K, Runs]:
 
 
 def weightiest(jobs: Mapping[JobKey, Runs], most: int) -> dict[JobKey, Runs]:
-    """So many by name: those with the greatest part of all time, of all runs or of all that failed.
+    """Keep the `most` job types with the greatest share of time, executions or failures.
 
-    The rest count as OTHERS of their queue, in as many queues; what is left then, as OTHERS of OTHERS.
+    The rest are merged into OTHERS of their queue, for up to `most` queues, and beyond that into (OTHERS, OTHERS).
     """
     named = set(_by_weight({key: runs for key, runs in jobs.items() if key[1] != OTHERS})[:most])
     rest = grouped(((key[0], OTHERS), runs) for key, runs in jobs.items() if key not in named)
@@ -146,7 +146,7 @@ def _by_weight(jobs: Mapping[JobKey, Runs]) -> list[JobKey]:
 
 
 def commonest(kinds: Mapping[str, int]) -> dict[str, int]:
-    """KINDS_MAX kinds of errors, and the rest as OTHERS."""
+    """Keep the KINDS_MAX most frequent error types, and merge the rest into OTHERS."""
     named = sorted((kind for kind in kinds if kind != OTHERS), key=lambda kind: (-kinds[kind], kind))[:KINDS_MAX]
     found = {kind: kinds[kind] for kind in named}
     rest = sum(kinds.values()) - sum(found.values())

@@ -1,4 +1,4 @@
-"""What an operator types to find jobs: words, and `key:value` with `*` for any text."""
+"""The job search syntax: words, and `key:value` with `*` as a wildcard."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 SEARCH_MAX: Final = 500
-"""Limit of what is typed, in characters."""
+"""The maximum length of a query, in characters."""
 _WORD: Final = re.compile(r'(?:([^\W\d][\w.-]*):(?!//))?(?:"([^"]*)"|(\S+))')
 
 
 class Term(NamedTuple):
-    """One thing that must be true of a job.
+    """One condition of a query.
 
     Attributes:
-        key: what is compared; empty: anything that is said of it.
-        pattern: in small letters.
+        key: The field to match; empty for any field.
+        pattern: The pattern, in lower case.
     """
 
     key: str
@@ -27,7 +27,7 @@ class Term(NamedTuple):
 
 
 def terms_of(text: str) -> tuple[Term, ...]:
-    """`state:failed url:*legacy* "two words"`, in its parts."""
+    """Parse a query such as `state:failed url:*legacy* "two words"`."""
     return tuple(Term(key, value.lower()) for key, value in pairs_of(text))
 
 
@@ -38,29 +38,29 @@ def pairs_of(text: str) -> list[tuple[str, str]]:
 
 
 def words_of(text: str) -> list[str]:
-    """The same parts, as they were typed."""
+    """Split a query into its terms, as they were typed."""
     return [found[0] for found in _WORD.finditer(text[:SEARCH_MAX])]
 
 
 def typed(key: str, value: str) -> str:
-    """A term as one would type it."""
+    """Format a term, quoting its value if necessary."""
     return f"{key}:{value}" if value.split() == [value] and not value.startswith("//") else f'{key}:"{value}"'
 
 
 def fits(term: Term, texts: Iterable[str]) -> bool:
-    """Whether one of these texts is what is looked for; without a key, or a star, a part of one is enough."""
+    """Return True if any text matches the term. A term without a key matches substrings."""
     pattern = term.pattern if term.key else f"*{term.pattern}*"
     return any(_like(pattern, text.lower()) for text in texts)
 
 
 @lru_cache(maxsize=4_096)
 def is_named(name: str, patterns: tuple[str, ...]) -> bool:
-    """Whether one of the patterns is this name; capital letters make no difference, nor do `-` and `_`."""
+    """Return True if any pattern matches the name, ignoring case and treating `-` and `_` alike."""
     return any(_like(pattern.lower().replace("-", "_"), name.lower().replace("-", "_")) for pattern in patterns)
 
 
 def _like(pattern: str, text: str) -> bool:
-    """As a shell's `*`; goes through the text once, whatever is typed."""
+    """Match a pattern with `*` wildcards in one pass over the text, whatever the pattern."""
     first, *others = pattern.split("*")
     if not others:
         return text == pattern

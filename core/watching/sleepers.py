@@ -1,4 +1,4 @@
-"""What a job that is asleep waits for, since when and until when, in words."""
+"""Descriptions of a sleeping job's waits and deadlines."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 NAMED_MAX: Final = 8
-"""Things that one sentence names."""
+"""The maximum number of waits that one sentence names."""
 _TOLD_MAX: Final = 3
 _CODES: Final = {For.TIME: "asleep", For.EVENT: "event", For.JOB: "run"}
 
@@ -27,10 +27,10 @@ class Sleeper(NamedTuple):
     """A job that is asleep.
 
     Attributes:
-        waits: all that it waits for, each event once; empty: it has not said, or not so that this version reads it.
-        answered: one of them that has come or ended: the leader is yet to wake the job.
-        progress: how far its children are, by their ids.
-        attempts: the failed attempts of steps that pause before their next one, by their names.
+        waits: All its waits, each event once. Empty if it recorded none that this version can read.
+        answered: A wait that has been satisfied, for which the leader has yet to wake the job.
+        progress: The progress of its children, by id.
+        attempts: The failed attempts of steps that are waiting to retry, by name.
     """
 
     job: JobRecord
@@ -45,7 +45,7 @@ class Sleeper(NamedTuple):
         return min(self.waits, key=lambda one: (one.until_ms is None, one.until_ms or 0), default=None)
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether its time is over."""
+        """Return True if one of its deadlines has passed."""
         ends_ms = (wakes_ms(self.job), *(one.until_ms for one in self.waits))
         return any(one is not None and one <= now_ms for one in ends_ms)
 
@@ -66,16 +66,16 @@ class Sleeper(NamedTuple):
 
 
 def send_command(box: str, name: str) -> str:
-    """What sends that event, as it is typed into a shell."""
+    """Return the shell command that sends an event."""
     no_options = ["--"] if box.startswith("-") or name.startswith("-") else []
     return shlex.join(["callboard", "send", *no_options, box, name])
 
 
 def told_asleep(one: Sleeper, now_ms: int, who: str = "it") -> tuple[str, str]:
-    """A word for scripts, and the sentence."""
+    """Return a reason code for scripts, and a sentence."""
     awaited = one.answered or one.nearest
     if awaited is None:
-        if one.is_due(now_ms):  # so it is when one with keys was woken
+        if one.is_due(now_ms):  # the state of a job with limit keys after it was woken
             return "waking", f"{who} has slept or waited, and that is over: the leader lets it go on within seconds"
         at_ms = wakes_ms(one.job)
         end = "until it is woken" if at_ms is None else f"for another {span(at_ms - now_ms)} at most"
@@ -124,7 +124,7 @@ def _expires(job: JobRecord, awaited: Awaited, now_ms: int) -> str:
 
 
 def told_steps_asleep(sleepers: Sequence[Sleeper], now_ms: int) -> str:
-    """What follows the sentence of a workflow or a step, of those of its jobs that are asleep; who asks comes first."""
+    """Return sentences about a workflow's or step's sleeping jobs to append, with those awaiting events first."""
     first = sorted(sleepers, key=lambda one: not one.asks(now_ms))[:_TOLD_MAX]
     told = [told_asleep(one, now_ms, f"Step {one.job.id.partition(MEMBER)[2]}")[1] for one in first]
     more = ["More of its jobs sleep or wait"] if len(sleepers) > len(first) else []

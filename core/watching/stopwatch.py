@@ -1,4 +1,4 @@
-"""How long a pool's runs take. A job that returns nothing tells no time: it is timed by the looks at what runs."""
+"""Timing of a pool's executions. A job without a result reports no duration, so running jobs are sampled."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ _NO_RUNS: Final = frozenset({EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB})
 
 
 class Stopwatch:
-    """Tells a tally. Its work grows with the looks and the slots; a pack of jobs that nobody saw costs as one job."""
+    """A timer that feeds a WorkTally. Its cost grows with samples and slots; an unsampled batch costs as one job."""
 
     def __init__(self, tally: WorkTally, held: Mapping[Token, TakenJob]) -> None:
-        """`held`: the pool's jobs, at any time."""
+        """Time the jobs in `held`, a live view of the pool's jobs."""
         self._tally = tally
         self._held = held
         self._last: Mapping[Token, float] = {}
         self._began_s: dict[Token, float] = {}
-        self._gone_s: dict[Token, float] = {}  # a look may miss a run before the word of its end has come
+        self._gone_s: dict[Token, float] = {}  # a job may vanish from a sample before its outcome arrives
         self._counted_s: dict[Token, float] = {}
 
     def looked(self, started_s: Mapping[Token, float], now_s: float) -> None:
-        """These run, each since then. The same mapping as before: there was no look."""
+        """Record a sample of running jobs and their start times. The same mapping object again is not a new sample."""
         if started_s is not self._last:
             self._last = started_s
             for token in self._began_s.keys() - started_s.keys():
@@ -38,7 +38,7 @@ class Stopwatch:
             self._began_s.update(started_s)
 
     def ended(self, completed: Iterable[Outcome | Completed], others: Iterable[RunEnd], now_s: float) -> None:
-        """These are over, and still held."""
+        """Record executions that have ended. They must still be in `held`."""
         began_s, held = self._began_s, self._held
         for end in completed:
             token = end.held.token
@@ -58,18 +58,18 @@ class Stopwatch:
                 self._over(job, other.token, other.duration_s, now_s)
 
     def _over(self, job: TakenJob, token: Token, told_s: float, now_s: float) -> None:
-        """`told_s`: what the run's end says of its time; 0: nothing."""
+        """Count one execution's duration. `told_s` is the reported duration, or 0 if there is none."""
         counted_s = 0.0
         if token in self._began_s:
             seen_s = self._gone_s.pop(token, now_s) - self._began_s.pop(token)
             told_s, counted_s = told_s or seen_s, self._counted_s.pop(token, 0.0)
         if job.step is Step.HANDLE:
             self._tally.took(job.queue, job.name, told_s, 1, counted_s)
-        else:  # its failed() holds a slot, and is no run of the job
+        else:  # failed() holds a slot, but does not count as an execution
             self._tally.goes_on(job.queue, job.name, told_s - counted_s)
 
     def lap(self, now_s: float) -> None:
-        """A minute is over: what runs has held its slot until now. What is held no more is forgotten."""
+        """End a minute: count the time of running jobs so far, and forget jobs that are no longer held."""
         self._began_s = {token: at_s for token, at_s in self._began_s.items() if token in self._held}
         self._gone_s = {token: at_s for token, at_s in self._gone_s.items() if token in self._began_s}
         before_s = self._counted_s

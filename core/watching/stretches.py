@@ -1,4 +1,4 @@
-"""What the whole cluster did in a stretch of time, a minute or many: made of the notes of minutes, and packed."""
+"""Rollups ("stretches"): the cluster's statistics for one or more minutes, built from minute reports and encoded."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ if TYPE_CHECKING:
 Row = TypeVar("Row", bound=tuple[float, ...])
 
 NAMES_MAX: Final = 100
-"""Job types in queues, queues, keys and nodes that one note names, of each; fewer where their names are very long."""
+"""The most job types, queues, keys and nodes, each, that one entry lists. Fewer if their names are very long."""
 _LOOSE_BYTES: Final = 1 << 30
 _POOLS_JOBS: Final = 5
-"""Where they stand in a pool's note: behind all that older versions read."""
+"""The index of the job types in a pool's report, after all fields that older versions read."""
 KEYS_PART: Final = "keys"
-"""Who says how keys were used. Older versions take it for a pool whose note they can't read, and pass over it."""
+"""The reporter name for key usage. Older versions take it for a pool with an unreadable report, and skip it."""
 
 
 class KeyUse(NamedTuple):
-    """Of a key or a family of keys: jobs that were let in under it, and the most that waited at a minute's end."""
+    """The usage of a key or prefix: the jobs admitted, and the most that were waiting at a minute's end."""
 
     began: int = 0
     waiting: int = 0
 
 
 class NodeRuns(NamedTuple):
-    """Runs that ended on a node, and those of them that failed, for good or not."""
+    """The executions that ended on a node, and those of them that failed, permanently or not."""
 
     ended: int = 0
     raised: int = 0
@@ -50,13 +50,13 @@ class NodeRuns(NamedTuple):
 
 @dataclass(slots=True)
 class Stretch:
-    """Readers share it: they change nothing in it. In each mapping OTHERS stands for all that are not named.
+    """A rollup. Readers share it and must not change it. In each mapping, OTHERS merges all unlisted names.
 
     Attributes:
-        minutes: of how many anything is known; 0: no node ran, or it is not kept any more.
-        led: in how many of them a leader noted what waits; 0: `waiting` is not known.
-        jobs: by queue and name.
-        waiting: by queue, the most at a minute's end; without those in which nothing was.
+        minutes: The number of minutes with data; 0 if no node ran or the data has expired.
+        led: The number of those with a leader's report. If it is 0, `waiting` is unknown.
+        jobs: Statistics by queue and job name.
+        waiting: The peak counts at a minute's end, for each non-empty queue.
     """
 
     minutes: int = 0
@@ -67,29 +67,29 @@ class Stretch:
     nodes: dict[str, NodeRuns] = field(default_factory=dict[str, NodeRuns])
 
     def runs(self, *, name: str | None = None, queue: str | None = None) -> Runs:
-        """Of a job type, of a queue, of both, or of all."""
+        """Sum the statistics, optionally for one job type, one queue or both."""
         return all_runs(runs for key, runs in self.jobs.items() if queue in {None, key[0]} and name in {None, key[1]})
 
     def by_name(self) -> dict[str, Runs]:
-        """Each job type's, in all queues."""
+        """Sum the statistics by job type, over all queues."""
         return grouped((name, runs) for (_, name), runs in self.jobs.items())
 
     def by_queue(self) -> dict[str, Runs]:
-        """Each queue's, of all job types."""
+        """Sum the statistics by queue, over all job types."""
         return grouped((queue, runs) for (queue, _), runs in self.jobs.items())
 
     def queues_of(self, name: str) -> list[str]:
-        """Where a job type ran, the queue with most of its runs first."""
+        """Return the queues in which a job type ran, busiest first."""
         found = [(-runs.ended, queue) for (queue, one), runs in self.jobs.items() if one == name and queue != OTHERS]
         return [queue for _, queue in sorted(found)]
 
     def a_minute(self, number: float) -> float:
-        """So many in all of it are how many in a minute."""
+        """Convert a total over this rollup to a rate per minute."""
         return number / self.minutes if self.minutes else 0.0
 
 
 def joined(stretches: Iterable[Stretch]) -> Stretch:
-    """Several that follow each other, as one."""
+    """Merge consecutive rollups."""
     many = list(stretches)
     whole = Stretch(sum(one.minutes for one in many), sum(one.led for one in many),
                     grouped(row for one in many for row in one.jobs.items()))
@@ -111,11 +111,11 @@ def _add_node(whole: Stretch, node: str, runs: NodeRuns) -> None:
     whole.nodes[node] = NodeRuns(before.ended + runs.ended, before.raised + runs.raised)
 
 
-# Of the notes of minutes ----------------------------------------------------------------------------------------------
+# Minute reports -------------------------------------------------------------------------------------------------------
 
 
 def by_minute(notes: Iterable[MinuteNote]) -> tuple[dict[int, Stretch], int]:
-    """What pools and leaders noted, minute by minute; and how many notes can't be read."""
+    """Aggregate the reports of pools and leaders by minute, and count the unreadable ones."""
     found: dict[int, Stretch] = {}
     unreadable = 0
     for note in notes:
@@ -153,28 +153,28 @@ def _add_keys(minute: Stretch, data: bytes) -> None:
 
 
 def with_jobs(pools_note: bytes, jobs: Mapping[JobKey, Runs]) -> bytes:
-    """A pool's note of a minute, and in it what each job type did."""
+    """Append per-job-type statistics to a pool's minute report."""
     said = decode(pools_note)
     return _fitting(lambda most: [*said, _job_rows(jobs, most)])
 
 
 def keys_note(keys: Mapping[str, KeyUse]) -> bytes:
-    """What the leader notes of keys and families in a minute."""
+    """Encode the leader's minute report on keys and key prefixes."""
     return _fitting(lambda most: [_greatest(keys, most)])
 
 
-# As a note of its own -------------------------------------------------------------------------------------------------
+# Stored rollups -------------------------------------------------------------------------------------------------------
 
 
 def pack(one: Stretch) -> bytes:
-    """Within NAMES_MAX and NOTE_MAX_BYTES; the sums stay what they are."""
+    """Encode a rollup within NAMES_MAX and NOTE_MAX_BYTES, preserving its totals."""
     return _fitting(lambda most: [_bounded(one.minutes), _bounded(one.led), _job_rows(one.jobs, most),
                                   _most_waiting(one.waiting, most), _greatest(one.keys, most),
                                   _greatest(one.nodes, most)])
 
 
 def unpack(data: bytes) -> Stretch:
-    """What a note says. Raises CodecError when it is none."""
+    """Decode a rollup. Raises CodecError."""
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [minutes, led, jobs, waiting, keys, nodes, *_] if _are_counts([minutes, led]):
             return Stretch(minutes, led, _jobs_in(jobs), _named(waiting, Waiting._make, len(Waiting._fields)),
@@ -185,7 +185,7 @@ def unpack(data: bytes) -> Stretch:
 
 
 def _fitting(value: Callable[[int], object]) -> bytes:
-    """With as many names as there is room for."""
+    """Encode a value, halving the number of names until it fits."""
     most = NAMES_MAX
     while most:
         if len(data := encode(value(most), max_bytes=_LOOSE_BYTES, flat=True)) <= NOTE_MAX_BYTES:
@@ -195,7 +195,7 @@ def _fitting(value: Callable[[int], object]) -> bytes:
 
 
 def _greatest(rows: Mapping[str, Sequence[float]], most: int) -> dict[str, list[int]]:
-    """So many by name, and the sums of the rest."""
+    """Keep the `most` largest rows, and sum the rest into OTHERS."""
     names = sorted((name for name in rows if name != OTHERS), key=lambda name: (-sum(rows[name]), name))
     found = {name: [_bounded(number) for number in rows[name]] for name in names[:most]}
     if rest := [row for name, row in rows.items() if name not in found]:
@@ -212,7 +212,7 @@ def _most_waiting(waiting: Mapping[str, Waiting], most: int) -> dict[str, list[i
 
 
 def _bounded(number: float) -> int:
-    """Sums of what another program wrote may be more than msgpack holds."""
+    """Round and cap a number. Sums of untrusted values may exceed what msgpack can encode."""
     return min(round(number), 1 << 62)
 
 

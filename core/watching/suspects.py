@@ -1,4 +1,4 @@
-"""Which of the changes before a minute is the likeliest to have brought a trouble. That proves nothing."""
+"""Ranking of recent changes by how likely each is to have caused an anomaly. It is a heuristic, not proof."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ if TYPE_CHECKING:
     from callboard.core.watching.troubles import Trouble
 
 BACK_MS: Final = 3 * 3_600_000
-"""How far before a minute changes are looked for."""
+"""The look-back window for changes."""
 LIKELY: Final = 0.2
-"""From this weight on, a change is named beside the trouble."""
+"""The weight from which a change is shown beside the anomaly."""
 _HALF_MS: Final = 15 * 60_000
-"""A change that came so long before weighs half."""
+"""The age at which a change's weight is halved."""
 _POINTS: Final = 3.0
 _POINTS_AWAY: Final = 0.2
 _RUNS_MIN: Final = 20
@@ -55,14 +55,14 @@ class Suspect(NamedTuple):
 
 def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: Trouble | None,
              nodes: Mapping[str, NodeRuns]) -> list[Suspect]:
-    """The likeliest first; where nothing broke, the newest.
+    """Rank changes, most likely first or, without an anomaly, newest first.
 
     Args:
-        changes: oldest first.
-        then_ms: when the minute, or the step, began.
-        until_ms: when it ended. What came within it counts as before it.
-        trouble: what began then.
-        nodes: what ran on each while that went on.
+        changes: The changes, oldest first.
+        then_ms: The start of the minute or step in question.
+        until_ms: Its end. Changes within it count as earlier.
+        trouble: The anomaly that began then.
+        nodes: Each node's executions during the anomaly.
     """
     before = [one for one in changes if then_ms - BACK_MS <= one.at_ms < until_ms]
     if trouble is None:
@@ -79,7 +79,7 @@ def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: T
 
 
 def _of_order(one: Changed, trouble: Trouble) -> float:
-    """Whether it is about the queue of the trouble, and holds back or lets go."""
+    """Return a command's weight factor, by whether it concerns the affected queue, and restricts or releases."""
     frees = any(one.fields.get(name) is False for name in ("paused", "draining", "stopped"))
     queue = one.fields.get("queue")
     factor = 1.0 if queue is None else _POINTS if queue in trouble.queues else _POINTS_AWAY / 2
@@ -87,7 +87,10 @@ def _of_order(one: Changed, trouble: Trouble) -> float:
 
 
 def _of_deploy(one: Changed, nodes: Mapping[str, NodeRuns]) -> tuple[float, str]:
-    """Whether jobs fail on its nodes rather than on the others; nothing is said unless all are known by name."""
+    """Return a deploy's weight factor and evidence, by comparing failures on its nodes with those elsewhere.
+
+    It is neutral unless all nodes are known by name.
+    """
     there, elsewhere = ([runs for node, runs in nodes.items() if (node in one.nodes) is new] for new in (True, False))
     ended, raised = sum(runs.ended for runs in there), sum(runs.raised for runs in there)
     others, others_raised = sum(runs.ended for runs in elsewhere), sum(runs.raised for runs in elsewhere)

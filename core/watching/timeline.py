@@ -36,7 +36,7 @@ class Moment(NamedTuple):
 
 
 def timeline(job: JobRecord) -> tuple[Moment, ...]:
-    """What is known of the job's life, oldest first. Of runs that did not complete it, the store keeps the last 20."""
+    """Return a job's timeline, oldest first. The store retains the last 20 executions that did not complete it."""
     return tuple(_moments(job))
 
 
@@ -60,7 +60,7 @@ def _moments(job: JobRecord) -> Iterator[Moment]:
 def _way(
     node: str, token: Token | None, assigned_ms: int | None, taken_ms: int | None, started_ms: int | None
 ) -> Iterator[Moment]:
-    """How far a run came; an operator's retry is kept as a run that was never assigned."""
+    """Yield the stages that an execution reached. An operator's retry is stored as one that was never assigned."""
     for at_ms, what in ((assigned_ms, "assigned"), (taken_ms, "taken"), (started_ms, "started")):
         if at_ms:
             yield Moment(at_ms, what, node, token)

@@ -1,4 +1,4 @@
-"""What began to go wrong, and when: read from the history, by holding each step against those before it."""
+"""Detection of anomalies ("troubles") in the history, by comparing each time step with those before it."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ if TYPE_CHECKING:
     from callboard.core.watching.periods import Period
 
     Test = Callable[[int], bool | None]
-    """Whether a step is bad; None: it says nothing, as no job ran in it."""
+    """A test that returns True for an anomalous step, or None if the step has no data."""
 
 USUAL_STEPS: Final = 10
-"""So many steps before one say what was usual."""
+"""The number of preceding steps that form the baseline."""
 SURE_STEPS: Final = 3
-"""A trouble shows within so many steps from its first one, and is over after as many good ones."""
+"""An anomaly must show within this many steps of its first, and ends after as many normal ones."""
 TIMES: Final = 4
-"""So many times the usual failures, time or waiting jobs are a trouble."""
+"""The multiple of the baseline failures, duration or backlog that is an anomaly."""
 FAILED_MIN: Final = 5
 SHARE_MIN: Final = 0.05
 TIMED_MIN: Final = 10
@@ -33,7 +33,7 @@ _EMPTY: Final = Waiting(0, 0, 0, 0.0)
 
 
 class Sort(IntEnum):
-    """The gravest last."""
+    """The kinds of anomaly, in order of increasing severity."""
 
     PILES = 0
     SLOWS = 1
@@ -42,13 +42,13 @@ class Sort(IntEnum):
 
 
 class Trouble(NamedTuple):
-    """Something that began to go wrong.
+    """An anomaly.
 
     Attributes:
-        name: of the job type that fails or slows; empty: it is a queue's trouble.
-        queues: where.
-        first, last: its minutes, as far as the period shows them.
-        size: runs that failed or were slow, or jobs that waited, in its first steps.
+        name: The job type that fails or slows down; empty for a queue's anomaly.
+        queues: The affected queues.
+        first, last: Its first and last minute within the period.
+        size: The failed or slow executions, or the waiting jobs, in its first steps.
     """
 
     sort: Sort
@@ -60,9 +60,9 @@ class Trouble(NamedTuple):
 
 
 def trouble_at(period: Period, minute: int | None) -> Trouble | None:
-    """The gravest that goes on in a minute, or begins just after it.
+    """Return the most severe anomaly that is ongoing in a minute or begins just after it.
 
-    Without a minute: the gravest that still goes on at the period's end, else the gravest of all.
+    Without a minute, return the most severe one still ongoing at the period's end, or else the most severe of all.
     """
     found, near = troubles_in(period), _near_minutes(period)
     if minute is None:
@@ -72,7 +72,7 @@ def trouble_at(period: Period, minute: int | None) -> Trouble | None:
 
 
 def gravity(one: Trouble, period: Period) -> tuple[bool, Sort, int]:
-    """What troubles are ordered by: whether one goes on at its period's end, its sort, its size."""
+    """Return an anomaly's sort key: ongoing at the period's end, then kind, then size."""
     return one.last + _near_minutes(period) > period.last, one.sort, one.size
 
 
@@ -81,13 +81,13 @@ def _near_minutes(period: Period) -> int:
 
 
 def same_in(period: Period, coarse: Trouble, step_minutes: int) -> Trouble | None:
-    """A trouble that was found in steps of so many minutes, as a period of finer steps shows it."""
+    """Find, in a finer period, an anomaly that was detected at a resolution of `step_minutes`."""
     return next((one for one in troubles_in(period) if one[:2] == coarse[:2] and set(one.queues) & set(coarse.queues)
                  and abs(one.first - coarse.first) < step_minutes), None)
 
 
 def troubles_in(period: Period) -> list[Trouble]:
-    """All that began in it. What was so from its first steps on did not."""
+    """Return the anomalies that began in a period. Conditions present from its first steps are not included."""
     names = [step.by_name() for step in period.steps]
     queues = [step.by_queue() for step in period.steps]
     yesterday = period.total_before.by_name()
@@ -111,7 +111,7 @@ def troubles_in(period: Period) -> list[Trouble]:
 
 
 def _spans(steps: int, begins: Callable[[int], tuple[Test, int] | None]) -> Iterator[tuple[int, int, int]]:
-    """First step, last step and size of each. `begins`: if one begins at a step, how it is known, and its size."""
+    """Yield each anomaly's first step, last step and size. `begins` gives the test and size of one starting there."""
     at = SURE_STEPS
     while at < steps:
         if (found := begins(at)) is not None:
@@ -130,7 +130,7 @@ def _usual(at: int) -> slice:
 
 
 class _JobLine:
-    """A job type's steps."""
+    """A job type's time series."""
 
     def __init__(self, steps: Sequence[Runs], yesterday: Runs) -> None:
         self._ended = [one.ended for one in steps]
@@ -143,7 +143,7 @@ class _JobLine:
         ended, raised, sure = self._ended, self._raised, slice(at, at + SURE_STEPS)
         if not raised[at] or sum(raised[sure]) < FAILED_MIN:
             return None
-        usual = _usual(at) if any(ended[_usual(at)]) else slice(0, at)  # of a job that runs seldom
+        usual = _usual(at) if any(ended[_usual(at)]) else slice(0, at)  # for a job that runs rarely
         was = sum(raised[usual]) / sum(ended[usual]) if any(ended[usual]) else self._yesterday.failed_share
         share = max(SHARE_MIN, min(TIMES * was, was + 0.5))
         # Its first step may be bad in its last seconds alone.
@@ -167,7 +167,7 @@ class _JobLine:
 
 
 class _QueueLine:
-    """A queue's steps: what the leader saw, None where none led; and the runs that ended."""
+    """A queue's time series: the leader's samples (None without a leader), and the executions that ended."""
 
     def __init__(self, seen: Sequence[Waiting | None], ended: Sequence[int]) -> None:
         self._seen = seen
@@ -189,6 +189,6 @@ class _QueueLine:
         if not usual or len(sure) == 1 or sure[0] <= 2 * max(usual):
             return None
         many = max(PILE_MIN, TIMES * max(usual))
-        if sure[-1] < max(many, sure[0]):  # a batch that is being worked off is none
+        if sure[-1] < max(many, sure[0]):  # a shrinking backlog is not an anomaly
             return None
         return (lambda step: None if (one := self._seen[step]) is None else one.ready >= many), sure[-1]

@@ -1,7 +1,7 @@
-"""What waits in a queue, for what, and since when: for a slot, for a limit, or for other steps.
+"""A queue's waiting jobs and their age, by reason: a slot, a limit, or other steps.
 
-A store counts all that is not ready as delayed. What waits for its time is no backlog; the rest is told apart here, by
-the fronts of the lines (`core/storing/lines.py`), which `core/notes/waits.py` reads.
+A store counts every job that is not ready as delayed. Jobs that wait for their due time are not a backlog. The rest are
+classified here from the heads of the wait lists (`core/storing/lines.py`), which `core/notes/waits.py` reads.
 """
 
 from __future__ import annotations
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from callboard.core.records import QueueCounts, Waiter, WaitingCount
 
 TIMED_MAX: Final = 1_000
-"""So many of a line that waits for its time are read."""
+"""The number of jobs read from a wait list that is sorted by due time."""
 KEYS_MAX: Final = 20
-"""Keys that are named of one queue."""
+"""The maximum number of keys listed per queue."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,14 +43,15 @@ class Wait:
 
 @dataclass(frozen=True, slots=True)
 class Waits:
-    """What waits in a queue for something else than its time.
+    """A queue's jobs that wait for something other than their due time.
 
     Attributes:
-        slot: those that are ready.
-        limit: for room under a key, for their tenant's turn, or without their keys for their queue.
-        step: for other jobs: steps of workflows, and workflows' own jobs.
-        keys: those that `limit` waits for, as far as they were seen; the one with most jobs first.
-        failed_flow: a workflow whose steps wait here for one that failed; empty: none was seen.
+        slot: Ready jobs.
+        limit: Jobs that wait for capacity under a key, for their tenant's turn, or, without holding their keys, for
+            their queue.
+        step: Jobs that wait for other jobs: workflow steps, and workflows' own jobs.
+        keys: The keys seen among `limit`, most jobs first.
+        failed_flow: A workflow whose steps wait here for a failed one; empty if none was seen.
     """
 
     slot: Wait = field(default_factory=Wait)
@@ -61,32 +62,32 @@ class Waits:
 
     @property
     def jobs(self) -> int:
-        """All of them."""
+        """The total number of waiting jobs."""
         return self.slot.jobs + self.limit.jobs + self.step.jobs
 
     @property
     def since_ms(self) -> int | None:
-        """Since when the one waits that has waited longest, for whatever."""
+        """The start of the longest wait, for any reason."""
         return earliest((self.slot.since_ms, self.limit.since_ms, self.step.since_ms))
 
     @property
     def due(self) -> int:
-        """Those whose turn has come, the backlog: a step may wait for days and be on time."""
+        """The backlog. It excludes workflow steps, which may wait for days and be on time."""
         return self.slot.jobs + self.limit.jobs
 
     @property
     def due_since_ms(self) -> int | None:
-        """Since when the one of these waits that has waited longest."""
+        """The start of the longest wait in the backlog."""
         return earliest((self.slot.since_ms, self.limit.since_ms))
 
     @property
     def at_least(self) -> bool:
-        """There may be more than were counted."""
+        """True if there may be more jobs than were counted."""
         return self.limit.at_least or self.step.at_least
 
     @property
     def limits(self) -> str:
-        """What follows "they wait for", of those in `limit`."""
+        """The text that follows "they wait for", for the jobs in `limit`."""
         return "a limit" if not self.keys else self.keys[0] + " and other keys" * (len(self.keys) > 1)
 
 
@@ -105,14 +106,14 @@ class Stopped:
 
 
 class Seen(NamedTuple):
-    """What was read of the lines.
+    """The data read from the wait lists.
 
     Attributes:
-        counted: as `BoardStore.waiting` has it.
-        fronts: by line.
-        later: how long GATE_LATER is; None: that is not known.
-        shelved: jobs that wait for a node that knows them, by queue.
-        failed_flows: of the workflows whose steps are in the fronts.
+        counted: The result of `BoardStore.waiting`.
+        fronts: The head of each wait list.
+        later: The length of GATE_LATER, or None if unknown.
+        shelved: The number of unroutable jobs, by queue.
+        failed_flows: The failed workflows among those with steps in `fronts`.
     """
 
     now_ms: int
@@ -124,24 +125,24 @@ class Seen(NamedTuple):
 
 
 def earliest(instants: Iterable[int | None]) -> int | None:
-    """Of those that are known."""
+    """Return the earliest known time, or None."""
     return min((one for one in instants if one is not None), default=None)
 
 
 def is_cut(numbers: Iterable[int]) -> bool:
-    """Whether a store may have stopped counting these."""
+    """Return True if these counts may have reached the store's counting limit."""
     return sum(numbers) >= WAITING_MAX
 
 
 def waits_of(counts: Iterable[QueueCounts], seen: Seen) -> dict[str, Waits]:
-    """Of each queue in which something waits."""
+    """Return the waits of each queue that has waiting jobs."""
     lines = _Lines(seen)
     found = {one.queue: lines.waits(one) for one in counts if one.ready or one.delayed}
     return {queue: waits for queue, waits in found.items() if waits.jobs}
 
 
 def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> dict[str, Waits]:
-    """The same, with ages that count from when a queue opened; nobody is late in one that is closed."""
+    """Adjust waits for opening hours: ages count from the opening, and a closed queue has none."""
 
     def opened(queue: str, wait: Wait) -> Wait:
         if wait.since_ms is None or queue not in hours:
@@ -153,19 +154,19 @@ def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> di
 
 
 def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> list[QueueCounts]:
-    """The counts as the history keeps them: what waits for a limit stands with what is ready."""
+    """Convert counts for the history, in which jobs that wait for a limit count as ready."""
     held = {queue: waits.limit.jobs for queue, waits in found.items()}
     return [one._replace(ready=one.ready + held.get(one.queue, 0), delayed=max(0, one.delayed - held.get(one.queue, 0)))
             for one in counts]
 
 
 def _asked_ms(one: Waiter) -> int | None:
-    """When it asked to be let in. Of one that was put before all others, its place does not say that."""
+    """Return the time at which a job requested admission. The position of a job moved to the head lacks it."""
     return asked_ms_of(one.place) or one.due_ms or None
 
 
 class _Lines:
-    """The fronts, by queues."""
+    """The heads of the wait lists, grouped by queue."""
 
     def __init__(self, seen: Seen) -> None:
         self._seen = seen
@@ -199,7 +200,7 @@ class _Lines:
         return Waits(slot, self._limit(counts, step), step, tuple(key for key, _ in keys), next(failed, ""))
 
     def _untimed(self, counts: QueueCounts) -> int | None:
-        """How many wait for other jobs or to be let in, by the store's counters; None: too many wait for a time."""
+        """Count the jobs that wait for other jobs or admission, by subtraction. None if too many wait for a time."""
         if self._timed.total() >= TIMED_MAX:
             return None
         return counts.delayed - self._timed[counts.queue] - self._seen.shelved.get(counts.queue, 0)
@@ -226,7 +227,7 @@ class _Lines:
         early, read = self._early[queue], len(self._seen.fronts.get(GATE_LATER, ()))
         if read >= TIMED_MAX and self._seen.later is None:
             jobs, at_least = 0, True
-        elif read >= TIMED_MAX:  # those that were not read are taken to be as those that were
+        elif read >= TIMED_MAX:  # extrapolate from the jobs that were read
             early += ((self._seen.later or 0) - read) * early // read
         jobs = max(len(asked), jobs - early)
         return Wait(jobs, earliest(asked), at_least and jobs > 0)

@@ -1,4 +1,4 @@
-"""Why a job waits, in one sentence, from what the store says of it, its queue and its nodes."""
+"""One-sentence explanations of why a job is waiting, from the stored state of the job, its queue and the nodes."""
 
 from __future__ import annotations
 
@@ -42,23 +42,23 @@ _STOPS: Final = 2
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What a job's waiting depends on, read at one time.
+    """The state on which a job's wait depends, read at one time.
 
     Attributes:
-        now_ms: the store's clock.
-        counts: of the job's queue.
-        sessions: live ones.
-        shelves: where the job waits for a node that knows it: what each node knows.
-        stepped_down: where nobody leads: which node was elected last, and why it leads no longer, if one says so.
-        plan: of the workflow, where the job waits for other jobs; None: it is gone.
-        line: where the job waits to be let in, if it does.
-        ends_ms: how long it takes until what is ready in the queue now has ended, at its pace; None: nobody knows.
-        hours: of the queue, if it has opening hours.
-        asleep: the job itself, where it sleeps or waits for an event or a job.
-        steps_asleep: of a workflow, its jobs that do.
-        parent: the id of the job that started it, or its workflow, as a child.
-        remedy: what helps if it, or its workflow, has failed; the compensations of one that was cancelled.
-        follows: the key that the job was sent ahead of, and does not hold yet; empty: none.
+        now_ms: The store's clock.
+        counts: The counts of the job's queue.
+        sessions: The live sessions.
+        shelves: For an unroutable job, the job names that each node defines.
+        stepped_down: If there is no leader, the last elected node and why it stepped down, if a node reports that.
+        plan: For a job that waits for other jobs, its workflow's plan; None if that is gone.
+        line: The job's wait list, if it waits for admission.
+        ends_ms: The estimated time to finish the queue's ready jobs; None if unknown.
+        hours: The queue's opening hours, if any.
+        asleep: The job itself, if it sleeps or waits for an event or a job.
+        steps_asleep: For a workflow, its jobs that do so.
+        parent: The id of the job that started it, or its workflow, as a child.
+        remedy: The way to recover it or its workflow from a failure, or a cancelled job's compensations.
+        follows: The key for which the job was prefetched and which it does not hold yet; otherwise empty.
     """
 
     now_ms: int
@@ -79,7 +79,7 @@ class Surroundings:
 
 
 class Reason(NamedTuple):
-    """Why a job is where it is.
+    """The reason for a job's current state.
 
     Attributes:
         code: a word for scripts; a new version may know more of them.
@@ -91,7 +91,7 @@ class Reason(NamedTuple):
 
 
 def why(job: JobRecord, around: Surroundings) -> Reason:
-    """What the job waits for, or that it does not wait."""
+    """Explain what a job is waiting for, or that it is not waiting."""
     reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
     reason = _prefetched(job, around, reason)
     besides = told_steps_asleep(around.steps_asleep, around.now_ms)
@@ -110,7 +110,7 @@ def why(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _prefetched(job: JobRecord, around: Surroundings, reason: Reason) -> Reason:
-    """Name the key of a job that was sent ahead of it. The store hears of a handover late, so a start goes first."""
+    """Name the key that a prefetched job waits for. A start takes precedence, as the handover is stored late."""
     if not around.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return reason
     told = f"was sent ahead of key {around.follows}, and starts when a job that holds that key ends"
@@ -120,7 +120,7 @@ def _prefetched(job: JobRecord, around: Surroundings, reason: Reason) -> Reason:
 
 
 def _cut_off(job: JobRecord) -> int:
-    """How many of the runs that are kept a stop has ended, since the job last slept or was let begin anew."""
+    """Count the retained executions that a shutdown interrupted since the job last slept or an operator retried it."""
     count = 0
     for run in job.history:
         if run.end in {Event.OPERATOR_RETRY.value, Event.SLEEP.value}:
@@ -168,7 +168,7 @@ def _how_delayed(job: JobRecord) -> str:
 
 
 def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
-    """The leader puts a debounced job off again and again while its queue is full: its due time alone misleads."""
+    """Mention a full queue for a debounced job. The leader keeps postponing it, so its due time alone misleads."""
     if job.line != debounce.LINE or counts.max_depth is None or counts.delayed + counts.ready < counts.max_depth:
         return ""
     return (f"; but queue {job.queue} is full (--max-depth {counts.max_depth}), and it is put off until there is "
@@ -193,7 +193,7 @@ def _waiting(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _shelved(job: JobRecord, around: Surroundings) -> Reason:
-    """It waits for a node that knows it."""
+    """Explain an unroutable job, which waits for a node that defines it."""
     serving = [view for view in around.sessions if serves(view, job.queue)]
     if not serving:
         reason = _unserved(job, around)
@@ -218,7 +218,7 @@ def _shelved(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
-    """No node can run it."""
+    """Explain why no node can run a job."""
     if what == "unfit":
         return Reason(what, f"no node that serves queue {job.queue} has a function for job {job.name} that "
                             f"{in_words(need)} (serving it: {serving}): start one with such code, or `callboard cancel "
@@ -277,7 +277,7 @@ def _no_leader(_job: JobRecord, around: Surroundings) -> Reason | None:
 
 
 def _closed(job: JobRecord, around: Surroundings) -> Reason | None:
-    """No node that serves the queue takes anything new."""
+    """Return a reason if no node that serves the queue accepts new jobs."""
     queue = job.queue
     serving = [view for view in around.sessions if _slots(view, queue) is not None]
     nodes = _open_nodes(job, around)
@@ -305,7 +305,7 @@ def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
 
 
 def _crowded(job: JobRecord, around: Surroundings, nodes: list[SessionView]) -> Reason:
-    """All that could run it is taken, or it is next."""
+    """Explain a ready job that waits for capacity or is next."""
     queue = job.queue
     alone = [view for view in nodes if view.isolating and view.held == 1]
     room = [view for view in nodes if view not in alone and _free(view, queue) > 0]
@@ -365,7 +365,7 @@ def _running(job: JobRecord, around: Surroundings) -> Reason:
 
 
 def _slots(view: SessionView, queue: str) -> int | None:
-    """Slots of the session's pool that serves the queue; None: no pool does."""
+    """Return the slots of the session's pool that serves the queue, or None if no pool does."""
     for pool in view.pools:
         if any(share.queue == queue for share in pool.report.queues):
             return pool.report.slots

@@ -1,4 +1,4 @@
-"""What a pool counts of each job type within a minute."""
+"""A pool's per-minute statistics by job type."""
 
 from __future__ import annotations
 
@@ -10,28 +10,28 @@ from callboard.core.watching.runs import SHORTEST_S, JobKey, Runs, bucket_of
 from callboard.core.watching.stretches import with_jobs
 
 COUNTED_MAX: Final = 1_000
-"""Job types in queues that are told apart within a minute; those that come later count as OTHERS."""
+"""The number of (queue, job type) pairs tracked per minute. Later ones count as OTHERS."""
 _KINDS_MAX: Final = 50
 _KIND_MAX: Final = 100
 
 
 class WorkTally(Tally):
-    """As its base, and by job type."""
+    """A Tally that also counts by job type."""
 
     def __init__(self, *, names_errors: bool = True) -> None:
-        """Nothing was done yet. Unless it `names_errors`, all their kinds count as OTHERS."""
+        """Start with zero counts. Without `names_errors`, all error types count as OTHERS."""
         super().__init__()
         self._names_errors = names_errors
         self._jobs: dict[JobKey, Runs] = {}
         self._unseen: dict[JobKey, int] = {}
 
     def begin(self, now_s: float) -> None:
-        """A minute begins."""
+        """Start a new minute."""
         super().begin(now_s)
         self._jobs, self._unseen = {}, {}
 
     def count(self, queue: str, name: str, kind: OutcomeKind, jobs: int = 1, error: str = "") -> None:
-        """So many runs ended so; `error`: the kind of what they raised."""
+        """Count executions with this outcome. `error` is the type of their exception."""
         self.add(queue, kind, jobs)
         runs, error = self._jobs[self._key(queue, name)], error if self._names_errors else OTHERS
         if kind is OutcomeKind.COMPLETED:
@@ -47,22 +47,22 @@ class WorkTally(Tally):
             _count_kind(runs.failures, error, jobs)
 
     def took(self, queue: str, name: str, took_s: float, jobs: int = 1, counted_s: float = 0.0) -> None:
-        """So many runs are over, each after so long; `counted_s` of that were told by `goes_on`."""
+        """Record finished executions of `took_s` each, of which `goes_on` has already counted `counted_s`."""
         runs, bucket = self._jobs[self._key(queue, name)], bucket_of(took_s)
         runs.took_s += max(0.0, took_s - counted_s) * jobs
         runs.buckets[bucket] = runs.buckets.get(bucket, 0) + jobs
 
     def goes_on(self, queue: str, name: str, took_s: float) -> None:
-        """A run that is not over has held its slot for so long in this minute."""
+        """Add the slot time that an unfinished execution used in this minute."""
         self._jobs[self._key(queue, name)].took_s += max(0.0, took_s)
 
     def unseen(self, queue: str, name: str, jobs: int) -> None:
-        """So many runs were over before anybody saw them begin."""
+        """Count executions that ended before any sample saw them."""
         key = self._key(queue, name)
         self._unseen[key] = self._unseen.get(key, 0) + jobs
 
     def note(self, node: str, pool: str, slots: int, now_s: float) -> bytes:
-        """What is to be kept of the minute so far. Runs that nobody saw share the busy time that is left over."""
+        """Encode the report of the minute so far. Unsampled executions share the remaining busy time."""
         said = super().note(node, pool, slots, now_s)
         unseen, self._unseen = self._unseen, {}
         left_s = max(0.0, self._busy_s - sum(runs.took_s for runs in self._jobs.values()))

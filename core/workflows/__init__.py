@@ -1,1 +1,1 @@
-"""Jobs that wait for others: docs/internals/workflows.md."""
+"""Workflows: jobs that depend on other jobs. See docs/internals/workflows.md."""

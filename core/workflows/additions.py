@@ -1,8 +1,8 @@
-"""Jobs that a running job adds to its workflow: under which step they go, and which of them an earlier attempt added.
+"""Jobs that a running job adds to its workflow: their step names, and deduplication across attempts.
 
-A step of a plan never grows: the leader leaves one that exists as it is. What is added to a step becomes one of its
-own, whose name begins with that of the step. Who waits for the job that adds it waits for it, too, as for all that this
-adds; so it may only be added where everybody who waits for the step waits for that job.
+A step in a plan never grows, as the leader leaves existing steps unchanged. Jobs added to a step form a new step whose
+name starts with the original's. Whatever depends on the adding job also depends on everything that it adds. So a job
+may extend a step only if all of that step's dependents also depend on the job.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
     from callboard.core.workflows.flowplan import FlowPlan, StepPlan
 
 MARK_BYTES: Final = 6
-"""Of each job that a running one has added, so many bytes are remembered."""
+"""The size of the fingerprint stored for each added job."""
 _SPARE: Final = 100
-"""Steps that running jobs leave free: others add some at the same time, and a plan with too many can't be read."""
+"""Steps kept in reserve, because jobs add steps concurrently and a plan with too many can't be decoded."""
 
 
 def name_of_more(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str:
-    """The name of a step that belongs to another one: always the same for what is the same.
+    """Return the deterministic name of a step that extends another.
 
     Args:
-        name: the other one's.
-        by: id of the job that adds it.
-        before: how many that job has added to this step before; results stand in this order.
-        jobs: what it adds.
+        name: The name of the step to extend.
+        by: The id of the adding job.
+        before: The number that this job has added to the step before. Results are sorted by it.
+        jobs: The jobs to add.
 
     Raises:
         InvalidArgument: Raised when the name is too long for that.
@@ -48,17 +48,17 @@ def name_of_more(name: str, by: str, before: int, jobs: Sequence[NewJob]) -> str
 
 
 def more_of(plan: FlowPlan, name: str) -> list[StepPlan]:
-    """The steps that belong to this one, in the order of their results."""
+    """Return the steps that extend this one, in the order of their results."""
     return sorted((step for step in plan.steps if step.name.startswith(name + MORE)), key=lambda step: step.name)
 
 
 def all_results(plan: FlowPlan, name: str, results: Callable[[str], Mapping[int, bytes]]) -> dict[int, bytes]:
-    """What the jobs of a step returned, by their place, and behind them those that were added to it.
+    """Return a step's results by position, followed by those of the jobs added to it.
 
     Args:
-        plan: the workflow's.
-        name: the step's.
-        results: of the jobs of one step alone, by its name.
+        plan: The workflow's plan.
+        name: The step's name.
+        results: Returns the results of a single step, given its name.
     """
     found, step = dict(results(name)), plan.step(name)
     place = 0 if step is None else len(step.jobs)
@@ -72,22 +72,22 @@ def all_results(plan: FlowPlan, name: str, results: Callable[[str], Mapping[int,
 
 
 def mark_of(job: NewJob) -> bytes:
-    """By what a later attempt knows a job again: its name and arguments."""
+    """Return a fingerprint of a job's name and arguments, by which a later attempt recognises it."""
     return blake2s(job.name.encode() + b"\0" + job.body, digest_size=MARK_BYTES).digest()
 
 
 def marks_of(jobs: Iterable[NewJob]) -> bytes:
-    """Those of all, behind each other."""
+    """Concatenate the jobs' fingerprints."""
     return b"".join(map(mark_of, jobs))
 
 
 def marks_in(data: bytes) -> Counter[bytes]:
-    """What `marks_of` gave."""
+    """Count the fingerprints in the output of `marks_of`."""
     return Counter(data[at : at + MARK_BYTES] for at in range(0, len(data), MARK_BYTES))
 
 
 def not_yet(jobs: Iterable[NewJob], added: Counter[bytes]) -> list[NewJob]:
-    """Jobs that an earlier attempt did not add; those that it did are taken from `added`: the same job twice is two."""
+    """Return the jobs that no earlier attempt added. Each match is deducted from `added`, so duplicates count."""
     new: list[NewJob] = []
     for job in jobs:
         if added[mark := mark_of(job)] > 0:
@@ -108,13 +108,13 @@ def check_room(plan: FlowPlan, steps: int, jobs: int) -> None:
 
 
 def check_more(plan: FlowPlan, first: FlowPlan, by: str, name: str) -> None:
-    """Refuse a list of jobs for a step where they would be forgotten.
+    """Reject an addition to a step if the step's dependencies or dependents would ignore it.
 
     Args:
-        plan: as the workflow is now.
-        first: as it was pushed.
-        by: the step of the job that adds them.
-        name: the step that is to have them.
+        plan: The current plan.
+        first: The plan as it was pushed.
+        by: The step of the adding job.
+        name: The step to extend.
 
     Raises:
         InvalidArgument: Raised when it is too late, or too early; says what to do.

@@ -1,7 +1,7 @@
-"""Which steps are done once more: by an operator's word, or because they have told of a failure that is being mended.
+"""The choice of steps to rerun: on an operator's command, or because they reported a failure that is being retried.
 
-They are marked (`StepPlan.anew`). None of their jobs begins then, and once none runs, the leader takes those that are
-over back to where they waited.
+Such steps are marked (`StepPlan.anew`). None of their jobs starts, and once none is running, the leader resets the
+finished ones to waiting.
 """
 
 from __future__ import annotations
@@ -17,24 +17,24 @@ if TYPE_CHECKING:
     from callboard.core.workflows.flowplan import FlowPlan, StepPlan
 
 ENDED: Final = (At.DONE, At.FAILED, At.NEVER, At.AGAIN)
-"""Jobs that are taken back."""
+"""The states of jobs that a rerun resets."""
 
 
 def following(plan: FlowPlan, name: str) -> list[StepPlan]:
-    """What a name stands for, and all that follows from it: a step with what was added to it, or an inner workflow."""
+    """Return the named step with its additions, or the named nested workflow, and all their dependents."""
     named = [step.name for step in plan.steps if step.family == name]
     return behind(plan, named or (step.name for step in plan.steps if step.name.startswith(f"{name}/")))
 
 
 def order(plan: FlowPlan, name: str) -> None:
-    """An operator has a step done once more; the same act has opened the workflow's own job."""
+    """Mark a step for rerun on an operator's command, whose transaction has already reopened the workflow's job."""
     if plan.root in (Root.DONE, Root.FAILED):
         plan.root = Root.OPEN
     _mark(plan, following(plan, name))
 
 
 def reported(plan: FlowPlan) -> list[tuple[StepPlan, list[int]]]:
-    """The failed jobs of which an `always` step may have told, by their steps."""
+    """Return, by step, the failed jobs that an `always` step may have reported."""
     if not any(step.always and step.count(*BEGUN) for step in plan.steps):
         return []
     lenient = tolerated(plan)
@@ -43,7 +43,7 @@ def reported(plan: FlowPlan) -> list[tuple[StepPlan, list[int]]]:
 
 
 def after_retries(plan: FlowPlan, failed: Sequence[tuple[StepPlan, list[int]]]) -> None:
-    """Where such a job was retried since, the `always` steps behind it that have begun are done once more."""
+    """Mark for rerun the started `always` steps that depend on a failed job which has since been retried."""
     retried = {step.name for step, places in failed
                if any(step.jobs[place] in (At.OPEN, At.AGAIN, At.DONE) for place in places)}
     if retried:

@@ -1,4 +1,4 @@
-"""The same workflow once more, under another id: for who pushes it at each tick."""
+"""Copying of a workflow under a new id, for schedules that push it at each tick."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ if TYPE_CHECKING:
 
 
 def with_id(jobs: Iterable[NewJob], flow_id: str) -> list[NewJob]:
-    """What `Workflow.jobs` gave, as if it had been given this id.
+    """Rewrite the output of `Workflow.jobs` as if it had been given this id.
 
     Raises:
-        CodecError: Raised when a job's body can't be read: it is sealed, say.
+        CodecError: A job's body can't be read, for example because it is encrypted.
     """
     return [replace(job, id=within(flow_id, job.id), body=_body(job.body, flow_id) if is_member(job.id) else job.body)
             for job in jobs]
 
 
 def _body(body: bytes, flow_id: str) -> bytes:
-    """With the results of this workflow's steps; all else stays byte for byte."""
+    """Point a body's inputs at this workflow's steps, and keep all other bytes unchanged."""
     span = _inputs_in(body)
     if span is None:
         return body

@@ -1,4 +1,4 @@
-"""The job that `callboard.event` is: no app defines it, and every node knows it."""
+"""The built-in job behind `callboard.event`. Every node knows it, and no app defines it."""
 
 from __future__ import annotations
 
@@ -18,5 +18,5 @@ def _await_event(name: str, timeout: float | None = None, default: Any = None) -
 
 
 def event_job() -> JobDefinition:
-    """Its definition, which this process knows from now on."""
+    """Return the job's definition, registering it on first use."""
     return registry.find(EVENT_NAME) or registry.add_function(_await_event, EVENT_NAME, None, {})

@@ -1,7 +1,7 @@
-"""What is known of a workflow: its steps, whom each waits for, and how far each of their jobs is. As bytes, too.
+"""A workflow's plan and its encoding: the steps, their dependencies, and the state of each job.
 
-Steps stand in an order in which none waits for a later one. A step has one job, `FLOW~step`, or any number of them,
-`FLOW~step~0` and so on; of each a plan keeps one byte.
+Steps are in topological order. A step has one job, `FLOW~step`, or a list of jobs, `FLOW~step~0` and so on. The plan
+stores one byte per job.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ STEPS_MAX: Final = 1_000
 JOBS_MAX: Final = 10_000
 """Jobs in the lists of one workflow, at its push."""
 JOBS_EVER_MAX: Final = 2 * JOBS_MAX
-"""All its jobs, with those that running ones add."""
+"""The maximum number of jobs in a workflow, including those that running jobs add."""
 MORE: Final = ","
-"""Stands in a step's name behind that of the one to which it belongs, and in no name that people give."""
+"""The separator after the original's name in the name of a step that extends it. User-given names can't contain it."""
 STEP_NAME_MAX: Final = 100
 """Characters of a step's name."""
 PLAN_MAX_BYTES: Final = 1 << 20
@@ -33,19 +33,19 @@ _VERSION: Final = 1
 
 
 class At(IntEnum):
-    """How far a job is. The numbers are stored, so they never change."""
+    """A job's state within a plan. The numbers are stored, so they never change."""
 
     WAITS = 0
     OPEN = 1  # it may run, runs, or will run again
     DONE = 2
-    FAILED = 3  # for good, unless an operator retries it
+    FAILED = 3  # permanently, unless an operator retries it
     NEVER = 4  # it was cancelled, has expired, or is gone
     STOPS = 5  # open, and asked to end
-    AGAIN = 6  # has failed, and is to begin anew
+    AGAIN = 6  # failed, and is to be retried
 
 
 class Root(IntEnum):
-    """What became of the workflow's own job. The numbers are stored, so they never change."""
+    """The state of the workflow's own job. The numbers are stored, so they never change."""
 
     OPEN = 0
     DONE = 1
@@ -56,18 +56,19 @@ class Root(IntEnum):
 
 @dataclass(slots=True)
 class StepPlan:
-    """A step.
+    """One step of a plan.
 
     Attributes:
-        after: names of the steps that it waits for.
-        always: it begins however they ended.
-        many: its jobs have places in their ids, also where there is one, or none.
-        delay_s: each job's, from when the step begins.
-        jobs: of each job how far it is (`At`).
-        each: it is a column: each job waits for the one at its place in the first of `after`, not for all of these.
-        may_fail: so many jobs may fail (an int), or this part of them (a float), and it is done all the same.
-        start_s: the workflow's own delay, where this is a first step.
-        anew: it is to be done once more; see `core/workflows/anew.py`.
+        after: The names of the steps that it depends on.
+        always: It begins however those ended.
+        many: It has a list of jobs, whose ids include their index even if there is only one. The list may be empty.
+        delay_s: Each job's delay in seconds from when the step begins.
+        jobs: Each job's state (`At`).
+        each: It is a column of parallel chains: each job depends on the job at the same index in the first step of
+            `after`, rather than on that whole step.
+        may_fail: The number (int) or fraction (float) of jobs that may fail while the step still counts as done.
+        start_s: For a first step, the workflow's own delay.
+        anew: It is marked for rerun; see `core/workflows/anew.py`.
     """
 
     name: str
@@ -87,34 +88,34 @@ class StepPlan:
         return self.name.partition(MORE)[0]
 
     def job_id(self, flow: str, place: int) -> str:
-        """The id of one of its jobs."""
+        """Return the id of the job at an index."""
         return id_in_step(f"{flow}{MEMBER}{self.name}", place if self.many else LONE)
 
     def count(self, *places: At) -> int:
-        """How many jobs are so far."""
+        """Count the jobs in these states."""
         return sum(self.jobs.count(at) for at in places)
 
     def places(self, *which: At) -> Iterator[int]:
-        """The jobs that are so far."""
+        """Yield the indexes of the jobs in these states."""
         return (place for place, at in enumerate(self.jobs) if at in which)
 
 
 @dataclass(slots=True)
 class FlowPlan:
-    """All of it."""
+    """A workflow's steps, and the state of its own job."""
 
     steps: list[StepPlan] = field(default_factory=list)
     root: Root = Root.OPEN
     _named: dict[str, StepPlan] = field(default_factory=dict)
 
     def step(self, name: str) -> StepPlan | None:
-        """The step of this name."""
+        """Return the step with this name, or None."""
         if len(self._named) != len(self.steps):
             self._named = {step.name: step for step in self.steps}
         return self._named.get(name)
 
     def place(self, job_id: str) -> tuple[StepPlan, int] | None:
-        """The step and place of a member's id; None: it has no such job."""
+        """Return the step and index for a job id, or None if the plan has no such job."""
         _, _, rest = job_id.partition(MEMBER)
         name, _, number = rest.partition(MEMBER)
         step = self.step(name)
@@ -130,13 +131,13 @@ class FlowPlan:
 
 
 def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
-    """Plain data of steps whose jobs are all as their step's first."""
+    """Convert steps to plain data. All jobs of a step must be in the same state."""
     return [[step.name, list(step.after), step.always, step.many, step.delay_s, len(step.jobs),
              step.jobs[0] if step.jobs else 0, *_pack_more(step)] for step in steps]
 
 
 def _pack_more(step: StepPlan) -> list[object]:
-    """Nothing for most steps: theirs are plans that each version reads."""
+    """Return a step's optional fields. They are omitted if unused, so that every version can read most plans."""
     more: list[object] = [step.each, step.may_fail, step.start_s, step.anew]
     return more if any(more) else []
 
@@ -153,7 +154,7 @@ def _with_more(step: StepPlan, more: Sequence[Any]) -> StepPlan:
 
 
 def unpack_steps(found: object, before: Sequence[StepPlan] = ()) -> list[StepPlan]:
-    """The steps that `pack_steps` was given; before: others that they may wait for.
+    """Reverse `pack_steps`. `before` has other steps that these may depend on.
 
     Raises:
         CodecError: Raised when it is something else, or beyond the limits.
@@ -174,7 +175,7 @@ def _unpack_step(found: Any) -> StepPlan:
 
 
 def _checked(steps: list[StepPlan], before: Sequence[StepPlan] = ()) -> list[StepPlan]:
-    """Steps that wait for earlier ones only. Raises CodecError."""
+    """Check the limits, and that steps depend only on earlier ones. Raises CodecError."""
     names: set[str] = set()
     jobs = {step.name: len(step.jobs) for step in before}
     for step in steps:
@@ -190,14 +191,14 @@ def _checked(steps: list[StepPlan], before: Sequence[StepPlan] = ()) -> list[Ste
 
 
 def encode_plan(plan: FlowPlan) -> bytes:
-    """A plan as bytes."""
+    """Encode a plan."""
     steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs), *_pack_more(step)]
              for step in plan.steps]
     return encode([_VERSION, int(plan.root), steps], max_bytes=PLAN_MAX_BYTES, what="a workflow's plan", flat=True)
 
 
 def decode_plan(data: bytes) -> FlowPlan:
-    """A plan from bytes. Raises CodecError when they are none of ours."""
+    """Decode a plan. Raises CodecError if it is malformed."""
     match decode(data, max_bytes=PLAN_MAX_BYTES):
         case [1, int(root), list(steps)] if root in set(Root):
             return FlowPlan(_checked([_decode_step(one) for one in steps]), Root(root))

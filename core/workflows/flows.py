@@ -1,10 +1,10 @@
-"""What becomes of workflows: from a plan and the news of its jobs to the next plan and what the store is to do.
+"""Workflow progress: from a plan and its jobs' changes ("news") to the next plan and a store update ("move").
 
-The leader alone decides this, one workflow at a time, and may decide it again: the store carries a move out only where
-the workflow is as it was when it was decided. `docs/internals/workflows.md` explains it.
+Only the leader decides this, one workflow at a time. It may safely decide twice, because the store applies an update
+only if the workflow is unchanged since it was read. See `docs/internals/workflows.md`.
 
-A step begins when all that it waits for is done; an `always` step when that is over, however. What waits for a step
-that failed does not begin, and all else goes on. Once nothing can go on, the workflow has ended, too.
+A step begins when all its dependencies are done; an `always` step begins when they have ended in any way. Dependents of
+a failed step don't begin, and other steps continue. The workflow ends when no step can continue.
 """
 
 from __future__ import annotations
@@ -36,23 +36,23 @@ _STEPS: Final = "w"
 
 
 def pack_body(steps: Sequence[StepPlan], name: str = "", more: Mapping[str, Any] = _NOTHING) -> bytes:
-    """The body of a workflow's own job, which shows its name as an argument; more: as for `core.body.encode_body`."""
+    """Encode the body of a workflow's own job, with its name as an argument. For `more`, see `encode_body`."""
     return encode({"a": {"name": name} if name else {}, _STEPS: _pack(steps), **more}, what="a workflow", flat=True)
 
 
 def pack_addition(steps: Sequence[StepPlan]) -> bytes:
-    """The same of steps that are added."""
+    """Encode steps that a running job adds."""
     return encode(_pack(steps), max_bytes=PLAN_MAX_BYTES, what="the steps that are added", flat=True)
 
 
 def first_plan(body: bytes) -> FlowPlan:
-    """The plan in the body of a workflow's job. Raises CodecError."""
+    """Decode the initial plan from the body of a workflow's own job. Raises CodecError."""
     found: Any = decode(body)
     return FlowPlan(_unpack(found.get(_STEPS) if isinstance(found, dict) else None))  # pyright: ignore[reportUnknownArgumentType, reportUnknownMemberType]
 
 
 def plan_of(row: FlowRow) -> FlowPlan:
-    """What the row says; a workflow whose row can't be read has no steps, and is gone. Raises nothing."""
+    """Return a row's plan. An unreadable row gives a plan without steps that is marked as gone. Never raises."""
     try:
         if row.version:
             return decode_plan(row.plan)
@@ -65,15 +65,15 @@ def plan_of(row: FlowRow) -> FlowPlan:
 
 def move_of(row: FlowRow, news: Sequence[News], limit: int, *, more: bool = False,
             states: Mapping[str, JobState] | None = None, fit: Mapping[str, bool] = _NOTHING) -> FlowMove:
-    """What is to happen to one workflow.
+    """Compute the next update of one workflow.
 
     Args:
-        row: the workflow.
-        news: of it, oldest first.
-        limit: jobs to begin, retry or cancel at most; the rest follows at once.
-        more: there are more news than were read: nothing may rest on a failure.
-        states: of the jobs that `to_look_at` named, if it is to be compared with them.
-        fit: whether jobs can be done once more; the move `asks` for those that it lacks.
+        row: The workflow.
+        news: Its change-feed entries, oldest first.
+        limit: The maximum number of jobs to begin, retry or cancel. The rest follow in the next update, at once.
+        more: The feed has unread entries, so no decision may be based on a failure.
+        states: The states of the jobs from `to_look_at`, if the plan is to be reconciled with them.
+        fit: True for each job that can be rerun. The update lists missing ones in `asks`.
     """
     plan = plan_of(row)
     failed = anew.reported(plan)
@@ -89,14 +89,14 @@ def move_of(row: FlowRow, news: Sequence[News], limit: int, *, more: bool = Fals
 
 def moves_of(found: FlowNews, states: Mapping[str, JobState], limit: int, least: int = 1,
              fit: Mapping[str, bool] = _NOTHING) -> list[FlowMove]:
-    """What is to happen to each workflow that was read.
+    """Compute the next update of each workflow that was read.
 
     Args:
-        found: the news, and the workflows.
-        states: of the jobs that `all_to_look_at` names; those that are gone are left out.
-        limit: jobs to begin, retry or cancel at most, in all of them.
-        least: jobs that a workflow may begin though others began many.
-        fit: as for `move_of`.
+        found: The change-feed entries and the workflows.
+        states: The states of the jobs from `all_to_look_at`, without those that are gone.
+        limit: The maximum number of jobs to begin, retry or cancel, over all workflows.
+        least: The number of jobs that a workflow may begin even if others used up the limit.
+        fit: As for `move_of`.
     """
     news, left = flows_of(found.news), limit
     moves: list[FlowMove] = []
@@ -110,13 +110,13 @@ def moves_of(found: FlowNews, states: Mapping[str, JobState], limit: int, least:
 
 
 def all_to_look_at(found: FlowNews) -> list[str]:
-    """The same of all workflows that are to be looked at. One of which there is news is not: more may be to come."""
+    """Apply `to_look_at` to the workflows due for a check, except those with new changes, as more may follow."""
     looks = found.looks - flows_of(found.news).keys()
     return [job_id for row in found.flows if row.flow in looks for job_id in to_look_at(row)]
 
 
 def to_look_at(row: FlowRow) -> list[str]:
-    """The jobs whose states decide whether something was missed: the workflow's own, and those that have begun."""
+    """Return the jobs whose states reveal a missed change: the workflow's own, and those that have begun."""
     plan = plan_of(row)
     return [row.flow, *(step.job_id(row.flow, place) for step in plan.steps
                         for place in step.places(At.OPEN, At.STOPS, At.FAILED))]
@@ -139,14 +139,14 @@ def _hear(plan: FlowPlan, news: News) -> None:
 
 
 def _root(plan: FlowPlan, state: JobState | None) -> Root:
-    """What the workflow's own job is now."""
+    """Return the plan's new root state, given the state of the workflow's own job."""
     if state is JobState.WAITING and plan.root is Root.FAILED:  # an operator retries all that failed
         found = stages(plan)
         for step in plan.steps:
             if found[step.name] is not Stage.DONE:  # else its failures are tolerated, and others have gone on
                 step.jobs = step.jobs.replace(bytes([At.FAILED]), bytes([At.AGAIN]))
         return Root.OPEN
-    if state is JobState.WAITING and plan.root is Root.DONE:  # its end was heard after it was opened again
+    if state is JobState.WAITING and plan.root is Root.DONE:  # its end was processed after it was reopened
         return Root.OPEN
     if state is None or state is JobState.FORGOTTEN:
         return Root.GONE
@@ -155,7 +155,7 @@ def _root(plan: FlowPlan, state: JobState | None) -> Root:
 
 
 def _at(before: At, state: JobState) -> At:
-    """How far a job is of which this is heard. What is done, or never will be, stays so."""
+    """Return a job's plan state after a change. DONE and NEVER are final."""
     if before in (At.DONE, At.NEVER):
         return before
     if state in LIVE:
@@ -164,14 +164,14 @@ def _at(before: At, state: JobState) -> At:
 
 
 def _add(plan: FlowPlan, by: StepPlan, data: bytes) -> None:
-    """Steps that a running job adds: who waits for its step waits for them, too. Those that exist stay as they are."""
+    """Insert steps that a running job adds, and make its step's dependents depend on them. Skip existing ones."""
     try:
         steps = _unpack(decode(data, max_bytes=PLAN_MAX_BYTES), plan.steps)
     except CodecError:
         return
     new = [step for step in steps if plan.step(step.name) is None]
     names = tuple(step.name for step in new)
-    for step in new:  # and for what was added to those that it waits for
+    for step in new:  # new steps also depend on additions to their dependencies
         step.after += tuple(one.name for one in plan.steps if one.family in step.after and one.name not in step.after)
     before = ahead(plan, (name for step in new for name in step.after))
     for step in plan.steps:
@@ -185,7 +185,10 @@ def _add(plan: FlowPlan, by: StepPlan, data: bytes) -> None:
 
 
 def _compare(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tuple[str, ...]:
-    """Hear what nobody told: what was pruned, and ends and retries from before a migration. Which jobs completed."""
+    """Reconcile a plan with its jobs' states, and return the jobs found completed.
+
+    This catches what the change feed lacks: pruning, and outcomes and retries from before a migration.
+    """
     plan.root = _root(plan, states.get(row.flow))
     found: list[str] = []
     for step in plan.steps:
@@ -198,7 +201,7 @@ def _compare(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tu
 
 
 def flows_of(news: Iterable[News]) -> dict[str, list[News]]:
-    """News by workflow, each in its order."""
+    """Group change-feed entries by workflow, keeping their order."""
     found: dict[str, list[News]] = {}
     for one in news:
         if flow := flow_of(one.job_id):

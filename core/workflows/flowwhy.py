@@ -1,4 +1,4 @@
-"""What a workflow, or a job of one, waits for, in a sentence."""
+"""One-sentence explanations of why a workflow or one of its jobs is waiting."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def told_waiting(job_id: str, plan: FlowPlan | None, advice: str = "") -> tuple[str, str]:
-    """Return a word for scripts, and the sentence. `advice` replaces that to retry a failed workflow."""
+    """Return a reason code for scripts, and a sentence. `advice` replaces the advice to retry a failed workflow."""
     if plan is None:
         return "no_workflow", (f"it waits for workflow {flow_of(job_id)}, which is gone; the leader cancels it within "
                                "some minutes")
@@ -47,7 +47,7 @@ def _member(job_id: str, plan: FlowPlan, found: Mapping[str, Stage], place: tupl
 
 
 def told_step(flow: str, step: StepPlan, plan: FlowPlan) -> tuple[str, str]:
-    """The same of a step with a list of jobs."""
+    """Return the reason code and sentence for a step with a list of jobs."""
     stage = stages(plan)[step.name]
     if stage is Stage.DONE and (bad := step.count(At.FAILED, At.NEVER)):
         return "completed", f"it does not wait: it is done, without {bad:,} of its {len(step.jobs):,} jobs, as it may"
@@ -64,7 +64,7 @@ def told_step(flow: str, step: StepPlan, plan: FlowPlan) -> tuple[str, str]:
 
 
 def _workflow(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> tuple[str, str]:
-    """The step that holds the others, and its first job that has not ended."""
+    """Explain a waiting workflow by its open steps and their first unfinished job."""
     going = [step for step in plan.steps if found[step.name] is Stage.OPEN]
     if not going:
         return "steps", "it is a workflow, and its next step begins within a second"

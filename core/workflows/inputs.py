@@ -1,6 +1,6 @@
-"""Arguments of a step that are what jobs before it returned, or hold that: named at the push, read when it runs.
+"""Arguments that are or contain results of earlier steps. They are declared at the push and loaded at run time.
 
-They stand in a job's body (`core/body.py`) under `r`, by argument:
+They are stored in a job's body (`core/body.py`) under `r`, by argument:
 
 | | |
 |---|---|
@@ -31,20 +31,20 @@ Path = tuple[str | int, ...]
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """Stands in a job's arguments for what a step returns; see `callboard.result`. place: of one of its jobs alone."""
+    """A placeholder argument for a step's result; see `callboard.result`. `place` selects one of its jobs."""
 
     step: str = ""
     place: int | None = None
 
 
 class Source(NamedTuple):
-    """Where a value comes from.
+    """The origin of an input value.
 
     Attributes:
         step_id: `FLOW~step`.
-        many: the step has a list of jobs.
-        jobs: how many they were at the push.
-        place: of the one whose result it is; None: it is a list, of what each of them returned.
+        many: The step has a list of jobs.
+        jobs: Their number at the time of the push.
+        place: The index of the job whose result is wanted, or None for the whole step's.
     """
 
     step_id: str
@@ -54,11 +54,11 @@ class Source(NamedTuple):
 
 
 class Input(NamedTuple):
-    """An argument.
+    """An argument built from step results.
 
     Attributes:
-        sources: each with where its value goes.
-        of: the lists and dicts around them; empty: the only source's value is the argument.
+        sources: Each source, with the path at which its value goes.
+        of: The encoded lists and dicts around them. If empty, the only source's value is the argument.
     """
 
     sources: tuple[tuple[Path, Source], ...]
@@ -66,7 +66,7 @@ class Input(NamedTuple):
 
 
 def pack_inputs(inputs: Mapping[str, Input]) -> dict[str, object]:
-    """As they stand in a body."""
+    """Convert inputs to their form in a body."""
     return {name: {"of": one.of, "in": [[list(path), _pack(source)] for path, source in one.sources]} if one.of
             else _pack(one.sources[0][1]) for name, one in inputs.items()}
 
@@ -76,7 +76,7 @@ def _pack(source: Source) -> list[object]:
 
 
 def inputs_of(found: object) -> dict[str, Input]:
-    """What stands in a body. Raises CodecError."""
+    """Parse the inputs in a body. Raises CodecError."""
     if not isinstance(found, dict):
         raise CodecError("the job's body says where its arguments come from, and that can't be read")
     return {str(name): _input(one) for name, one in found.items()}  # pyright: ignore[reportUnknownArgumentType, reportUnknownVariableType]
@@ -114,16 +114,16 @@ def _unreadable() -> CodecError:
 
 def read_inputs(inputs: Mapping[str, Input], results: Callable[[str], Mapping[int, bytes]],
                 result: Callable[[str], bytes | None] | None = None) -> dict[str, Any]:
-    """The arguments, with each result `Packed`. A job that did not complete, or returned nothing, gave None.
+    """Load the arguments, with each result `Packed`. A job that did not complete or has no result gives None.
 
     Args:
-        inputs: by argument.
-        results: what a step's jobs returned, by their place.
-        result: what one job returned, by its id; unless given, it is looked for among those of its step.
+        inputs: The inputs by argument name.
+        results: Returns a step's results by index.
+        result: Returns one job's result by id. By default it is taken from its step's results.
 
     Raises:
-        ResultLost: Raised when a result could not be kept: its job's event says why.
-        CodecError: Raised when a result, or where it goes, can't be read.
+        ResultLost: A result could not be stored. Its job's event has the reason.
+        CodecError: A result or its path can't be read.
     """
     of_step = cache(results)
 
@@ -151,7 +151,7 @@ def _filled(one: Input, value: Callable[[Source], Any]) -> Any:
 
 
 def value_of(source: Source, found: Mapping[int, bytes], read: Callable[[bytes], Any]) -> Any:
-    """What a source gives, of what its step's jobs returned and what `read` makes of each. Raises as that."""
+    """Select a source's value from its step's results, decoding each with `read`, whose errors propagate."""
     if not source.many or source.place is not None:
         return _result(found.get(LONE if source.place is None else source.place), read)
     jobs = max(source.jobs, max(found, default=-1) + 1)

@@ -1,4 +1,4 @@
-"""One move of one workflow: from its plan, with all news in it, to what the store is to do."""
+"""The computation of one workflow update ("move") from a plan that has all known changes applied."""
 
 from __future__ import annotations
 
@@ -18,20 +18,22 @@ if TYPE_CHECKING:
     from callboard.core.workflows.flowplan import FlowPlan, StepPlan
 
 LOOK_S: Final = 60.0
-"""Seconds until a workflow of which nothing is heard is compared with its jobs: pruning is no news, and a
-migrated store may hold ends that were never told."""
+"""Seconds after which a workflow without changes is reconciled with its jobs.
+
+Pruning writes nothing to the change feed, and a migrated store may hold outcomes that were never reported.
+"""
 LOOK_ENDED_S: Final = 600.0
-"""The same once it has ended: it is kept for as long as its own job is."""
+"""The same interval for a finished workflow, whose plan is retained as long as its own job."""
 AGAIN_S: Final = 1.0
-"""A move that looks again so soon is not all that there is to do: its leader goes on at once, a new one then."""
+"""The check interval that marks an update as partial. This leader continues at once, and a new one after this time."""
 
 
 class Mover:
-    """Decides one move."""
+    """The builder of one workflow update."""
 
     def __init__(self, row: FlowRow, plan: FlowPlan, limit: int, *, more: bool, looked: bool,
                  fit: Mapping[str, bool]) -> None:
-        """As for `core.workflows.flows.move_of`; looked: the plan was compared with its jobs."""
+        """Take the arguments of `flows.move_of`. `looked` means that the plan was reconciled with its jobs."""
         self._row = row
         self._plan = plan
         self._left = limit
@@ -47,7 +49,7 @@ class Mover:
         self._asks: list[str] = []
 
     def move(self) -> FlowMove:
-        """What is to happen; the plan is changed to what it is then."""
+        """Return the update, and change the plan in place to match."""
         row, plan = self._row, self._plan
         gone = plan.root is Root.GONE
         if gone or plan.root is Root.CANCELLED:
@@ -64,7 +66,7 @@ class Mover:
             stop=plan.root is Root.CANCELLED, end=end, error=error, anew=tuple(self._anew), asks=tuple(self._asks))
 
     def _take(self, step: StepPlan, places: Iterable[int], after: At) -> list[str]:
-        """Have so many of these jobs be so far as there is room for; their ids."""
+        """Set as many of these jobs to `after` as the limit allows, and return their ids."""
         taken = list(islice(places, max(0, self._left)))
         for place in taken:
             step.jobs[place] = after
@@ -72,7 +74,7 @@ class Mover:
         return [step.job_id(self._row.flow, place) for place in taken]
 
     def _call_off(self, *, always: bool) -> None:
-        """Cancel what has not ended, but for the steps that run however it went."""
+        """Cancel unfinished jobs. Those of `always` steps are included only if `always` is set."""
         for step in self._plan.steps:
             step.anew = False
             if always or not step.always:
@@ -84,7 +86,7 @@ class Mover:
         return any(step.count(At.WAITS, At.OPEN, At.AGAIN) for step in self._plan.steps)
 
     def _take_back(self) -> None:
-        """Once none of the steps runs that are done anew, their jobs wait again: those that can."""
+        """Reset the eligible jobs of the steps marked for rerun, once none of those steps is running."""
         steps, flow = [step for step in self._plan.steps if step.anew], self._row.flow
         if not steps or any(step.count(At.OPEN, At.STOPS) for step in steps) or not self._may_rest():
             return
@@ -100,8 +102,8 @@ class Mover:
             step.anew, step.start_s = len(taken) < len(places), 0.0 if places else step.start_s
 
     def _go_on(self) -> None:
-        """Retry what is to begin anew, and begin the steps whose turn it is."""
-        if self._anew:  # an act moves a job once
+        """Retry the jobs marked for it, and begin the steps that are ready."""
+        if self._anew:  # a transaction can move a job only once
             self._put_off = True
             return
         found: dict[str, Stage] = {}
@@ -114,7 +116,7 @@ class Mover:
             found[step.name] = stage_of(self._plan, step, found, lenient)
 
     def _let_begin(self, step: StepPlan, found: Mapping[str, Stage]) -> bool:
-        """Begin the jobs whose turn it is; whether others were cancelled, whose turn will never come."""
+        """Begin a step's jobs that are ready. Return True if others were cancelled because they never will be."""
         free, ids, cancelled = is_free(step, found), list[str](), list[str]()
         if step.each:
             ids = self._take(step, turns(self._plan, step, found), At.OPEN)
@@ -127,7 +129,7 @@ class Mover:
         return bool(cancelled)
 
     def _may_rest(self) -> bool:
-        """Whether the move may rest on what a retry changes: only if all news are known."""
+        """Return True if the update may rely on state that a retry could change, which needs the whole feed read."""
         if self._more:
             self._put_off = True
         else:
@@ -135,13 +137,13 @@ class Mover:
         return not self._more
 
     def _ended(self) -> bool:
-        """Whether nothing more is expected. What has failed is looked at once more: unheard, it may be cancelled."""
+        """Return True if no more changes are expected. A failed workflow needs one more check, for a missed cancel."""
         plan = self._plan
         over = plan.root is not Root.OPEN and OVER.issuperset(stages(plan).values())
         return over and (self._looked or plan.root is Root.DONE)
 
     def _end(self) -> tuple[FlowEnd | None, bytes | None]:
-        """What becomes of the workflow's own job."""
+        """Return the state change of the workflow's own job, and its error."""
         plan, found = self._plan, stages(self._plan)
         over = OVER.issuperset(found.values())
         if plan.root in (Root.FAILED, Root.DONE) and not over:
@@ -160,7 +162,7 @@ class Mover:
 
 
 def _why(flow: str, plan: FlowPlan, found: Mapping[str, Stage]) -> str:
-    """Which steps failed, for people."""
+    """Describe the failed steps for an error message."""
     failed = [step for step in plan.steps if found[step.name] is Stage.FAILED]
     return "; ".join(_told(flow, step) for step in failed[:5]) + (f"; and {len(failed) - 5:,} more steps"
                                                                  if len(failed) > 5 else "")  # noqa: PLR2004 - as above

@@ -1,4 +1,4 @@
-"""How far the steps of a plan are: which may begin, and which never will."""
+"""The stages of a plan's steps, including which may begin and which never will."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ BEGUN: Final = (At.OPEN, At.DONE, At.FAILED, At.STOPS, At.AGAIN)
 
 
 class Stage(Enum):
-    """How far a step is."""
+    """A step's state, derived from its jobs and dependencies."""
 
     WAITS = "waits"  # for steps before it
     BEGINS = "begins"
@@ -31,7 +31,7 @@ OVER: Final = frozenset({Stage.DONE, Stage.FAILED, Stage.BLOCKED})
 
 
 def stages(plan: FlowPlan) -> dict[str, Stage]:
-    """How far each step is, in their order."""
+    """Return each step's stage, in plan order."""
     found: dict[str, Stage] = {}
     lenient = tolerated(plan)
     for step in plan.steps:
@@ -40,7 +40,7 @@ def stages(plan: FlowPlan) -> dict[str, Stage]:
 
 
 def stage_of(plan: FlowPlan, step: StepPlan, found: Mapping[str, Stage], lenient: Collection[str]) -> Stage:
-    """How far one step is; found: those before it; lenient: what `tolerated` gave."""
+    """Return a step's stage. `found` has those of earlier steps, and `lenient` comes from `tolerated`."""
     if step.count(At.OPEN, At.STOPS, At.AGAIN):
         return Stage.OPEN
     if step.anew:
@@ -56,20 +56,20 @@ def stage_of(plan: FlowPlan, step: StepPlan, found: Mapping[str, Stage], lenient
 
 
 def is_free(step: StepPlan, found: Mapping[str, Stage]) -> bool:
-    """Whether the steps before it let all of it begin."""
+    """Return True if a step's dependencies allow all its jobs to begin."""
     before = {found[name] for name in step.after}
     return before <= (OVER if step.always else {Stage.DONE})
 
 
 def turns(plan: FlowPlan, step: StepPlan, found: Mapping[str, Stage]) -> Iterator[int]:
-    """The jobs of a column that wait though the one before each is done, and all that this has added."""
+    """Yield the waiting jobs of an `each` step whose predecessor is done, along with all that it added."""
     before = plan.step(step.after[0]) if step.each else None
     if before is not None and not before.anew and all(found[name] is Stage.DONE for name in step.after[1:]):
         yield from (place for place in step.places(At.WAITS) if before.jobs[place] == At.DONE)
 
 
 def tolerated(plan: FlowPlan) -> set[str]:
-    """The steps of which no more jobs failed than may. What was added to a step counts with it."""
+    """Return the steps whose failures are within `may_fail`. Jobs added to a step count as part of it."""
     if not any(step.may_fail for step in plan.steps):
         return set()
     jobs, bad = Counter[str](), Counter[str]()
@@ -86,7 +86,7 @@ def tolerated(plan: FlowPlan) -> set[str]:
 
 
 def behind(plan: FlowPlan, names: Iterable[str]) -> list[StepPlan]:
-    """These steps, and all that wait for them, however far behind."""
+    """Return these steps and their transitive dependents."""
     found = set(names)
     for step in plan.steps:  # none waits for a later one
         if not found.isdisjoint(step.after):
@@ -95,7 +95,7 @@ def behind(plan: FlowPlan, names: Iterable[str]) -> list[StepPlan]:
 
 
 def ahead(plan: FlowPlan, names: Iterable[str]) -> set[str]:
-    """These steps, and all that they wait for, however far before."""
+    """Return the names of these steps and their transitive dependencies."""
     found = set(names)
     for step in reversed(plan.steps):
         if step.name in found:

@@ -1,4 +1,4 @@
-"""From an address to what a connection needs: consul:// and consuls:// (TLS)."""
+"""Parsing of Consul addresses: consul://, and consuls:// for TLS."""
 
 from __future__ import annotations
 
@@ -23,16 +23,16 @@ class ConsulAddress:
     """Consul agents, and the name of the installation in their datacenter.
 
     Attributes:
-        shown: for messages, without the token.
-        name: what all keys and services of the installation begin with.
+        shown: The address for messages, without the token.
+        name: The prefix of all the installation's keys and services.
         scheme: http or https.
-        endpoints: hosts and ports, tried in this order.
-        dc: the datacenter that the agents must be in; "" for whichever it is.
-        token: of an access control list; "" for none.
-        login: has the address with the token as it is now.
-        ca: file of who signed the agents' certificates; "" for the well-known authorities.
-        cert: file of the client's certificate; "" for none.
-        key: file of its key; "" when it is in `cert`.
+        endpoints: Hosts and ports, tried in this order.
+        dc: The datacenter that the agents must be in; empty for any.
+        token: The ACL token; empty for none.
+        login: The source of the address with the current token.
+        ca: The CA file for the agents' certificates; empty for the well-known authorities.
+        cert: The client certificate's file; empty for none.
+        key: Its key's file; empty if the key is in `cert`.
     """
 
     shown: str
@@ -54,7 +54,7 @@ def parse_address(url: str) -> ConsulAddress:
     files in PEM format. A server's certificate is always checked.
 
     Raises:
-        InvalidArgument: Raised when it is none, or has an option that is not known.
+        InvalidArgument: The address is malformed or has an unknown option.
     """
     parts = split_address(url, "Consul", PORT, most=ENDPOINTS_MAX)
     if parts.path.strip("/"):
@@ -72,7 +72,7 @@ def parse_address(url: str) -> ConsulAddress:
 
 
 def _token(secret: str) -> str:
-    """TOKEN or :TOKEN; what is wrong with it is said without it."""
+    """Parse TOKEN or :TOKEN. Errors never show the token."""
     user, colon, password = secret.partition(":")
     token = unquote(password if colon else user)
     if (colon and user) or len(token) > _TOKEN_MAX or not token.isascii() or (token and not token.isprintable()):

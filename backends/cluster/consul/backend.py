@@ -1,6 +1,6 @@
 """The cluster on Consul: nodes that reach agents of one datacenter elect, lock and broadcast through it.
 
-A lease is a session that ends with a TTL check; see leases.py. What is held is a key; see keys.py.
+A lease is a session tied to a TTL check (leases.py). A term or lock is a key that a session holds (keys.py).
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 2.0
 POLL_S: Final = 1.0
 TERMS_MAX: Final = 64
-"""Terms of this client's own that it remembers; it holds one at a time."""
+"""The number of its own terms that this client remembers. It holds only one at a time."""
 
 
 @dataclass
@@ -73,7 +73,7 @@ class ConsulCluster(ClusterBase):
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="consul",
             durable="yes, where its servers have a data directory: most of them have written a change before it counts",
@@ -97,7 +97,7 @@ class ConsulCluster(ClusterBase):
         self._members.unregister(boot_id)
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """Members now, by name; what is none of ours is left out."""
+        """Return the current members sorted by name, skipping malformed ones."""
         return self._members.nodes()
 
     # Locks
@@ -126,17 +126,17 @@ class ConsulCluster(ClusterBase):
         return freed
 
     def _path(self, key: str) -> str:
-        """A lock's key: any characters may be in its name, so that is kept inside."""
+        """Return a lock's key path. Its name may have any characters, so it is hashed and stored in the value."""
         return f"{self._keys.root}locks/{hashlib.sha256(key.encode()).hexdigest()}"
 
     def _take(self, path: str, key: str, holder: str, ttl_s: float, lease: Lease, old: HeldKey | None = None,
               ) -> HeldKey | None:
-        """Hold a key by a lease that holds nothing yet. If it may not hold this either, it is ended."""
+        """Acquire a key with an unused lease. On failure, end the lease."""
         held = None
         try:
             held = self._keys.take(path, key, holder, ttl_s, lease, old)
         finally:
-            if held is None:  # somebody was faster, or nobody knows: then it must not hold the key for its ttl
+            if held is None:  # lost or unknown: the lease must not hold the key until its TTL
                 self._leases.drop(lease.session, lease.handle, lease.endpoint)
         return held
 
@@ -194,7 +194,7 @@ class ConsulCluster(ClusterBase):
             self._leases.end(held.session, held.handle)
 
     def leader(self) -> Term | None:
-        """The term in force now, or None."""
+        """Return the current term, or None."""
         held = self._keys.state().term
         return Term(held.number, held.holder, held.ttl_s, held.handle) if held is not None else None
 
@@ -214,11 +214,11 @@ class ConsulCluster(ClusterBase):
     # For the follower
 
     def messages_after(self, number: int, limit: int) -> Sequence[tuple[int, bytes | None]]:
-        """Up to `limit` broadcasts numbered above `number`; None for one that is too large to be of ours."""
+        """Return up to `limit` broadcasts numbered above `number`, with None for an oversized one."""
         return self._bus.after(number, limit)
 
     def look(self) -> tuple[object, float | None]:
-        """What a watch compares. Time alone changes nothing: Consul deletes what has ended."""
+        """Return the snapshot that watchers compare. There is no expiry to await, as Consul deletes expired keys."""
         term = self._keys.state().term
         return (term.number if term is not None else 0, self._members.version()), None
 
@@ -237,7 +237,7 @@ class ConsulCluster(ClusterBase):
 
 
 def open_consul_cluster(url: str, timeout_s: float = TIMEOUT_S, clock: Clock | None = None) -> ConsulCluster:
-    """Open the cluster of an installation in a Consul datacenter; make it where there is none.
+    """Open an installation's cluster in a Consul datacenter, creating it if necessary.
 
     Args:
         url: see `callboard.backends.cluster.consul.address.parse_address`.
@@ -245,8 +245,8 @@ def open_consul_cluster(url: str, timeout_s: float = TIMEOUT_S, clock: Clock | N
         clock: this machine's.
 
     Raises:
-        InvalidArgument: Raised when the address is none of Consul.
-        ClusterUnavailable: Raised when no agent can be reached, or it may not be used; the message says why.
+        InvalidArgument: The address is not a valid Consul address.
+        ClusterUnavailable: No agent is reachable, or access is refused. The message says why.
     """
     address = parse_address(url)
     client, renewals = ConsulClient(address, timeout_s), ConsulClient(address, timeout_s)
@@ -261,7 +261,7 @@ def open_consul_cluster(url: str, timeout_s: float = TIMEOUT_S, clock: Clock | N
 
 
 def _check_datacenter(client: ConsulClient, address: ConsulAddress) -> None:
-    """Sessions belong to an agent's own datacenter: another one's keys can't be held by them."""
+    """Check that the agents are in the named datacenter, as a session can't hold another datacenter's keys."""
     if not address.dc:
         return
     answer = client.get("catalog/datacenters")

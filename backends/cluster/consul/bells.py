@@ -1,4 +1,4 @@
-"""Threads that wait in blocking queries and ring when something has changed."""
+"""Change notifications from Consul, through threads that wait in blocking queries."""
 
 from __future__ import annotations
 
@@ -20,17 +20,17 @@ if TYPE_CHECKING:
     from .client import ConsulClient
 
 HOLD_S: Final = 10.0
-"""How long an agent keeps a query without an answer; up to a sixteenth longer."""
+"""The wait time of a blocking query. Consul adds up to a sixteenth."""
 _AGAIN_S: Final = (0.1, 0.5)
 _JOIN_S: Final = 5.0
 _LOG: Final = logging.getLogger(__name__)
 
 
 class Bells:
-    """Rings; the client is for nothing else. Nothing listens until it is asked to."""
+    """A notifier with a dedicated client. It watches nothing until `listen` is called."""
 
     def __init__(self, client: ConsulClient, ring: Callable[[], None]) -> None:
-        """Listen to nothing yet."""
+        """Create the notifier without starting threads."""
         self._client = client
         self._ring = ring
         self._closed = threading.Event()
@@ -38,7 +38,7 @@ class Bells:
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        """In a child: the parent's threads are not here."""
+        """Forget the parent's threads in a forked child."""
         self._begin()
 
     def _begin(self) -> None:
@@ -46,7 +46,7 @@ class Bells:
         self._lock = threading.Lock()
 
     def listen(self, path: str, *params: tuple[str, str | int]) -> None:
-        """Ring when what this reads has changed; harmless when repeated."""
+        """Notify whenever the result of this query changes. Idempotent."""
         with self._lock:
             if path in self._threads or self._closed.is_set():
                 return
@@ -65,7 +65,7 @@ class Bells:
                 continue
             if seen != index:
                 self._ring()
-            index = seen if seen >= index else 0  # an index that went back is another log's: begin anew
+            index = seen if seen >= index else 0  # an index that went back belongs to another log: start over
 
     def _wait(self, path: str, params: tuple[tuple[str, str | int], ...], index: int) -> int | None:
         try:

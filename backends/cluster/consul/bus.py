@@ -18,23 +18,23 @@ if TYPE_CHECKING:
 
 BUCKET: Final = 32
 BUCKETS_KEPT: Final = 32
-"""Beside the one that is being filled."""
+"""The number of full buckets retained besides the current one."""
 MESSAGES_KEPT: Final = BUCKET * BUCKETS_KEPT
 _TRIES: Final = 200
 
 
 class Bus:
-    """Sends and reads broadcasts."""
+    """The sender and reader of broadcasts."""
 
     def __init__(self, keys: Keys) -> None:
-        """Send nothing yet."""
+        """Use these keys."""
         self._keys = keys
         self._root = f"{keys.root}bus/"
         self._sending = threading.Lock()  # those of one process need not race for a number
         self._last = (0, 0)  # the last one's number and change of the sequence, as far as this client knows
 
     def send(self, message: bytes) -> None:
-        """Give it the next number.
+        """Send a broadcast under the next number.
 
         Raises:
             ClusterUnavailable: Raised when it may not have been sent.
@@ -54,7 +54,7 @@ class Bus:
         raise self._keys.client.unavailable("so many send at once that this one found no turn")
 
     def _begin(self) -> None:
-        """A new sequence, and no broadcast of one before it."""
+        """Create the sequence, and delete the broadcasts of any earlier one."""
         self._keys.write([{"Verb": "cas", "Key": self._keys.sequence, "Index": 0, "Value": b64(b"0")},
                           {"Verb": "delete-tree", "Key": self._root}])
 
@@ -72,7 +72,7 @@ class Bus:
         return f"{self._root}{number // BUCKET:019}/"
 
     def newest(self) -> int:
-        """The last one's number; there is a sequence from now on."""
+        """Return the last broadcast's number, creating the sequence if necessary."""
         for _ in range(_TRIES):
             if number := self._keys.state().newest:
                 return number
@@ -80,7 +80,7 @@ class Bus:
         raise self._keys.client.unavailable("its keys change all the time")
 
     def after(self, number: int, limit: int) -> list[tuple[int, bytes | None]]:
-        """Up to `limit` numbered above `number`, in order; None for one that is too large to be of ours."""
+        """Return up to `limit` broadcasts numbered above `number`, in order, with None for an oversized one."""
         newest = self._keys.state(consistent=False).newest
         first = max(number + 1, newest - MESSAGES_KEPT + 1)
         found: list[tuple[int, bytes | None]] = []

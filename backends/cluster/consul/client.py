@@ -30,7 +30,7 @@ CONFLICT: Final = 409
 SERVER_ERROR: Final = 500
 _BUSY: Final = 429
 _AWAY: Final = frozenset({502, 503, 504})
-"""What a proxy says, or an agent that stops; a write may have been done."""
+"""Statuses from a proxy or a stopping agent. A write may have been applied."""
 _SAID_MAX: Final = 200
 _INDEX_MAX: Final = 1 << 63
 
@@ -38,13 +38,13 @@ Params = tuple[tuple[str, str | int], ...]
 
 
 class Answer(NamedTuple):
-    """What an agent said.
+    """An agent's response.
 
     Attributes:
-        status: of HTTP.
-        data: the JSON in it; None where there is none.
-        cursor: what a blocking query names to wait for the next change; 0 where there is none.
-        endpoint: the number of the agent that said it.
+        status: The HTTP status.
+        data: The decoded JSON, if any, or an error's text.
+        cursor: The index with which a blocking query waits for the next change; 0 if there is none.
+        endpoint: The number of the agent that responded.
     """
 
     status: int
@@ -53,7 +53,7 @@ class Answer(NamedTuple):
     endpoint: int
 
     def said(self) -> str:
-        """An error's text, in bounds."""
+        """Return the error text, truncated and printable."""
         text = self.data if isinstance(self.data, str) else json.dumps(self.data)
         return " ".join("".join(c if c.isprintable() else " " for c in text[:_SAID_MAX]).split())
 
@@ -61,17 +61,17 @@ class Answer(NamedTuple):
 class ConsulClient:
     """Connections to the agents of an address. Safe for threads.
 
-    Reads are tried at the next agent when one fails; what changes something only when it was certainly not sent.
+    A failed read is retried at the next agent. A write is retried only if it was certainly not sent.
     """
 
     def __init__(self, address: ConsulAddress, timeout_s: float, *, hold_s: float = 0.0, connections: int = 8) -> None:
-        """Connect to nothing yet.
+        """Create the client without connecting.
 
         Args:
-            address: whom to ask.
-            timeout_s: how long connecting, and each answer, may take.
-            hold_s: how much longer an answer may take, for blocking queries of that wait.
-            connections: how many to each agent are kept.
+            address: The agents.
+            timeout_s: The timeout for connecting and for each response.
+            hold_s: The wait time of blocking queries, which extends the timeout.
+            connections: The pool size per agent.
         """
         self.address = address
         self.timeout_s = timeout_s
@@ -85,7 +85,7 @@ class ConsulClient:
                          for host, port in address.endpoints]
 
     def _client(self, host: str, port: int, timeout_s: float, connections: int) -> Any:
-        """A client of either library's; this part of it reads no variables of the environment."""
+        """Create the HTTP client of either Consul library. This layer reads no environment variables."""
         known = inspect.signature(HTTPClient.__init__).parameters
         timeout = "connections_timeout" if "connections_timeout" in known else "timeout"
         cert, key = self.address.cert, self.address.key
@@ -107,7 +107,7 @@ class ConsulClient:
         return self._ask("get", path, params, "", endpoint)
 
     def put(self, path: str, body: object = None, *, endpoint: int | None = None) -> Answer:
-        """Change something. Raises as `get`: whether it was done is unknown then."""
+        """Send a write. Raises as `get` does, in which case its outcome is unknown."""
         return self._ask("put", path, (), "" if body is None else json.dumps(body), endpoint)
 
     def _ask(self, verb: str, path: str, params: Params, body: str, endpoint: int | None) -> Answer:
@@ -156,7 +156,7 @@ class ConsulClient:
         return Answer(raw.code, data, number if number < _INDEX_MAX else 0, at)
 
     def _checked(self, answer: Answer) -> Answer:
-        """It, if it is one that callers judge."""
+        """Return a response that callers can interpret, or raise for any other status."""
         if answer.status == _BUSY:
             raise self.unavailable("has too much to do: it limits requests (HTTP status 429)")
         if answer.status in _AWAY:
@@ -172,12 +172,12 @@ class ConsulClient:
                 self._at = (at + 1) % len(self._clients)
 
     def trouble(self, answer: Answer) -> ClusterUnavailable:
-        """What an answer means that is none."""
+        """Return the error for an unexpected response, and switch to the next agent."""
         self._leave(answer.endpoint, None)
         return self.unavailable(f"answers with HTTP status {answer.status}: {answer.said()}")
 
     def unavailable(self, what: str) -> ClusterUnavailable:
-        """An error that says where."""
+        """Return an error that names the cluster's address."""
         return ClusterUnavailable(f"cluster on {self.address.shown}: {what}")
 
     def _error(self, error: Exception) -> ClusterUnavailable:
@@ -214,7 +214,7 @@ def _never_sent(error: Exception) -> bool:
 
 
 def rows(answer: Answer, client: ConsulClient, most: int) -> Sequence[dict[str, Any]]:
-    """The objects of a list; nothing for what is not there.
+    """Return the objects in a list response, or none for a 404.
 
     Raises:
         ClusterUnavailable: Raised when the answer is something else.

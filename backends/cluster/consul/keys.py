@@ -44,7 +44,7 @@ CONSISTENT: Final = ("consistent", "")
 
 
 class KeyValue(NamedTuple):
-    """A key: what is in it, its last change, and the session that holds it ("" for none)."""
+    """A key's value, its modify index, and the session that holds it (empty for none)."""
 
     value: bytes
     modified: int
@@ -55,11 +55,11 @@ class HeldKey(NamedTuple):
     """A key that a session holds.
 
     Attributes:
-        key: the lock's; "" of the term.
-        holder: the lock's, or the term's owner.
-        handle: the lease's.
-        number: that fences.
-        modified: when it was last changed, as an index of the log.
+        key: The lock's name; empty for the term.
+        holder: The lock's holder or the term's owner.
+        handle: The lease's handle.
+        number: The fencing number.
+        modified: The Raft index of its last change.
     """
 
     key: str
@@ -80,10 +80,10 @@ class State(NamedTuple):
 
 
 class Keys:
-    """Reads and writes them."""
+    """Access to an installation's keys."""
 
     def __init__(self, client: ConsulClient) -> None:
-        """See to it that there is an id.
+        """Read the cluster's id, creating it if necessary.
 
         Raises:
             ClusterUnavailable: Raised when Consul does not answer or refuses.
@@ -109,7 +109,7 @@ class Keys:
         raise self.client.unavailable("its keys change all the time")
 
     def state(self, client: ConsulClient | None = None, *, consistent: bool = True) -> State:
-        """What leads and what was sent last.
+        """Read the current term and the last broadcast's number.
 
         Raises:
             ClusterUnavailable: Raised when Consul does not answer, or was emptied.
@@ -126,12 +126,12 @@ class Keys:
         return State(held, _number(sequence) if sequence else 0, sequence.modified if sequence else 0)
 
     def row(self, key: str) -> KeyValue | None:
-        """One key, as it is now."""
+        """Read one key consistently."""
         found = rows(self.client.get(f"kv/{key}", CONSISTENT), self.client, 1)
         return row_of(found[0]) if found else None
 
     def take(self, path: str, key: str, holder: str, ttl_s: float, lease: Lease, old: HeldKey | None) -> HeldKey | None:
-        """Hold a key that nobody holds, or that `old` holds, whose number it keeps; None if that is not so."""
+        """Acquire a key that is free, or take it over from `old` with the same number. Return None otherwise."""
         said = encode([key, holder, lease.handle, round(ttl_s * 1000), old.number if old else 0])
         lock = {"Verb": "lock", "Key": path, "Value": b64(said), "Session": lease.session}
         operations: list[dict[str, Any]] = [lock]
@@ -148,13 +148,13 @@ class Keys:
                     taken.modified)
 
     def free(self, path: str, held: HeldKey) -> bool:
-        """Delete a key if it is held exactly so."""
+        """Delete a key if it is unchanged since `held` was read."""
         # delete-cas would be content with a key that is not there
         index = {"Verb": "check-index", "Key": path, "Index": held.modified}
         return self.write([index, {"Verb": "delete", "Key": path}]) is not None
 
     def write(self, operations: list[dict[str, Any]], *, checked: bool = True) -> list[dict[str, Any]] | None:
-        """Do all of it or nothing; what each changed, or None when one could not be done.
+        """Run a transaction, and return each operation's result, or None if it was rolled back.
 
         Raises:
             ClusterUnavailable: Raised when Consul was emptied; or it does not answer, and may have done it.
@@ -178,7 +178,7 @@ class Keys:
 
 
 def held_of(row: KeyValue, key: str) -> HeldKey | None:
-    """Who holds a key; None when nobody does, or something that is none of ours, with a warning."""
+    """Decode a key's holder. Return None if it is free or, with a warning, if its value is malformed."""
     if not row.session:
         return None
     try:
@@ -197,14 +197,14 @@ def held_of(row: KeyValue, key: str) -> HeldKey | None:
 
 
 def _number(sequence: KeyValue) -> int:
-    """The last broadcast's number. A sequence begins at an index of the log: above all that one before it gave."""
+    """Return the last broadcast's number. A new sequence starts at its Raft index, above all earlier numbers."""
     text = sequence.value
     given = int(text) if text.isdigit() and len(text) <= _DIGITS_MAX else 0
     return given if 0 < given < _NUMBER_MAX else sequence.modified
 
 
 def row_of(found: dict[str, Any]) -> KeyValue | None:
-    """A key out of what Consul says of it; None if that is not it."""
+    """Parse a key from Consul's JSON, or return None if it is malformed."""
     match found:
         case {"Value": (str() | None) as value, "ModifyIndex": int(index)} if 0 < index < _NUMBER_MAX:
             session = found.get("Session")
@@ -234,6 +234,6 @@ def _first_failed(answer: Answer) -> int:
 
 
 def b64(value: bytes) -> str:
-    """As transactions take values."""
+    """Encode a value in base64, as transactions require."""
     return base64.b64encode(value).decode("ascii")
 

@@ -1,7 +1,7 @@
 """Leases: a session that lives as long as the TTL check of a service of its own is passed.
 
-A plain session lives 10 s at least, and up to twice its ttl. The check's clock is the agent's that was asked: it, and
-the lease with it, ends at the ttl, and tells Consul's servers at once.
+A plain session lasts at least 10 s, and up to twice its TTL. The check instead runs on the clock of the agent that
+registered it, which ends it and the lease at the TTL and reports that to Consul's servers at once.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from .client import ConsulClient
 
 REMOVED_AFTER: Final = "1m"
-"""Consul removes a service that nobody passes any more: its shortest time, looked at every 30 s."""
+"""The time after which Consul removes a critical service. It is Consul's minimum, and is checked every 30 s."""
 BALANCED: Final = ("is a load balancer before several agents? A lease belongs to one agent: name that one, as in "
                    "consul://127.0.0.1:8500")
 AGAIN_S: Final = 0.005
@@ -47,22 +47,17 @@ class Lease:
 
 
 class Leases:
-    """Makes, keeps and ends leases of one installation."""
+    """The creation, renewal and ending of one installation's leases."""
 
     def __init__(self, client: ConsulClient, renewals: ConsulClient) -> None:
-        """Make none yet.
-
-        Args:
-            client: for what makes and ends them.
-            renewals: for what keeps them.
-        """
+        """Use `client` to create leases, and `renewals` to renew and end them."""
         self._client = client
         self._renewals = renewals
         self._name = f"{client.address.name}-lease"
         self._closed = threading.Event()
 
     def make(self, ttl_s: float) -> Lease:
-        """A new lease, for ttl_s from now.
+        """Create a lease that lasts `ttl_s` from now.
 
         Raises:
             ClusterUnavailable: Raised when none could be made; what there is of it ends by itself.
@@ -79,7 +74,7 @@ class Leases:
             raise
 
     def _session(self, handle: str, ttl_s: float, endpoint: int) -> str:
-        """A session of the check, as soon as Consul's servers have heard of that from the agent."""
+        """Create a session for the check, retrying until the agent has synced the check to Consul's servers."""
         check = f"service:{self._service(handle)}"
         body = {"Name": self._name, "LockDelay": "0s", "Behavior": "delete", "NodeChecks": ["serfHealth"],
                 "ServiceChecks": [{"ID": check}]}
@@ -90,17 +85,17 @@ class Leases:
                 case {"ID": str(session)} if answer.status == OK:
                     return session
                 case _ if answer.status == SERVER_ERROR and check in answer.said() and time.monotonic() < end_s:
-                    self._closed.wait(AGAIN_S)  # no event tells of it
+                    self._closed.wait(AGAIN_S)  # there is no event to wait for
                 case _:
                     raise self._client.trouble(answer)
 
     def keep(self, lease: Lease, ttl_s: float, *, changed: bool) -> bool:
-        """Count its time anew from now; False when its agent knows it no more.
+        """Renew a lease. Return False if its agent no longer knows it.
 
         Args:
-            lease: which.
-            ttl_s: from now on.
-            changed: whether that is another ttl than before.
+            lease: The lease.
+            ttl_s: Its TTL from now on.
+            changed: The TTL differs from the previous one.
         """
         if changed:
             register(self._renewals, self._service(lease.handle), self._name, ttl_s, endpoint=lease.endpoint)
@@ -136,13 +131,13 @@ class Leases:
         return f"{self._name}-{handle}"
 
     def close(self) -> None:
-        """Wait for nothing any more."""
+        """Interrupt all waits."""
         self._closed.set()
 
 
 def register(client: ConsulClient, service: str, name: str, ttl_s: float, *, meta: dict[str, str] | None = None,
              endpoint: int | None = None) -> int:
-    """Register a service with a TTL check that is passing, or change it; the number of the agent that has it.
+    """Register or update a service with a passing TTL check, and return its agent's number.
 
     Raises:
         ClusterUnavailable: Raised when it refuses, or does not answer.

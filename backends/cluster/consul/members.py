@@ -1,4 +1,4 @@
-"""Members: a service with a TTL check each, which its node passes. Only who comes, goes or changes is a write."""
+"""Members, each a service with a TTL check that its node passes. Only joining, leaving or changing is a write."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class _Own(NamedTuple):
-    """What this client registered."""
+    """A registration that this client made."""
 
     meta: dict[str, str]
     ttl_s: float
@@ -40,10 +40,10 @@ class _Own(NamedTuple):
 
 
 class Members:
-    """Registers nodes and reads them."""
+    """The registration and listing of nodes."""
 
     def __init__(self, client: ConsulClient) -> None:
-        """Register nobody yet."""
+        """Start with no registrations."""
         self._client = client
         self.service = f"{client.address.name}-node"
         self._own: dict[str, _Own] = {}
@@ -68,7 +68,7 @@ class Members:
         self._await(lambda: any(_meta(row) == meta and _passing(row) for row in self._rows(service)), ttl_s, service)
 
     def unregister(self, boot_id: str) -> None:
-        """Leave at once."""
+        """End a node's membership at once."""
         service = self._id(boot_id)
         own = self._own.pop(boot_id, None)
         if own is None and not self._rows(service):
@@ -77,7 +77,7 @@ class Members:
         self._await(lambda: not self._rows(service), _LEAVING_S, "")
 
     def _await(self, done: Callable[[], bool], most_s: float, needed: str) -> None:
-        """Agents tell Consul's servers in a thread of their own, and nobody when they have."""
+        """Poll until a change is visible. Agents sync to Consul's servers in the background, without notice."""
         end_s = time.monotonic() + min(most_s, self._client.timeout_s)
         while not done():
             if time.monotonic() > end_s:
@@ -87,12 +87,12 @@ class Members:
             self._closed.wait(AGAIN_S)
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """Members now, by name; what is none of ours is left out."""
+        """Return the current members sorted by name, skipping malformed ones."""
         infos = {info.boot_id: info for row in self._rows() if _passing(row) and (info := _info(row)) is not None}
         return by_name(infos.values())
 
     def version(self) -> int:
-        """Moves whenever a member comes, goes or changes (and at times besides)."""
+        """Return an index that changes whenever a member joins, leaves or changes, and sometimes otherwise."""
         nobody = ("filter", 'Service.ID == "-"')  # what is asked for is the index alone
         return self._client.get(f"health/service/{self.service}", nobody).cursor
 
@@ -105,12 +105,12 @@ class Members:
         return f"{self.service}-{hashlib.sha256(boot_id.encode()).hexdigest()[:32]}"
 
     def close(self) -> None:
-        """Wait for nothing any more."""
+        """Interrupt all waits."""
         self._closed.set()
 
 
 def _meta_of(info: NodeInfo) -> dict[str, str]:
-    """A service's meta: what a node says of itself, in pieces that Consul takes."""
+    """Encode a NodeInfo as service metadata, split into values that Consul accepts."""
     text = base64.b64encode(pack_info(info)).decode("ascii")
     return {f"part{n:02}": text[n * _PART : (n + 1) * _PART] for n in range(-(-len(text) // _PART))}
 
@@ -121,7 +121,7 @@ def _info(row: dict[str, Any]) -> NodeInfo | None:
     try:
         return unpack_info(base64.b64decode(text, validate=True))
     except ValueError:
-        return unpack_info(None)  # says so
+        return unpack_info(None)  # logs the warning
 
 
 def _meta(row: dict[str, Any]) -> dict[str, str]:
@@ -133,7 +133,7 @@ def _meta(row: dict[str, Any]) -> dict[str, str]:
 
 
 def _passing(row: dict[str, Any]) -> bool:
-    """Whether the node's own check passes, and its agent is there; other checks of that machine say nothing of it."""
+    """Return True if the node's own check passes and its agent is alive. The machine's other checks are ignored."""
     service, checks = row.get("Service"), row.get("Checks")
     if not isinstance(service, dict) or not isinstance(checks, list):
         return False

@@ -1,4 +1,4 @@
-"""A candidate's lease, held ready while another node leads: who follows a leader that left writes only the key."""
+"""A candidate's standby lease, renewed while another node leads, so that taking over needs only one key write."""
 
 from __future__ import annotations
 
@@ -22,16 +22,16 @@ class _Ready(NamedTuple):
 
 
 class Spare:
-    """One lease that is kept by each campaign, as long as those come more often than its ttl."""
+    """One standby lease. Each campaign renews it, as long as campaigns come more often than its TTL."""
 
     def __init__(self, leases: Leases, clock: Clock) -> None:
-        """Hold none yet."""
+        """Start without a lease."""
         self._leases = leases
         self._clock = clock
         self._ready: deque[_Ready] = deque(maxlen=1)  # popped by one thread of several
 
     def keep(self, ttl_s: float) -> None:
-        """Have one ready, for ttl_s from now.
+        """Create or renew the standby lease for `ttl_s` from now.
 
         Raises:
             ClusterUnavailable: Raised when Consul lets none be made: then this node could not lead either.
@@ -41,10 +41,10 @@ class Spare:
         self._ready.append(_Ready(lease, ttl_s, begun_s + ttl_s))
 
     def take(self, ttl_s: float) -> Lease | None:
-        """The one that is ready, with its time counted anew from now; None when there is none that surely lives.
+        """Renew and return the standby lease, or None if none is certainly alive.
 
-        What does not live is forgotten, not ended: it ends by itself, and a service that was away a moment ago answers
-        no request sooner for being asked more.
+        A doubtful lease is forgotten rather than ended: it expires by itself, and more requests would not help a
+        service that was just unavailable.
         """
         ready = self._pop()
         if ready is None or ready.ttl_s != ttl_s:
@@ -67,7 +67,7 @@ class Spare:
         return self._clock.boot_s() < ready.sure_s
 
     def close(self) -> None:
-        """End what is ready."""
+        """End the standby lease."""
         ready = self._pop()
         if ready is not None:
             self._leases.drop(ready.lease.session, ready.lease.handle, ready.lease.endpoint)

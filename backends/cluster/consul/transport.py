@@ -1,4 +1,4 @@
-"""How requests reach an agent: answers within a limit, no redirects, and connections that can be cut from outside."""
+"""The HTTP transport to an agent: size-limited responses, no redirects, and connections that can be aborted."""
 
 from __future__ import annotations
 
@@ -24,14 +24,10 @@ _CHUNK_BYTES: Final = 1 << 16
 
 
 class Transport(HTTPAdapter):
-    """Of one agent's session. Tries nothing twice: who asked knows whether it may."""
+    """The adapter for one agent's session. It never retries, as only the caller knows whether that is safe."""
 
     def __init__(self, connections: int) -> None:
-        """Connect to nothing yet.
-
-        Args:
-            connections: how many are kept.
-        """
+        """Create the adapter with a pool of `connections`, without connecting."""
         self._sockets: WeakSet[socket.socket] = WeakSet()
         self._lock = threading.Lock()
         self._closed = False
@@ -41,21 +37,21 @@ class Transport(HTTPAdapter):
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        """In a child: the parent's connections are left alone; over a shared one each could get the other's answer."""
+        """Use a new pool in a forked child. On a shared connection, each process could get the other's response."""
         self._lock = threading.Lock()
         self._sockets = WeakSet()
         self._parents.append(self.poolmanager)  # collected, it would want locks that the fork may have left locked
         self.init_poolmanager(1, self._connections)
 
     def mount(self, session: Session) -> None:
-        """Become how this session reaches its agent; what the environment says of proxies does not count."""
+        """Install this adapter in a session, and ignore the environment's proxy settings."""
         session.trust_env = False
         session.max_redirects = 0  # a redirect would carry the token to wherever it says
         session.mount("http://", self)
         session.mount("https://", self)
 
     def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
-        """As HTTPAdapter's, with connections that note their sockets."""
+        """Create the pool manager, with connections that register their sockets."""
         super().init_poolmanager(*arguments, **options)
         noted = self._noted
 

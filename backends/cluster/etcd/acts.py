@@ -1,4 +1,4 @@
-"""What all acts on etcd have in common: the installation's keys and id, leases, what was found."""
+"""The base of all etcd operations ("acts"): the installation's keys and id, leases, and transaction results."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from .client import EtcdClient
 
 ROUNDS: Final = 4
-"""How often an act looks again when others changed what it rests on."""
+"""The number of tries of an operation whose keys are changed concurrently."""
 _ANSWERS: Final = {"request_range": "response_range", "request_put": "response_put",
                    "request_delete_range": "response_delete_range"}
 _ID: Final = re.compile(rb"[0-9a-f]{32}\Z")
@@ -26,13 +26,13 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class Done(NamedTuple):
-    """What a transaction did.
+    """The result of a transaction.
 
     Attributes:
-        held: whether its comparisons did.
-        revision: of all data, with it.
-        raft_term: of etcd's own leader when it was done.
-        parts: an answer for each part that was done.
+        held: Its comparisons succeeded.
+        revision: etcd's revision after it.
+        raft_term: The term of etcd's own leader at that time.
+        parts: A response for each operation that ran.
     """
 
     held: bool
@@ -41,7 +41,7 @@ class Done(NamedTuple):
     parts: tuple[Any, ...]
 
     def found(self, part: int = 0) -> Any:
-        """The key that a `get` found, or None."""
+        """Return the key that a `get` found, or None."""
         keys = self.parts[part].kvs
         return keys[0] if keys else None
 
@@ -50,11 +50,11 @@ class EtcdActs:
     """Transactions on one installation's keys."""
 
     def __init__(self, client: EtcdClient, renewals: EtcdClient) -> None:
-        """Take the installation's id, or give it one.
+        """Read the installation's id, creating it if necessary.
 
         Args:
-            client: for everything but terms that are held.
-            renewals: for those; nothing else keeps it busy.
+            client: The client for everything but held terms.
+            renewals: The client for held terms, which nothing else keeps busy.
         """
         self._client = client
         self._renewals = renewals
@@ -80,7 +80,7 @@ class EtcdActs:
 
     def _act(self, *compare: Any, do: Sequence[Any] = (), other: Sequence[Any] = (), client: EtcdClient | None = None,
              ) -> Done:
-        """Do this, or the other where a comparison does not hold, and either only in the data that were opened."""
+        """Run `do`, or `other` if a comparison fails. Raise if the cluster's id has changed since it was opened."""
         either = [*do], [ask.get(self._id_key), *other]
         answer = (client or self._client).txn([ask.has_value(self._id_key, self._id), *compare], *either)
         asked = [_ANSWERS[part.WhichOneof("request")] for part in either[0 if answer.succeeded else 1]]
@@ -94,7 +94,7 @@ class EtcdActs:
         return Done(bool(answer.succeeded), int(answer.header.revision), int(answer.header.raft_term), parts)
 
     def _remove(self, kv: Any, why: str) -> None:
-        """Delete what others left in a place of ours, if it is still what was found."""
+        """Delete a foreign key from our namespace, if it is unchanged since it was read."""
         _LOG.warning("a key of the cluster's on %s is none of callboard's (%s), removed: %r", self._shown, why, kv.key)
         self._act(ask.modified(kv.key, kv.mod_revision), do=[ask.delete(kv.key)])
 
@@ -108,10 +108,10 @@ class EtcdActs:
 
 
 def whole_s(ttl_s: float) -> int:
-    """A lease's seconds: etcd has no parts of them."""
+    """Round a TTL up to whole seconds, as etcd requires."""
     return max(1, math.ceil(ttl_s))
 
 
 def sent_before(kv: Any, lease: int) -> int:
-    """The number of a key whose writing was refused, if that was by an earlier sending of it, whose answer was lost."""
+    """Return a conflicting key's number if our own earlier request, whose reply was lost, created it; else 0."""
     return int(kv.create_revision) if kv is not None and kv.lease == lease else 0

@@ -1,4 +1,4 @@
-"""From an address to what a connection needs: etcd://, etcds:// (TLS), with one server or several."""
+"""Parsing of etcd addresses: etcd://, and etcds:// for TLS, with one server or several."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class EtcdAddress:
     password: str = field(default="", repr=False)
 
     def pems(self) -> tuple[bytes | None, bytes | None, bytes | None]:
-        """What the files of authority, key and certificate hold now.
+        """Read and validate the CA, key and certificate files.
 
         Raises:
             InvalidArgument: Raised when they can't be read, or don't go together, as while they are written: gRPC would
@@ -51,7 +51,7 @@ class EtcdAddress:
                 context.load_verify_locations(self.files["ca"])
             if "cert" in self.files:
                 context.load_cert_chain(self.files["cert"], self.files["key"], password="")
-        except (OSError, ValueError) as error:  # ssl's own are of the former
+        except (OSError, ValueError) as error:  # ssl's errors are OSErrors
             raise InvalidArgument(f"the certificates {', '.join(self.files.values())} of an address of etcd can't be "
                                   f"used: {error}", cause=error) from error
         if found != (self.pem("ca"), self.pem("key"), self.pem("cert")):
@@ -59,7 +59,7 @@ class EtcdAddress:
         return found
 
     def pem(self, option: str) -> bytes | None:
-        """What a file holds; None where the option is not given.
+        """Read one PEM file, or return None if its option is not set.
 
         Raises:
             InvalidArgument: Raised when it can't be read; says which.
@@ -79,7 +79,7 @@ def parse_address(url: str) -> EtcdAddress:
     unless given. With etcds:// also `ca`, `cert` and `key`, files in PEM format.
 
     Raises:
-        InvalidArgument: Raised when it is none, or has an option that is not known.
+        InvalidArgument: The address is malformed or has an unknown option.
     """
     parts = split_address(url, "etcd", PORTS, most=SERVERS_MAX)
     if parts.path.strip("/"):

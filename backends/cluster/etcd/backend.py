@@ -1,7 +1,7 @@
-"""The cluster on etcd: every act one transaction that compares what it rests on; whatever ends has a lease.
+"""The cluster backend on etcd. Each operation is a conditional transaction, and whatever expires has a lease.
 
-Numbers that fence are etcd's own revisions, which grow with every write for the life of its data. The leases are
-etcd's, too: of whole seconds, and no shorter than its own elections allow, so more may be granted than was asked.
+Fencing numbers are etcd's revisions, which grow with every write for the life of its data. Its leases last whole
+seconds, and no less than its own elections allow, so a granted TTL may exceed the requested one.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ TIMEOUT_S: Final = 2.0
 POLL_S: Final = 1.0
 MESSAGES_MAX: Final = 1_000
 MESSAGES_AGE_S: Final = 120
-"""How long a broadcast is kept at most, and half of it at least."""
+"""The longest retention of a broadcast. The shortest is half of it."""
 _TRIM: Final = 50  # deleted beyond the bound at once, so that not each broadcast has to
 _DELETES_MAX: Final = 100  # etcd takes 128 parts in a transaction
 _LARGE: Final = 10  # what others wrote is 1.5 MiB at most: so many fit into an answer
@@ -46,7 +46,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
     """`callboard.core.ports.ClusterBackend` on etcd; see `open_etcd_cluster`."""
 
     def __init__(self, client: EtcdClient, renewals: EtcdClient, hearing: EtcdClient) -> None:
-        """Serve from these: for renewals and for bells each a connection of its own."""
+        """Use these clients. Renewals and notifications each have their own connection."""
         super().__init__(client, renewals)
         self._cluster_id = self._id.decode()
         self._hearing = hearing
@@ -62,7 +62,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="etcd",
             durable="numbers are etcd's revisions, on the disks of most of its servers before they are given",
@@ -93,7 +93,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         raise ClusterUnavailable(f"the membership's lease on {self._shown} ended at every try")
 
     def _members_lease(self, boot_id: str, key: bytes, seconds: int) -> int:
-        """The lease that it has, kept; or a new one."""
+        """Renew and return a member's lease, or grant a new one."""
         with self._lock:
             asked, lease = self._leases.get(boot_id, (0, 0))
         if lease and asked == seconds and self._client.keep(lease):
@@ -104,7 +104,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         lease, _ = self._client.grant(seconds)
         with self._lock:
             if len(self._leases) >= NODES_MAX:
-                self._leases.clear()  # theirs are granted anew
+                self._leases.clear()  # those members get new leases
             self._leases[boot_id] = (seconds, lease)
         return lease
 
@@ -118,7 +118,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             self._revoke(gone.lease)
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """Members now, by name; what is none of ours is left out."""
+        """Return the current members sorted by name, skipping malformed ones."""
         found = self._act(do=[ask.scan(self._nodes, NODES_MAX)]).parts[0].kvs
         return by_name(map(self._node_of, found))
 
@@ -146,10 +146,10 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             got = self._lock_as(at, holder, whole_s(ttl_s), kv)
             if got is not None:
                 return LockToken(key, holder, *got)
-        return None  # others took it and gave it back between every two looks
+        return None  # others acquired and released it during every try
 
     def _lock_as(self, at: bytes, holder: str, seconds: int, kv: Any) -> tuple[int, float] | None:
-        """Take a lock that is free, or its own again with a new lease: number and ttl; None where it changed."""
+        """Acquire a free lock, or our own with a new lease. Return its number and TTL, or None if it changed."""
         lease, granted_s = self._client.grant(seconds)
         same = ask.created(at, 0) if kv is None else ask.modified(at, kv.mod_revision)
         done = self._act(same, do=[ask.put(at, holder.encode(), lease)], other=[ask.get(at)])
@@ -187,7 +187,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         raise ClusterUnavailable(f"the broadcasts' lease on {self._shown} ended at every try")
 
     def _lease_of_messages(self) -> int:
-        """One lease for all that is sent within a while: a grant for each would cost more than the message."""
+        """Return the lease that recent broadcasts share. A grant for each would cost more than the message."""
         lease, until_s = self._message_lease
         if not lease or time.monotonic() >= until_s:
             until_s = time.monotonic() + MESSAGES_AGE_S / 2
@@ -211,10 +211,10 @@ class EtcdCluster(EtcdTerms, ClusterBase):
     # For the follower
 
     def messages_after(self, number: int, limit: int) -> Sequence[tuple[int, bytes | None]]:
-        """Up to `limit` broadcasts whose revision is above `number`; None for one that is too large to be of ours."""
+        """Return up to `limit` broadcasts with a revision above `number`, with None for an oversized one."""
         last = self._act(do=[ask.get(self._sent)]).found()
         if last is not None and last.mod_revision <= number:
-            return ()  # so a poll that finds nothing costs etcd no look at what it keeps
+            return ()  # an empty poll then costs etcd no range scan
         try:
             found = self._act(do=[ask.oldest(self._messages, limit, number)]).parts[0].kvs
         except AnswerTooLarge:
@@ -224,7 +224,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
                 for kv in found]
 
     def look(self) -> tuple[object, float | None]:
-        """What a watch compares; etcd tells when time has changed it."""
+        """Return the snapshot that watchers compare. There is no expiry to await, as etcd notifies of it."""
         done = self._act(do=[ask.get(self._term_key), ask.newest(self._nodes)])
         term, last = done.found(), done.found(1)
         return (term and term.create_revision, done.parts[1].count, last and last.mod_revision), None
@@ -238,15 +238,15 @@ class EtcdCluster(EtcdTerms, ClusterBase):
 
 
 def open_etcd_cluster(url: str, timeout_s: float = TIMEOUT_S) -> EtcdCluster:
-    """Open the cluster on etcd; make it where there is none.
+    """Open the cluster on etcd, creating it if necessary.
 
     Args:
         url: see `callboard.backends.cluster.etcd.address.parse_address`.
         timeout_s: how long an answer may take, at all servers together.
 
     Raises:
-        InvalidArgument: Raised when the address is none of etcd's, or a certificate's file can't be read.
-        ClusterUnavailable: Raised when no server can be reached, or it refuses; the message says why.
+        InvalidArgument: The address is not a valid etcd address, or a certificate file can't be read.
+        ClusterUnavailable: No server is reachable, or access is refused. The message says why.
     """
     login = Login(url)
     clients: list[EtcdClient] = []

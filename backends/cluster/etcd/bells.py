@@ -1,4 +1,4 @@
-"""A thread that hears from etcd when keys change."""
+"""Change notifications from etcd, through a thread that watches keys."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ if TYPE_CHECKING:
     from .client import EtcdClient
 
 STREAM_S: Final = 60.0
-"""How long a stream may be deaf at most: it is begun anew after that, whatever it says of itself."""
+"""The longest life of a watch stream. It is then restarted, in case it has failed silently."""
 _PAUSE_S: Final = 0.5
 _JOIN_S: Final = 5.0
 _LOG: Final = logging.getLogger(__name__)
 
 
 class EtcdBells:
-    """Rings when a watched key changes, and when a watch begins: what changed before is not missed.
+    """A notifier that fires when a watched key changes, and when a watch begins so that no change is missed.
 
-    No watch is resumed: who is rung reads what there is, by revision, so a compaction can take nothing away.
+    Watches are never resumed. The receiver reads the current state by revision, so compaction loses nothing.
     """
 
     def __init__(self, client: EtcdClient, requests: Sequence[Any], ring: Callable[[], None]) -> None:
-        """Watch nothing yet.
+        """Create the notifier without starting its thread.
 
         Args:
-            client: a client of the bells' own.
-            requests: what to watch.
-            ring: called from this thread.
+            client: A dedicated client.
+            requests: The watch requests.
+            ring: The callback, which runs in the notifier's thread.
         """
         self._client = client
         self._requests = requests
@@ -48,7 +48,7 @@ class EtcdBells:
         self._thread: threading.Thread | None = None
 
     def listen(self) -> None:
-        """Begin; harmless when repeated."""
+        """Start watching. Idempotent."""
         with self._lock:
             if self._thread is None and not self._closing.is_set():
                 self._thread = started(self._run, "callboard-etcd-bells")
@@ -80,7 +80,7 @@ class EtcdBells:
         _LOG.debug("no bells from etcd, trying again: %s", self._client.failed(error))
 
     def _hear(self) -> None:
-        """Ring for what one stream tells, until it ends."""
+        """Notify for each event of one stream, until it ends."""
         asked: queue.SimpleQueue[Any] = queue.SimpleQueue()
         for request in self._requests:
             asked.put(request)
@@ -100,6 +100,6 @@ class EtcdBells:
 
 
 def _each(asked: queue.SimpleQueue[Any]) -> Iterator[Any]:
-    """What is put into the queue, until None: a stream whose requests end is half closed."""
+    """Yield queued requests until None. Ending the requests half-closes the stream."""
     while (request := asked.get()) is not None:
         yield request

@@ -28,15 +28,15 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 RETRY_S: Final = 0.5
-"""How long a server that failed is passed over while there are others; the package's own default is five minutes."""
+"""Seconds for which a failed server is skipped while there are others. The package's default is five minutes."""
 ANSWER_MAX_BYTES: Final = 32 << 20
 _SHARES_MAX: Final = 3
 _DETAILS_MAX: Final = 200
 _ELSEWHERE: Final = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.INTERNAL)
-"""Another server may do better; what the call did is not known, so every call may be sent again."""
+"""Codes that are retried at another server. The outcome is unknown, so every call must be safe to repeat."""
 
 _NO_VOTE: Final = "not supported for learner"
-"""Of a member that copies the others' data; etcd's versions give that different codes."""
+"""The error text of a non-voting member. Its code differs between etcd versions."""
 
 
 class LeaseGone(ClusterUnavailable):
@@ -51,7 +51,7 @@ class Login:
     """User, password, and the token that etcd gave for them; one for all clients of a cluster."""
 
     def __init__(self, url: str) -> None:
-        """Hold no token yet. Raises InvalidArgument for an address that is none of etcd's."""
+        """Parse the address, without requesting a token. Raises InvalidArgument."""
         self.address = parse_address(url)
         self.token = ""
         self._login = logins.Login(url, _is_refusal, self._renewed)
@@ -77,7 +77,7 @@ class Server:
     """One of etcd's servers: a connection that is its client's own."""
 
     def __init__(self, host: str, port: int, credentials: Any, timeout_s: float) -> None:
-        """Connect when first asked."""
+        """Set up the channel, which connects on first use."""
         options: Any = (
             ("grpc.use_local_subchannel_pool", 1),  # else all clients of the process would share one connection
             ("grpc.max_receive_message_length", ANSWER_MAX_BYTES),
@@ -101,7 +101,7 @@ class EtcdClient:
     """A connection to each server, opened when it is needed; safe between threads."""
 
     def __init__(self, login: Login, timeout_s: float) -> None:
-        """Connect to nothing yet.
+        """Create the client without connecting.
 
         Args:
             login: of the cluster.
@@ -119,19 +119,19 @@ class EtcdClient:
         self._closed = False
 
     def _connected(self) -> list[Server]:
-        """A connection to each server, by the certificates as they were read last."""
+        """Create a channel to each server, with the certificates that were read last."""
         address = self.login.address
         credentials = grpc.ssl_channel_credentials(*self._pems) if address.tls else None
         return [Server(host, port, credentials, self._timeout_s) for host, port in address.servers]
 
     def _read_certificates(self) -> None:
-        """Connect anew where they have changed: a connection of gRPC's keeps those that it began with.
+        """Reconnect if the certificates have changed, as a gRPC channel keeps its initial ones.
 
         The old ones close when the last call on them is over.
         """
         try:
             pems = self.login.address.pems()
-        except InvalidArgument as error:  # they may be about to be written: the next failure looks again
+        except InvalidArgument as error:  # they may be mid-rotation; the next failure rereads them
             _LOG.warning("certificates can't be read again: %s", error.message)
             return
         if pems != self._pems and not self._closed:
@@ -142,12 +142,12 @@ class EtcdClient:
     # Calls
 
     def txn(self, compare: list[Any], success: list[Any], failure: list[Any]) -> Any:
-        """A transaction. Raises ClusterUnavailable, as all here; then it may have been done."""
+        """Run a transaction. Like every call here, it may have been applied even if it raises ClusterUnavailable."""
         request = etcdrpc.TxnRequest(compare=compare, success=success, failure=failure)
         return self._call(lambda server, **how: server.kv.Txn(request, **how))
 
     def grant(self, ttl_s: int) -> tuple[int, float]:
-        """A new lease, and how long etcd keeps it without a sign of life; at least as long as its elections allow."""
+        """Grant a lease, and return its id and TTL, which is no shorter than etcd's elections allow."""
         request = etcdrpc.LeaseGrantRequest(TTL=ttl_s)
         answer = self._call(lambda server, **how: server.lease.LeaseGrant(request, **how))
         if answer.TTL <= 0:
@@ -155,24 +155,24 @@ class EtcdClient:
         return int(answer.ID), float(answer.TTL)
 
     def keep(self, lease: int) -> int:
-        """Keep a lease for its ttl from now: by a leader of etcd's, whose term this is; 0 when the lease is over."""
+        """Renew a lease. Return the Raft term of the etcd leader that did so, or 0 if the lease has expired."""
         request = etcdrpc.LeaseKeepAliveRequest(ID=lease)
         answer = self._call(lambda server, **how: _first_of(server.lease.LeaseKeepAlive, request, how))
         return int(answer.header.raft_term) if answer is not None and answer.TTL > 0 else 0
 
     def revoke(self, lease: int) -> None:
-        """End a lease, and what hangs on it. Harmless when repeated."""
+        """Revoke a lease, which deletes its keys. Idempotent."""
         request = etcdrpc.LeaseRevokeRequest(ID=lease)
         with suppress(LeaseGone):
             self._call(lambda server, **how: server.lease.LeaseRevoke(request, **how))
 
     def watch(self, requests: Iterator[Any], timeout_s: float) -> Any:
-        """A stream of events that ends after that time; cancel() it to end it sooner."""
+        """Open a stream of events that ends after `timeout_s`, or on cancel()."""
         server = self._pick()
         return server.watch.Watch(requests, timeout=timeout_s, metadata=self._metadata(server, self._share_s))
 
     def failed(self, error: Any) -> str:
-        """What went wrong with a stream, and remember it; other servers are asked first, with a new token."""
+        """Record and describe a stream's failure. The next call prefers other servers, with a new token."""
         self._servers[self._turn].endpoint.fail()
         self._read_certificates()
         self.login.token = ""
@@ -207,7 +207,7 @@ class EtcdClient:
         return (("token", self.login.token),)
 
     def _pick(self) -> Server:
-        """The server in use, or the next one that did not fail a moment ago, if there is one."""
+        """Return the current server or, if it failed recently, the next one, preferring those that did not."""
         if self._closed:
             raise self._unavailable("was closed here; open the cluster anew")
         turns = [(self._turn + n) % len(self._servers) for n in range(len(self._servers))]
@@ -216,7 +216,7 @@ class EtcdClient:
         return self._servers[self._turn]
 
     def _judge(self, server: Server, error: Any) -> str:
-        """What went wrong, where another try may help; else raises."""
+        """Describe an error that a retry may fix, and raise any other."""
         code, told = error.code(), _told(error)
         if self._closed:
             raise self._unavailable("was closed here; open the cluster anew", error) from error
@@ -246,9 +246,9 @@ def _is_refusal(error: Exception) -> bool:
 
 
 def _first_of(call: Any, request: Any, how: dict[str, Any]) -> Any:
-    """A stream's first answer to a request; None where there is none.
+    """Return a stream's first response to a request, or None.
 
-    Requests don't end before: etcd's grpc-proxy would take that for the end of all interest in the answer.
+    The request side stays open until then, because etcd's grpc-proxy treats closing it as a cancellation.
     """
     answered = threading.Event()
 
@@ -265,6 +265,6 @@ def _first_of(call: Any, request: Any, how: dict[str, Any]) -> Any:
 
 
 def _told(error: Any) -> str:
-    """An error of grpc's in a line; the server's own words are cut and made printable."""
+    """Format a gRPC error as one line, with the server's text truncated and made printable."""
     code = getattr(error.code(), "name", "unknown")
     return f"{code} {printable(error.details() or '')[:_DETAILS_MAX]}".strip()

@@ -8,28 +8,28 @@ from etcd3 import etcdrpc  # type: ignore[import-untyped]  # the package has no 
 
 
 def end_of(prefix: bytes) -> bytes:
-    """The end of the range of all keys that begin so; the prefix ends with a slash."""
+    """Return the range end for all keys with this prefix, which ends with a slash."""
     return prefix[:-1] + bytes([prefix[-1] + 1])
 
 
 def created(key: bytes, revision: int) -> Any:
-    """It was created by this revision; 0: there is none."""
+    """Require that a key was created at this revision or, for 0, does not exist."""
     return etcdrpc.Compare(key=key, target=etcdrpc.Compare.CREATE, result=etcdrpc.Compare.EQUAL,
                            create_revision=revision)
 
 
 def modified(key: bytes, revision: int) -> Any:
-    """It was last written by this revision."""
+    """Require that a key was last written at this revision."""
     return etcdrpc.Compare(key=key, target=etcdrpc.Compare.MOD, result=etcdrpc.Compare.EQUAL, mod_revision=revision)
 
 
 def has_value(key: bytes, value: bytes) -> Any:
-    """It is there and has this value."""
+    """Require that a key exists with this value."""
     return etcdrpc.Compare(key=key, target=etcdrpc.Compare.VALUE, result=etcdrpc.Compare.EQUAL, value=value)
 
 
 def has_lease(key: bytes, lease: int) -> Any:
-    """It ends with this lease."""
+    """Require that a key is attached to this lease."""
     return etcdrpc.Compare(key=key, target=etcdrpc.Compare.LEASE, result=etcdrpc.Compare.EQUAL, lease=lease)
 
 
@@ -39,24 +39,24 @@ def get(key: bytes) -> Any:
 
 
 def count(prefix: bytes) -> Any:
-    """Count the keys that begin so."""
+    """Count the keys with a prefix."""
     return etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(key=prefix, range_end=end_of(prefix), count_only=True))
 
 
 def scan(prefix: bytes, limit: int) -> Any:
-    """Read the keys that begin so, by name."""
+    """Read the keys with a prefix, sorted by name."""
     return etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(key=prefix, range_end=end_of(prefix), limit=limit))
 
 
 def newest(prefix: bytes) -> Any:
-    """Which of the keys that begin so was written last, and how many there are; no values."""
+    """Read the last written key with a prefix, without its value, and count all such keys."""
     return etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(
         key=prefix, range_end=end_of(prefix), limit=1, keys_only=True, sort_target=etcdrpc.RangeRequest.MOD,
         sort_order=etcdrpc.RangeRequest.DESCEND))
 
 
 def oldest(prefix: bytes, limit: int, after: int = 0, *, keys_only: bool = False) -> Any:
-    """Read the keys that begin so and were created after this revision, by creation."""
+    """Read the keys with a prefix that were created after a revision, oldest first."""
     return etcdrpc.RequestOp(request_range=etcdrpc.RangeRequest(
         key=prefix, range_end=end_of(prefix), limit=limit, keys_only=keys_only, min_create_revision=after + 1,
         sort_target=etcdrpc.RangeRequest.CREATE, sort_order=etcdrpc.RangeRequest.ASCEND))
@@ -73,6 +73,6 @@ def delete(key: bytes) -> Any:
 
 
 def watch(key: bytes, *, prefix: bool) -> Any:
-    """Follow a key, or all keys that begin so, from now on."""
+    """Watch a key, or all keys with it as a prefix, from now on."""
     end = end_of(key) if prefix else b""
     return etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=key, range_end=end))

@@ -41,7 +41,7 @@ class EtcdTerms(EtcdActs):
         self._kept = ("", 0)  # of the last term that was granted or renewed here: its handle and lease
 
     def _campaign(self, owner: str, ttl_s: float) -> Term | None:
-        for doubtful in tuple(self._doubtful):  # it may have been won unheard: that term would be nobody's
+        for doubtful in tuple(self._doubtful):  # its reply was lost, so it may hold a term that no node uses
             self._client.revoke(doubtful)
             self._doubtful.discard(doubtful)
         found = self._act(do=[ask.get(self._term_key)]).found()
@@ -93,12 +93,12 @@ class EtcdTerms(EtcdActs):
         raise ClusterUnavailable(f"the term's key on {self._shown} changed at every look")
 
     def leader(self) -> Term | None:
-        """The term in force now, or None."""
+        """Return the current term, or None."""
         found = self._act(do=[ask.get(self._term_key)]).found()
         return None if found is None else _term_of(found)
 
     def _held(self, term: Term) -> _Held | None:
-        """The term, if it is the one in force."""
+        """Return the term's stored state, if it is the current one."""
         done = self._act(do=[ask.get(self._term_key)], client=self._renewals)
         found = done.found()
         held = None if found is None else _term_of(found)
@@ -106,7 +106,7 @@ class EtcdTerms(EtcdActs):
         return _Held(held, found, done.raft_term) if held is not None and same else None
 
     def _lease_anew(self, held: _Held, ttl_s: float) -> int:
-        """Put the term on a lease of another length; 0 where it changed meanwhile."""
+        """Move the term to a lease with another TTL. Return that lease, or 0 if the key changed meanwhile."""
         lease, granted_s = self._renewals.grant(whole_s(ttl_s))
         value = _packed(held.term.owner, held.term.handle, granted_s)
         done = self._act(ask.modified(self._term_key, held.kv.mod_revision), other=[ask.get(self._term_key)],
@@ -121,7 +121,7 @@ def _packed(owner: str, handle: str, ttl_s: float) -> bytes:
 
 
 def _term_of(kv: Any) -> Term | None:
-    """The term that a key holds; None, and a warning, for what is none of ours: it holds nobody up."""
+    """Decode the term in a key. If it is malformed, log a warning and return None, so that it blocks no election."""
     try:
         match decode(kv.value, max_bytes=_TERM_MAX_BYTES):
             case [str(owner), str(handle), float(ttl_s), *_] if 0.0 < ttl_s <= LEASE_TTL_MAX_S and kv.lease:

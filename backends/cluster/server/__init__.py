@@ -1,1 +1,1 @@
-"""The `store` cluster on a database server: its acts, and what PostgreSQL and MariaDB do each in their own way."""
+"""The `store` cluster on a database server: the shared part, and the specifics of PostgreSQL and MariaDB."""

@@ -1,6 +1,6 @@
 """The `store` cluster on a database server: nodes that share a job store's database elect, lock and broadcast there.
 
-Leases count on the server's clock. Acts take turns on one connection; a leader has a second one for its renewals.
+Leases expire by the server's clock. Operations share one connection, and a leader has a second for renewals.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ class _Pooled(Protocol):
 
 
 class Link(StandingStore):
-    """A server's notes, on one connection that is opened when it is needed."""
+    """A server's key-value entries, on one connection that is opened on demand."""
 
     @property
     def pool(self) -> Pool[Any]:
-        """Holds that connection."""
+        """The pool that holds that connection."""
         return cast("_Pooled", self._database).pool
 
     def apart(self) -> Self:
-        """Return the same notes and bells, on another connection."""
+        """Return a copy with its own connection, which shares the entries and notifications."""
         other, database = copy(self), copy(self._database)
         cast("_Pooled", database).pool = self.pool.another()
         other._database = database  # noqa: SLF001 - of this class
@@ -45,17 +45,17 @@ class ServerCluster(NotesCluster):
     _keeps_member = True
 
     def __init__(self, name: str, link: Link, poll_s: float) -> None:
-        """Read which cluster it is.
+        """Read the cluster's id.
 
         Args:
-            name: the database's, for messages, without a password.
-            link: to its notes; closed with the cluster.
-            poll_s: how late a change is seen that no bell told of.
+            name: The database's name for messages, without a password.
+            link: The connection to its entries, which is closed with the cluster.
+            poll_s: The poll interval, which bounds the delay after a lost notification.
 
         Raises:
-            ClusterUnavailable: Raised when the server can't be reached, or the cluster's notes are damaged.
+            ClusterUnavailable: The server is unreachable, or the cluster's entries are damaged.
         """
-        self._links = link, link.apart()  # for acts, and for renewals
+        self._links = link, link.apart()  # for ordinary operations, and for renewals
         try:
             super().__init__(name, *self._links)
         except BaseException:
@@ -65,7 +65,7 @@ class ServerCluster(NotesCluster):
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="store",
             durable="as durable as the database's commits",
@@ -78,7 +78,7 @@ class ServerCluster(NotesCluster):
         )
 
     def _began_to_lead(self) -> None:
-        """The connection that has won is the one for renewals: none has to wait for a new one, or may find none."""
+        """Use the connection that won for renewals, so that none has to open a new one, which could fail."""
         renewals, acts = self._links
         self._links = acts, renewals
         self._acts, self._renewals = acts, renewals

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from callboard.backends.store.sql.mariadb.database import Database
 
 MIGRATION_S: Final = 15.0
-"""How long opening waits for another process that makes the tables."""
+"""The longest wait, when opening, for another process that creates the tables."""
 
 
 class _Link(Link, MariadbStore):
@@ -43,13 +43,13 @@ class MariadbCluster(ServerCluster):
     def __init__(
         self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S
     ) -> None:
-        """Connect; make the tables where they are not.
+        """Connect, and create the tables if necessary.
 
         Args:
-            url: mariadb://USER:PASSWORD@HOST:PORT/DATABASE, as the job store's.
-            prefix: what the tables' names begin with, as the job store's.
-            timeout_s: how long a statement may take; well below the terms' ttl.
-            poll_s: how late a change is seen whose bell was lost.
+            url: mariadb://USER:PASSWORD@HOST:PORT/DATABASE, as for the job store.
+            prefix: The prefix of table names, as for the job store.
+            timeout_s: The statement timeout, which should be well below a term's TTL.
+            poll_s: The poll interval, which bounds the delay after a lost notification.
 
         Raises:
             InvalidArgument: Raised when the address can't be read.

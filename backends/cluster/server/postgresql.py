@@ -1,4 +1,4 @@
-"""The `store` cluster on PostgreSQL. Its acts ring by NOTIFY, with their commits."""
+"""The `store` cluster on PostgreSQL. Its transactions send NOTIFY when they commit."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from callboard.backends.store.sql.postgresql.database import Database
 
 CONNECT_TIMES: Final = 2.5
-"""So many times as long as one answer may connecting take, which is up to six round trips."""
+"""The connect timeout as a multiple of the reply timeout. Connecting takes up to six round trips."""
 _WATCH: Final = f"""
 SELECT '{TOPIC}', concat_ws(' ', count(*), sum(version) FILTER (WHERE kind = '{KIND}')) FROM callboard_notes
 WHERE (kind = '{KIND}' AND id IN ('{TERMS}', '{CHANGED}', '{SENT}')) OR (kind = '{TERM}' AND id = '{TERM}')
-"""  # noqa: S608 - our own words
-"""Another thing whenever the cluster's bell would be rung: for who can't listen, behind a pooler."""
+"""  # noqa: S608 - only our own constants
+"""A query whose result changes with each cluster notification, for clients behind a pooler that can't LISTEN."""
 
 
 class _Link(Link, PostgresqlStore):
@@ -36,7 +36,7 @@ class _Link(Link, PostgresqlStore):
     def __init__(self, address: PostgresqlAddress, prefix: str, timeout_s: float) -> None:
         super().__init__(address, SqlStoreOptions(busy_s=timeout_s, table_prefix=prefix))
         self.pool.most = 1
-        self._database.get_ready = lambda _connection: None  # notes draw from no sequence
+        self._database.get_ready = lambda _connection: None  # key-value entries use no sequence
         self._database.silent_s = timeout_s
         watch = _WATCH.replace(PREFIX, named(prefix, address.schema))
         self._bells.watch = lambda connection, _topics: dict(connection.run(watch).fetchall())
@@ -48,13 +48,13 @@ class PostgresqlCluster(ServerCluster):
     def __init__(
         self, url: str, *, prefix: str = PREFIX, timeout_s: float = TIMEOUT_S, poll_s: float = POLL_S
     ) -> None:
-        """Connect; make the tables where they are not.
+        """Connect, and create the tables if necessary.
 
         Args:
-            url: postgresql://USER:PASSWORD@HOST:PORT/DATABASE, as the job store's.
-            prefix: what the tables' names begin with, as the job store's.
-            timeout_s: how long a statement may take; well below the terms' ttl.
-            poll_s: how late a change is seen whose bell was lost.
+            url: postgresql://USER:PASSWORD@HOST:PORT/DATABASE, as for the job store.
+            prefix: The prefix of table names, as for the job store.
+            timeout_s: The statement timeout, which should be well below a term's TTL.
+            poll_s: The poll interval, which bounds the delay after a lost notification.
 
         Raises:
             InvalidArgument: Raised when the address can't be read.

@@ -1,4 +1,4 @@
-"""From an address to what a session needs: zookeeper://, zookeepers:// (TLS)."""
+"""Parsing of ZooKeeper addresses: zookeeper://, and zookeepers:// for TLS."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from callboard.core.errors import InvalidArgument
 
 PORTS: Final = {"zookeeper": 2181, "zookeepers": 2181}
 _NAME: Final = re.compile(r"[A-Za-z0-9_:-][A-Za-z0-9_.:-]{0,63}\Z")
-"""Of an installation, and of each part of a path: never `.` or `..`, which ZooKeeper refuses."""
+"""A valid installation name or path segment. It is never `.` or `..`, which ZooKeeper refuses."""
 _HOSTS_MAX: Final = 50
 _PARTS_MAX: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class ZookeeperAddress:
-    """An ensemble, and the place of the installation on it.
+    """An ensemble, and the installation's path on it.
 
     Attributes:
-        shown: for messages, without user and password.
-        hosts: as kazoo wants them: `host:port,host:port`.
-        parents: the folders above the installation's own, from the top: `/prod`, `/prod/queues`.
-        base: the installation's own: `/prod/queues/callboard`.
-        tls: whether to speak TLS.
-        files: of TLS: `ca`, `cert`, `key`.
-        login: `user:password`, or "".
-        filed: has the address with the login as it is now.
-        sasl: whether the server checks the login by SASL; else whoever gives the same one may use what it made.
+        shown: The address for messages, without user and password.
+        hosts: The servers in kazoo's format: `host:port,host:port`.
+        parents: The folders above the installation's own, from the top: `/prod`, `/prod/queues`.
+        base: The installation's own folder: `/prod/queues/callboard`.
+        tls: Connections use TLS.
+        files: The TLS files: `ca`, `cert`, `key`.
+        login: `user:password`, or empty.
+        filed: The source of the address with the current credentials.
+        sasl: The server checks the login by SASL. Otherwise any client with the same login may use its znodes.
     """
 
     shown: str
@@ -52,7 +52,7 @@ def parse_address(url: str) -> ZookeeperAddress:
     certificate is always checked. With `auth=sasl` the server knows the user, by DIGEST-MD5.
 
     Raises:
-        InvalidArgument: Raised when it is none, or has an option that is not known.
+        InvalidArgument: The address is malformed or has an unknown option.
     """
     parts = split_address(url, "ZooKeeper", PORTS, most=_HOSTS_MAX)
     name = parts.options.pop("name", DEFAULT_NAME)

@@ -63,7 +63,7 @@ class ZookeeperCluster(ClusterBase):
 
     @property
     def characteristics(self) -> Characteristics:
-        """What it guarantees and what not."""
+        """The backend's guarantees and limits."""
         return Characteristics(
             name="zookeeper",
             durable="numbers are the ensemble's transaction ids, on the disks of most of its servers (forceSync=yes)",
@@ -91,7 +91,7 @@ class ZookeeperCluster(ClusterBase):
         self._leases.drop(self._paths.named(self._paths.members, boot_id), lambda _: True)
 
     def nodes(self) -> tuple[NodeInfo, ...]:
-        """Members now, by name; what is none of ours is left out."""
+        """Return the current members sorted by name, skipping malformed ones."""
         folder = self._paths.members
         _, listed = self._main.ask(sync(folder), children(folder))
         if isinstance(listed, Exception):
@@ -134,7 +134,7 @@ class ZookeeperCluster(ClusterBase):
         self._election.resign(term)
 
     def leader(self) -> Term | None:
-        """The term in force now, or None."""
+        """Return the current term, or None."""
         return self._election.leader()
 
     # Broadcast
@@ -148,18 +148,18 @@ class ZookeeperCluster(ClusterBase):
     # For the follower
 
     def messages_after(self, number: int, limit: int) -> Sequence[tuple[int, bytes | None]]:
-        """Up to `limit` broadcasts numbered above `number`; None for one that is too large to be of ours."""
+        """Return up to `limit` broadcasts numbered above `number`, with None for an oversized one."""
         return self._messages.after(number, limit, self._changed)
 
     def look(self) -> tuple[object, float | None]:
-        """What a watch compares; it is told of changes, none comes by time alone."""
+        """Return the snapshot that watchers compare, and set watches. There is no expiry to await."""
         found = self._main.ask(*(children(one, self._changed) for one in (self._paths.term, self._paths.members)))
         if any(isinstance(one, Exception) for one in found):
             raise emptied()
         return tuple((stat.pzxid, stat.cversion, stat.numChildren) for _, stat in found), None
 
     def _changed(self, _event: object) -> None:
-        """What a watch calls, once; also when the connection was lost, for then it tells no more."""
+        """Trigger a poll when a one-shot watch fires, as it also does when the connection is lost."""
         self._follower.ring()
 
     def close(self) -> None:
@@ -173,15 +173,16 @@ class ZookeeperCluster(ClusterBase):
 
 
 def open_zookeeper_cluster(url: str, timeout_s: float = TIMEOUT_S) -> ZookeeperCluster:
-    """Open the cluster on a ZooKeeper ensemble; make it where there is none.
+    """Open the cluster on a ZooKeeper ensemble, creating it if necessary.
 
     Args:
         url: see `callboard.backends.cluster.zookeeper.address.parse_address`.
         timeout_s: how long connecting, and each answer, may take.
 
     Raises:
-        InvalidArgument: Raised when the address is none of ZooKeeper.
-        ClusterUnavailable: Raised when the ensemble can't be reached, or may not be used; the message says why.
+        InvalidArgument: The address is not a valid ZooKeeper address.
+        UsageError: The address asks for SASL, and pure-sasl is not installed.
+        ClusterUnavailable: The ensemble is unreachable or refuses access. The message says why.
     """
     address = parse_address(url)
     if address.sasl and find_spec("puresasl") is None:
@@ -190,7 +191,7 @@ def open_zookeeper_cluster(url: str, timeout_s: float = TIMEOUT_S) -> ZookeeperC
 
 
 def _open(session: Session, address: ZookeeperAddress) -> str:
-    """The cluster's id; a new one where there is no cluster."""
+    """Return the cluster's id, creating the cluster if necessary."""
     for parent in address.parents:
         [there] = session.ask(exists(parent))  # asked first: to create what is there already can need more rights
         if there is None:
@@ -218,7 +219,7 @@ def _is_whole(session: Session, paths: Paths) -> bool:
 
 
 def _making(base: str, cluster_id: str, version: int | None) -> Request:
-    """All of a cluster's folders in one act; version: of the node that is there already."""
+    """Return the transaction that creates a cluster's folders. `version` is the base znode's, if it exists."""
 
     def fill(act: Any) -> None:
         if version is None:

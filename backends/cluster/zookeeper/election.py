@@ -1,4 +1,4 @@
-"""The term: one node, held by a session of its own that is made with the term's ttl."""
+"""Leader election on ZooKeeper: one ephemeral znode, held by a dedicated session with the term's TTL."""
 
 from __future__ import annotations
 
@@ -32,16 +32,16 @@ class _Held(Lease):
 
 
 class Election:
-    """Campaigns, renews, resigns."""
+    """The campaigns, renewals and resignations of one client."""
 
     def __init__(self, paths: Paths, main: Session, open_session: Callable[[float], Session], alarms: Alarms) -> None:
-        """Hold nothing yet.
+        """Start without a term.
 
         Args:
-            paths: where.
-            main: the session for what needs none of its own.
-            open_session: makes a session of a timeout in seconds.
-            alarms: ends what is over.
+            paths: The cluster's paths.
+            main: The session for requests that need no dedicated one.
+            open_session: Creates a session with a timeout in seconds.
+            alarms: The timer that ends expired leases.
         """
         self._paths = paths
         self._main = main
@@ -51,7 +51,7 @@ class Election:
         self._held: dict[str, _Held] = {}
 
     def leader(self) -> Term | None:
-        """The term in force now, or None."""
+        """Return the current term, or None."""
         grant, _ = self._look()
         return None if grant is None else _term_of(grant)
 
@@ -72,7 +72,7 @@ class Election:
         return term
 
     def renew(self, term: Term, ttl_s: float) -> bool:
-        """Keep exactly this term, if the ensemble's leader says that it is there and this session's."""
+        """Renew exactly this term, if the ensemble's leader confirms that this session still holds it."""
         held = self._held.get(term.handle)
         if held is None or held.term[:2] != term[:2] or held.session.over or not self._alarms.extend(held, ttl_s):
             return False
@@ -112,7 +112,7 @@ class Election:
         close_all(sessions)
 
     def _look(self, session: Session | None = None) -> tuple[Grant | None, Any]:
-        """What is granted now, and the node that says so, or something else."""
+        """Return the current grant, and the term's znode even if it is malformed."""
         now = self._paths.now
         _, found, folder = (session or self._main).ask(sync(now), get(now), exists(self._paths.term))
         if folder is None:
@@ -122,7 +122,7 @@ class Election:
         return read_grant(found), found
 
     def _win(self, session: Session, owner: str, junk: Any) -> Term | None:
-        """Create the term's node, in the place of one that is none of ours."""
+        """Create the term's znode, replacing a malformed one."""
         handle = secrets.token_hex(16)
         granted_s = session.granted_s
         body = encode([owner, granted_s], max_bytes=_BODY_MAX_BYTES, what="a term")
@@ -150,7 +150,7 @@ class Election:
         return term
 
     def _end(self, lease: Lease) -> None:
-        """Its time is up: with its session it ends."""
+        """End an expired term by closing its session."""
         with self._lock:
             self._held.pop(lease.nonce, None)
         _dispose(lease.session)
@@ -166,7 +166,7 @@ def _dispose(session: Session) -> None:
 
 
 def _term_of(grant: Grant) -> Term | None:
-    """The term that a node tells of; None when it is none of ours."""
+    """Decode the term in a grant, or return None if it is malformed."""
     try:
         match decode(grant.body, max_bytes=_BODY_MAX_BYTES):
             case [str(owner), float(ttl_s)] if owner and ttl_s > 0.0:

@@ -1,11 +1,11 @@
-"""What the installation keeps in ZooKeeper, and how its bytes are read.
+"""The installation's znodes, and the encoding of their data.
 
 BASE                  data: the cluster's id, random
-BASE/ID               everything: who deletes or replaces it is noticed by every act
-BASE/ID/term/now      the term in force, ephemeral; its czxid is the term's number
+BASE/ID               everything; every operation notices if it is deleted or replaced
+BASE/ID/term/now      the current term, ephemeral; its czxid is the term's number
 BASE/ID/locks/HASH    a lock, ephemeral; HASH is of its key
 BASE/ID/members/HASH  a node, ephemeral; HASH is of its boot id
-BASE/ID/grants/NONCE  beside each of these, ephemeral: who deletes both in one act deletes exactly that grant
+BASE/ID/grants/NONCE  one for each of these, ephemeral; deleting both atomically deletes exactly that grant
 BASE/ID/messages/m-N  a broadcast, numbered by the server
 """
 
@@ -29,13 +29,13 @@ _WRAP: Final = 1 << 32
 
 
 class Grant(NamedTuple):
-    """What an ephemeral node of ours says.
+    """The content of an ephemeral znode for a term, lock or member.
 
     Attributes:
-        nonce: of exactly this grant.
-        number: its fencing number.
-        session: the ZooKeeper session that holds it.
-        body: whose it is.
+        nonce: The id of exactly this grant.
+        number: Its fencing number.
+        session: The ZooKeeper session that holds it.
+        body: The description of its holder.
     """
 
     nonce: str
@@ -45,10 +45,10 @@ class Grant(NamedTuple):
 
 
 class Paths:
-    """Where things are."""
+    """The znode paths of one cluster."""
 
     def __init__(self, base: str, cluster_id: str) -> None:
-        """Of one cluster."""
+        """Build the paths from the base and the cluster's id."""
         self.root = f"{base}/{cluster_id}"
         self.term = f"{self.root}/term"
         self.now = f"{self.root}/term/now"
@@ -57,41 +57,41 @@ class Paths:
         self.messages = f"{self.root}/messages"
 
     def named(self, area: str, name: str) -> str:
-        """The node of a lock's key or a boot id."""
+        """Return the path for a lock's key or a boot id."""
         return f"{area}/{hashed(name)}"
 
     def grant(self, nonce: str) -> str:
-        """The node that exists while a grant does."""
+        """Return the path that exists as long as a grant does."""
         return f"{self.root}/grants/{nonce}"
 
     def cleared(self, node: Any) -> str:
-        """Made by who deletes a node that has no grant of its own: of two who saw it, one alone can."""
+        """Return the marker to create when deleting a znode without a grant, so that only one contender succeeds."""
         return self.grant(f"{node[1].czxid:032x}")
 
     def message(self, number: int) -> str:
-        """A broadcast; ZooKeeper counts in 32 bits with a sign, from 0."""
+        """Return a broadcast's path. ZooKeeper's sequence is a signed 32-bit integer from 0."""
         at = number - 1
         return f"{self.messages}/m-{at if at < _WRAP // 2 else at - _WRAP:010d}"
 
 
 def hashed(name: str) -> str:
-    """A name of any characters as one that ZooKeeper takes."""
+    """Hash an arbitrary name into one that ZooKeeper accepts."""
     return hashlib.sha256(name.encode()).hexdigest()
 
 
 def message_number(name: str) -> int | None:
-    """The number of a broadcast, from 1; None for what is none of ours."""
+    """Parse a broadcast's number, counted from 1, or return None for a foreign name."""
     match = _MESSAGE.match(name)
     return int(match[1]) % _WRAP + 1 if match else None
 
 
 def pack_grant(nonce: str, number: int, body: bytes) -> bytes:
-    """The data of an ephemeral node; number 0: its own czxid."""
+    """Encode a grant. The number 0 stands for the znode's own czxid."""
     return encode([nonce, number, body], max_bytes=_GRANT_MAX_BYTES, what="a grant")
 
 
 def read_grant(found: Any) -> Grant | None:
-    """What a node says; None when it is none of ours."""
+    """Decode a grant, or return None if the znode is malformed."""
     try:
         data, stat = found
         match decode(data, max_bytes=_GRANT_MAX_BYTES):
@@ -107,7 +107,7 @@ def read_grant(found: Any) -> Grant | None:
 
 
 def read_name(body: bytes) -> str | None:
-    """A lock's holder; None when it is no name."""
+    """Decode a lock's holder, or return None if it is not a valid name."""
     try:
         name = body.decode()
     except UnicodeDecodeError:

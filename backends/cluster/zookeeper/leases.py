@@ -37,13 +37,13 @@ _clock = SystemClock()
 
 @dataclass(slots=True, eq=False)
 class Lease:
-    """A node that this client holds.
+    """A znode that this client holds.
 
     Attributes:
-        ends_s: when to end it, on the boot clock.
-        end: ends it; must not block.
-        gone: whether its end is under way, or nothing is left to end.
-        queued_s: when it is looked at next.
+        ends_s: Its expiry, by the boot clock.
+        end: A non-blocking callback that ends it.
+        gone: It has ended or is being ended.
+        queued_s: The time of its next check.
     """
 
     path: str
@@ -57,10 +57,10 @@ class Lease:
 
 
 class Alarms:
-    """Ends leases when their time is up, from a thread of its own."""
+    """A timer thread that ends expired leases."""
 
     def __init__(self) -> None:
-        """Hold nothing yet."""
+        """Start with no leases."""
         self._wake = threading.Condition()
         self._heap: list[tuple[float, int, Lease]] = []
         self._count = 0
@@ -68,7 +68,7 @@ class Alarms:
         self._thread: threading.Thread | None = None
 
     def watch(self, lease: Lease) -> None:
-        """End it at its time."""
+        """Schedule a lease's expiry."""
         with self._wake:
             if self._closed:
                 raise ClusterUnavailable("this cluster backend was closed; open another")
@@ -78,7 +78,7 @@ class Alarms:
             self._wake.notify()
 
     def extend(self, lease: Lease, ttl_s: float) -> bool:
-        """Let it live until ttl_s from now; False when its time was up."""
+        """Extend a lease to `ttl_s` from now. Return False if it has already expired."""
         with self._wake:
             if lease.gone:
                 return False
@@ -89,12 +89,12 @@ class Alarms:
             return True
 
     def forget(self, lease: Lease) -> None:
-        """It is gone."""
+        """Cancel the expiry of a lease that is gone."""
         with self._wake:
             lease.gone = True
 
     def again(self, lease: Lease) -> None:
-        """Its end could not be told: try again."""
+        """Schedule another attempt to end a lease."""
         with self._wake:
             if not self._closed:
                 lease.gone, lease.ends_s = False, _clock.boot_s() + _AGAIN_S
@@ -136,15 +136,15 @@ class Alarms:
 
 
 class Leases:
-    """Locks and members: one node a name, held by sessions whose timeouts suit the ttls."""
+    """Locks and members: one znode per name, held by sessions whose timeouts suit the TTLs."""
 
     def __init__(self, paths: Paths, open_session: Callable[[float], Session], alarms: Alarms) -> None:
-        """Hold nothing yet.
+        """Start with no leases.
 
         Args:
-            paths: where.
-            open_session: makes a session of a timeout in seconds.
-            alarms: ends what is over.
+            paths: The cluster's paths.
+            open_session: Creates a session with a timeout in seconds.
+            alarms: The timer that ends expired leases.
         """
         self._paths = paths
         self._open_session = open_session
@@ -155,14 +155,14 @@ class Leases:
 
     def take(self, path: str, body: bytes, ttl_s: float, full: Callable[[int], None],
              free: Callable[[Grant], bool]) -> tuple[int, float] | None:
-        """Hold a node for ttl_s from now; its number and for how long that can be trusted, or None if another holds it.
+        """Hold a znode for `ttl_s` from now. Return its number and trusted TTL, or None if another holds it.
 
         Args:
-            path: of the node.
-            body: whose it is; the holder's own call again keeps the number.
-            ttl_s: seconds.
-            full: told how many there are; raises if one more is too many.
-            free: whether a grant may be replaced.
+            path: The znode's path.
+            body: The description of the holder. A repeated call by the holder keeps the number.
+            ttl_s: The TTL in seconds.
+            full: Called with the number of existing znodes. It raises if there is no capacity for another.
+            free: Returns True if an existing grant may be replaced.
         """
         session = self._session(ttl_s)
         number = self._prolong(path, body, ttl_s, session)
@@ -183,7 +183,7 @@ class Leases:
         raise ClusterUnavailable("the cluster's nodes change too fast; try again")
 
     def drop(self, path: str, whose: Callable[[Grant], bool]) -> bool:
-        """Delete exactly the grant that is now at a path, if it is whose it should be; False: nothing was changed."""
+        """Delete exactly the grant now at a path, if `whose` accepts it. Return False if nothing changed."""
         session = self._session(0.0)
         lacking = ""
         for _ in range(_TRIES):
@@ -205,7 +205,7 @@ class Leases:
         close_all(sessions)
 
     def _session(self, ttl_s: float) -> Session:
-        """The one for a ttl; for 0 any will do."""
+        """Return the session for a TTL, or any session for 0."""
         rung_s = max((rung for rung in RUNGS_S if rung <= ttl_s), default=RUNGS_S[0])
         with self._lock:
             if not ttl_s:
@@ -215,7 +215,7 @@ class Leases:
             return self._sessions[rung_s]
 
     def _look(self, session: Session, path: str) -> tuple[Grant | None, Any, Any]:
-        """The grant at a path, the node whatever it is, and how its folder is."""
+        """Return the grant at a path, the raw znode, and its folder's stat."""
         folder = path.rpartition("/")[0]
         _, found, stat = session.ask(sync(path), get(path), exists(folder))
         if stat is None:
@@ -228,7 +228,7 @@ class Leases:
         return grant, found, stat
 
     def _prolong(self, path: str, body: bytes, ttl_s: float, session: Session) -> int:
-        """The number, if we hold it already by the same session; it lives until ttl_s from now then."""
+        """Extend a lease that this session already holds to `ttl_s` from now, and return its number; else 0."""
         lease = self._held.get(path)
         if lease is None or lease.body != body or lease.session is not session:
             return 0
@@ -243,7 +243,7 @@ class Leases:
 
     def _create(self, session: Session, path: str, body: bytes, ttl_s: float,
                 before: tuple[Any, str, int]) -> tuple[int, str]:
-        """Create it in the place of what was there; its number, or 0 and the nonce whose node is lacking."""
+        """Create or replace a znode. Return its number or, on failure, 0 and the nonce of any missing grant znode."""
         node, old, kept = before
         lease = Lease(path, secrets.token_hex(16), body, session, _clock.boot_s() + ttl_s, self._end)
         self._held[path] = lease
@@ -275,7 +275,7 @@ class Leases:
         act.delete(path)
 
     def _end(self, lease: Lease) -> None:
-        """Its time is up: delete it; by the session that created it, so behind its creation."""
+        """Delete an expired lease through the session that created it, which orders this after the creation."""
 
         def done(result: Any) -> None:
             try:

@@ -1,4 +1,4 @@
-"""Broadcasts: nodes that the server numbers, listed by who follows, removed by who sends."""
+"""Broadcasts as sequential znodes, which subscribers list and senders prune."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ MESSAGES_MAX: Final = 1_000
 """ZooKeeper keeps them in memory: 64 MiB at most."""
 MESSAGES_AGE_S: Final = 600.0
 PRUNE_S: Final = 10.0
-"""How often a sender looks for what is too old, or was left behind by others."""
+"""The interval at which a sender prunes broadcasts that are too old or that others left behind."""
 _PRUNE_MAX: Final = 200  # nodes that one pruning looks at
 _LOG: Final = logging.getLogger(__name__)
 _clock = SystemClock()
 
 
 class Messages:
-    """What was broadcast."""
+    """One cluster's broadcasts."""
 
     def __init__(self, paths: Paths, session: Session) -> None:
-        """Of one cluster."""
+        """Use these paths and this session."""
         self._paths = paths
         self._session = session
         self._pruned_s = 0.0
 
     def send(self, body: bytes) -> None:
-        """Add one; remove the one that is too far behind."""
+        """Send a broadcast, and delete the one that falls beyond the limit."""
         [sent] = self._session.ask(add(f"{self._paths.messages}/m-", body))
         if isinstance(sent, Exception):
             raise emptied()
@@ -49,19 +49,19 @@ class Messages:
             self._prune(number, stat.ctime)
 
     def newest(self) -> int:
-        """The number of the last one, 0 when there is none."""
+        """Return the last broadcast's number, or 0 if there is none."""
         _, found = self._session.ask(sync(self._paths.messages), children(self._paths.messages))
         return max(_numbers(found), default=0)
 
     def after(self, number: int, limit: int, ring: Callable[[object], None]) -> Sequence[tuple[int, bytes | None]]:
-        """Up to `limit` numbered above `number`; None for one that is too large. Rings when there are more."""
+        """Return up to `limit` broadcasts above `number`, with None for an oversized one. Call `ring` on new ones."""
         [listed] = self._session.ask(children(self._paths.messages, ring))
         numbers = [one for one in _numbers(listed) if one > number][:limit]
         found = self._session.ask(*(get(self._paths.message(one)) for one in numbers))
         return [(one, _body(got[0])) for one, got in zip(numbers, found, strict=True) if not isinstance(got, Exception)]
 
     def _prune(self, number: int, now_ms: int) -> None:
-        """Remove what is over the bounds, told by the server's own times."""
+        """Delete broadcasts beyond the limits of number and age, by the server's clock."""
         [listed] = self._session.ask(children(self._paths.messages))
         oldest = _numbers(listed)[:_PRUNE_MAX]
         stats = self._session.ask(*(exists(self._paths.message(one)) for one in oldest))
@@ -70,7 +70,7 @@ class Messages:
                 self._remove(self._paths.message(one))
 
     def _remove(self, path: str) -> None:
-        """Without waiting: what is left behind, the next pruning finds."""
+        """Delete a broadcast without waiting. If that fails, the next pruning finds it."""
         self._session.send(delete(path), lambda _: None)
 
 

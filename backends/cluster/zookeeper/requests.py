@@ -1,4 +1,4 @@
-"""What is asked of ZooKeeper, each as a function that asks kazoo's client and does not wait."""
+"""ZooKeeper requests, each a function that starts an asynchronous call on kazoo's client."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ __all__ = [
 ]
 
 Request: TypeAlias = Callable[[Any], Any]
-"""Asks kazoo's client for something, and gives kazoo's result to come."""
+"""A function that calls kazoo's client and returns its async result."""
 Watch: TypeAlias = Callable[[object], None]
 
 ANSWERS: tuple[type[Exception], ...] = (
     NoNodeError, NodeExistsError, BadVersionError, NotEmptyError, RolledBackError, RuntimeInconsistency)
-"""What a server says of the nodes, not of the connection."""
+"""Errors that concern znodes rather than the connection."""
 
 
 def sync(path: str) -> Request:
@@ -36,37 +36,37 @@ def sync(path: str) -> Request:
 
 
 def get(path: str) -> Request:
-    """Data and state of a node."""
+    """Read a znode's data and stat."""
     return lambda client: client.get_async(path)
 
 
 def exists(path: str) -> Request:
-    """State of a node, or None."""
+    """Read a znode's stat, or None."""
     return lambda client: client.exists_async(path)
 
 
 def children(path: str, watch: Watch | None = None) -> Request:
-    """Names below a node, and its state; `watch` is called once when one comes or goes."""
+    """Read a znode's children and stat. `watch` is called once when a child is added or removed."""
     return lambda client: client.get_children_async(path, watch=watch, include_data=True)
 
 
 def create(path: str) -> Request:
-    """Make a lasting node, without data."""
+    """Create an empty persistent znode."""
     return lambda client: client.create_async(path)
 
 
 def add(path: str, data: bytes) -> Request:
-    """Make a lasting node that the server numbers; its path, and state."""
+    """Create a persistent sequential znode. The result is its path and stat."""
     return lambda client: client.create_async(path, data, sequence=True, include_data=True)
 
 
 def delete(*paths: str) -> Request:
-    """Delete all of them or none."""
+    """Delete znodes atomically."""
     return change(lambda act: [act.delete(path) for path in paths])
 
 
 def check(path: str) -> Request:
-    """Ask, by way of the ensemble's leader, whether a node is there that nobody wrote to."""
+    """Check, through the ensemble's leader, that a znode exists and was never modified."""
     return change(lambda act: act.check(path, 0))
 
 
@@ -82,12 +82,12 @@ def change(fill: Callable[[Any], object]) -> Request:
 
 
 def failure(answers: Any) -> Exception | None:
-    """Why a transaction did nothing; None when it was done."""
+    """Return the error that aborted a transaction, or None if it succeeded."""
     if isinstance(answers, Exception):
         return answers
     return next((one for one in answers if isinstance(one, Exception) and not isinstance(one, RolledBackError)), None)
 
 
 def emptied() -> ClusterUnavailable:
-    """What is said of a cluster that is not there any more."""
+    """Return the error for a cluster that no longer exists."""
     return ClusterUnavailable("the cluster in ZooKeeper was emptied or replaced; start the node again")

@@ -1,7 +1,7 @@
-"""One ZooKeeper session: kazoo's client, with a deadline for each call and what kazoo does not tell.
+"""One ZooKeeper session: kazoo's client, with per-call deadlines and the state that kazoo hides.
 
-A session has one timeout, which the server grants and kazoo does not say; and kazoo sends what was asked while it was
-disconnected once it is connected again, however late. So nothing is asked of a session that is not connected.
+kazoo does not expose the timeout that the server granted. It also queues requests while disconnected and sends them on
+reconnection, however late, so no request is made on a disconnected session.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ SESSION_MIN_S: Final = 1.0
 _RETRY: Final = {"max_tries": -1, "delay": 0.05, "backoff": 2, "max_jitter": 0.4, "max_delay": 1.0}
 _WATCH_XID: Final = -1
 _SILENT_SHARE: Final = 0.7
-"""Of its timeout that a session may have been silent for without doubt: see docs/internals/decisions/zookeeper.md."""
+"""The fraction of its timeout for which a session may safely be silent: see docs/internals/decisions/zookeeper.md."""
 _DOUBT_SHARE: Final = 0.5
 _LOG: Final = logging.getLogger(__name__)
 _clock = SystemClock()
@@ -56,11 +56,11 @@ class SessionOver(ClusterUnavailable):
 
 
 class Refused(ClusterUnavailable):
-    """Raised when the server may be reached and not used: no rights."""
+    """Raised when the server is reachable but denies access."""
 
 
 class _Reasons(logging.Logger):
-    """Keeps kazoo's last warning for our messages, and writes none: it would tell passwords at DEBUG, and flood."""
+    """A logger that only keeps kazoo's last warning for our errors. kazoo would flood, and log passwords at DEBUG."""
 
     def __init__(self) -> None:
         super().__init__("kazoo of callboard", logging.WARNING)
@@ -72,19 +72,19 @@ class _Reasons(logging.Logger):
 
 
 class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no types
-    """Tells the session's timeout, and when the session was last silent for so long that it is in doubt."""
+    """A connection that exposes the granted timeout, and when the session was last silent for dangerously long."""
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
         self.granted_s = 0.0
         self.contact_s = 0.0
-        """The boot clock when that was sent which the server answered last."""
+        """The time, by the boot clock, at which the last answered request was sent."""
         self.doubted_s = -math.inf
         self._sent: deque[float] = deque()
 
     @property
     def alive(self) -> bool:
-        """Whether its thread runs: kazoo's ends for good at what it does not understand, and at a refused login."""
+        """True if its thread runs. kazoo's exits permanently on a protocol error or a refused login."""
         return self._connection_routine is not None and self._connection_routine.is_alive()
 
     def _connect(self, host: str, hostip: str, port: int) -> tuple[float, float]:
@@ -103,7 +103,7 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
             raise AuthFailedError(str(error)) from error
 
     def _invoke(self, timeout: float, request: Any, xid: int | None = None) -> Any:
-        """Only used while connecting: a server that just starts may take a request and never answer it.
+        """Send a handshake request with our own timeout, as a starting server may accept it and never reply.
 
         kazoo would wait for as long as the session lasts, and have lost it then.
         """
@@ -124,7 +124,7 @@ class _Connection(ConnectionHandler):  # type: ignore[misc]  # kazoo has no type
 
 
 class _Handler(SequentialThreadingHandler):  # type: ignore[misc]  # kazoo has no types
-    """Gives a server that does not answer up soon enough to try the next."""
+    """A handler that gives up on an unresponsive server early enough to try the next."""
 
     def __init__(self, connect_s: float) -> None:
         super().__init__()
@@ -141,13 +141,13 @@ class Session:
 
     def __init__(self, address: ZookeeperAddress, asked_s: float, timeout_s: float,
                  changed: Callable[[], None] | None = None) -> None:
-        """Connect to nothing yet.
+        """Create the session without connecting.
 
         Args:
-            address: where.
-            asked_s: how long the server shall keep it unheard; it grants what it likes, see `granted_s`.
-            timeout_s: how long connecting, and each call, may take.
-            changed: called when the connection comes or goes; must not block.
+            address: The ensemble.
+            asked_s: The requested session timeout. The server may grant another; see `granted_s`.
+            timeout_s: The timeout for connecting and for each call.
+            changed: A non-blocking callback for when the connection is made or lost.
         """
         self._address = address
         self._asked_s = max(asked_s, SESSION_MIN_S)
@@ -158,7 +158,7 @@ class Session:
         self._pid = os.getpid()
         self._closed = False
         self.over = False
-        """Return True if a session of this client has ended."""
+        """True once a session of this client has ended."""
         self._client: Any = None
         self._reasons = _Reasons()
 
@@ -174,7 +174,7 @@ class Session:
         return float(self._client._connection.granted_s)  # noqa: SLF001 - our own handler's
 
     def start(self) -> None:
-        """Connect, and have something answered.
+        """Connect, and complete one round trip.
 
         Raises:
             ClusterUnavailable: Raised when that takes too long.
@@ -182,7 +182,7 @@ class Session:
         self.ask(sync("/"))
 
     def ask(self, *requests: Request) -> list[Any]:
-        """Send all of them, in this order; their answers, where one may be an error that is about nodes.
+        """Send requests in order, and return their replies. Errors about znodes are returned, not raised.
 
         Raises:
             SessionOver: Raised when the session has ended.
@@ -207,7 +207,7 @@ class Session:
             raise self._unreachable(type(error).__name__) from error
 
     def vouch(self) -> None:
-        """Nothing, where what the server has just answered can be trusted for the session's timeout.
+        """Check that the server's last reply can be trusted for the session's timeout.
 
         Raises:
             ClusterUnavailable: Raised when it may be about to end the session.
@@ -238,7 +238,7 @@ class Session:
             return error
 
     def _ready(self, ends_s: float) -> Any:
-        """Kazoo's client, once it is connected."""
+        """Return kazoo's client once it is connected."""
         if self._pid != os.getpid():
             raise SessionOver("this cluster backend was opened before a fork, its threads stayed there; open another")
         with self._starting:
@@ -257,7 +257,8 @@ class Session:
         if self._client is not None:  # its thread has died of what a server sent
             threading.Thread(target=_end, args=(self._client,), name="callboard-zookeeper-end", daemon=True).start()
         address = self._address
-        if address.sasl and address.filed.look(address.filed.address):  # else a new one could not use what the old made
+        # with digest auth, a new login could not use the old one's znodes
+        if address.sasl and address.filed.look(address.filed.address):
             address = self._address = parse_address(address.filed.address)
         handler = _Handler(self._timeout_s / (address.hosts.count(",") + 1))
         client: Any = KazooClient(
@@ -275,7 +276,7 @@ class Session:
         self._client = client
 
     def _state_changed(self, state: str) -> None:
-        """Called by kazoo's own thread: must not block."""
+        """Track the connection's state. This runs in kazoo's thread, and must not block."""
         if state == KazooState.CONNECTED:
             self._connected.set()
         else:
@@ -296,7 +297,7 @@ def _sasl(login: str) -> dict[str, str]:
 
 
 def _checked(answer: Any) -> Any:
-    """A transaction's answers hold errors that are about rights, too."""
+    """Raise any error in a transaction's results that is not about znodes, such as denied access."""
     if isinstance(answer, list):
         for one in answer:
             if isinstance(one, KazooException) and not isinstance(one, ANSWERS):
