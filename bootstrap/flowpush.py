@@ -1,4 +1,4 @@
-"""What the push of a workflow writes: its own job with the plan, and the jobs of its steps."""
+"""The records that a workflow's push writes: the root job with the plan, and the jobs of its steps."""
 
 from __future__ import annotations
 
@@ -30,14 +30,14 @@ OF_FLOW: Final = ("unique", "expires", "id", "queue", "priority", "headers", "ta
                   "limit")
 """Options that a push of a workflow takes."""
 _OF_ALL: Final = ("queue", "priority", "headers", "tenant")
-"""Those that its jobs get, unless their steps say."""
+"""Options that a workflow's jobs inherit, unless their steps set them."""
 
 
 class FlowPush:
-    """One push of some steps."""
+    """A builder of the records for one push of workflow steps."""
 
     def __init__(self, steps: Collection[AddedStep], queue: str, given: Mapping[str, Any]) -> None:
-        """`queue`: where jobs wait that name none. Raises InvalidArgument for options that are none of a workflow's."""
+        """Validate the workflow's options. `queue` is for jobs that name none. Raises InvalidArgument."""
         for name, value in given.items():
             if value is not None and name not in OF_FLOW:
                 raise InvalidArgument(f"a workflow takes no {name}=; it takes {', '.join(OF_FLOW)}, and its steps "
@@ -50,43 +50,43 @@ class FlowPush:
         if options.expires_s is not None and self._delay_s >= options.expires_s:
             raise InvalidArgument(f"the workflow would expire ({options.expires_s:g} s) before it may start (delay "
                                   f"{self._delay_s:g} s)")
-        self._first: set[str] = set()  # steps before which there is no job
+        self._first: set[str] = set()  # steps that no job precedes
         empty: set[str] = set()
         for step in steps:
             if empty.issuperset(step.after):
                 (self._first if step.jobs else empty).add(step.name)
 
     def plan(self, *, waits: bool = False) -> list[StepPlan]:
-        """The steps for the leader; waits: none begins before that has heard of them."""
+        """Return the step plans for the leader. With `waits`, no step starts until the leader has seen them."""
         return [self._plan(step, waits=waits) for step in self._steps]
 
     def _plan(self, step: AddedStep, *, waits: bool) -> StepPlan:
         definitions = {job.definition.name: job.definition for job in step.jobs}.values()
         templates = [template_of(one, {**self._shared, **step.options}, "") for one in definitions]
-        gated = bool(self._options.limit) or any(one.gated for one in templates)  # let in once its step has begun
+        gated = bool(self._options.limit) or any(one.gated for one in templates)  # admitted once its step begins
         first = At.WAITS if waits or gated or step.after else At.OPEN
         return StepPlan(step.name, step.after, step.always, step.many,
                         max((one.delay_s for one in templates), default=0.0), bytearray([first]) * len(step.jobs),
                         step.each, step.may_fail, self._start_s(step) if first is At.WAITS else 0.0)
 
     def _start_s(self, step: AddedStep) -> float:
-        """For how long the workflow's own delay holds the step up."""
+        """Return the seconds by which the workflow's own delay postpones the step."""
         return self._delay_s if step.name in self._first else 0.0
 
     def root(self, flow_id: str, name: str) -> NewJob:
-        """The workflow's own job, which waits for all others. Tenant and limit stand in its body, for what is added."""
+        """Build the root job, which waits for all others. Its body carries tenant and limit for jobs added later."""
         body = pack_body(self.plan(), name, carried(self._options))
         own = replace(self._options, delay_s=None, limit=None, tenant=None)
         template = JobTemplate(FLOW_NAME, own, self._queue, has_failed_hook=False)
         return replace(template.job(flow_id, body), waits=True)
 
     def jobs(self, flow_id: str, taken: Collection[str], source: Callable[[str], AddedStep]) -> Iterator[NewJob]:
-        """All others. Raises InvalidArgument.
+        """Yield the jobs of all steps. Raises InvalidArgument.
 
         Args:
-            flow_id: the workflow's.
-            taken: steps whose results others take: they are kept, whatever their jobs say.
-            source: the step whose result a name stands for.
+            flow_id: The workflow's id.
+            taken: Steps whose results other steps use. These are stored even with `result_ttl=0`.
+            source: Resolves a name to the step that provides its result.
         """
         def source_of(of: StepResult) -> Source:
             step = source(of.step)
@@ -121,13 +121,13 @@ class FlowPush:
 
 
 def _with_keys(job: NewJob, keys: Sequence[str]) -> NewJob:
-    """With the workflow's keys beside its own."""
+    """Return the job with the workflow's limit keys added to its own."""
     about = unpack_about(job.gate or b"")
     return replace(job, gate=pack_about(about._replace(keys=keys_of(sorted({*about.keys, *keys})) or ())))
 
 
 def _apart(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:
-    """The job with its own arguments, and those that steps return."""
+    """Split a job into one with its plain arguments, and the inputs that come from other steps."""
     inputs: dict[str, Input] = {}
     for name, value in job.arguments.items():
         if sources := tuple((path, source_of(one)) for path, one in results_in(value)):

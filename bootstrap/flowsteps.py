@@ -1,4 +1,4 @@
-"""Steps as a program has added them: the results that their jobs take, and chains side by side as columns."""
+"""Workflow steps as a program adds them: result placeholders, and parallel chains as columns."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from callboard.core.workflows.inputs import Path
 
 _DEPTH_MAX: Final = 16
-"""Of lists and dicts, so many levels are looked through for results."""
+"""The depth to which lists and dicts are searched for result placeholders."""
 _AROUND: Final = (list, tuple, dict, StepResult)
 _BY_NAME: Final = ('add each as a step of its own, flow.add("a", chain(...)), and take their results as [result("a"), '
                    'result("b")]')
@@ -24,7 +24,7 @@ _BY_NAME: Final = ('add each as a step of its own, flow.add("a", chain(...)), an
 
 @dataclass(frozen=True, slots=True)
 class AddedStep:
-    """One that was added; see `core.workflows.flowplan.StepPlan`."""
+    """A step as added to a workflow. See `core.workflows.flowplan.StepPlan`."""
 
     name: str
     jobs: Sequence[BoundJob]
@@ -37,7 +37,7 @@ class AddedStep:
 
 
 def results_in(value: object, path: Path = ()) -> Iterator[tuple[Path, StepResult]]:
-    """The results that an argument is or holds, each with the way to it."""
+    """Yield each result placeholder in an argument, with its path."""
     if isinstance(value, StepResult):
         yield path, value
     elif isinstance(value, _AROUND) and len(path) < _DEPTH_MAX:
@@ -48,7 +48,7 @@ def results_in(value: object, path: Path = ()) -> Iterator[tuple[Path, StepResul
 
 
 def with_results(value: object, new: Callable[[StepResult], object]) -> Any:
-    """The argument with something else in the place of each result."""
+    """Return the argument with each result placeholder replaced by `new(placeholder)`."""
     if isinstance(value, StepResult):
         return new(value)
     if not any(results_in(value)):
@@ -59,12 +59,12 @@ def with_results(value: object, new: Callable[[StepResult], object]) -> Any:
 
 
 def taken_by(job: BoundJob) -> list[str]:
-    """The steps whose results it takes."""
+    """Return the names of the steps whose results the job uses."""
     return [one.step for _, one in results_in(job.arguments)]
 
 
 def renamed(job: BoundJob, new: Callable[[str], str], place: int | None = None) -> BoundJob:
-    """The job with the results of steps whose names are others now; place: of that job of each alone."""
+    """Rename the steps in a job's result placeholders. `place` selects a single job of each step."""
     if not any(results_in(job.arguments)):
         return job
     return replace(job, arguments=with_results(
@@ -72,10 +72,12 @@ def renamed(job: BoundJob, new: Callable[[str], str], place: int | None = None) 
 
 
 def columns_of(name: str, chains: Sequence[Sequence[AddedStep]]) -> list[AddedStep]:
-    """Chains side by side: one step for all first jobs, one for all second ones. The first waits for nothing.
+    """Turn parallel chains into steps: one for all first jobs, one for all second jobs, and so on.
+
+    The first step has no dependencies.
 
     Raises:
-        InvalidArgument: Raised when they are no chains, or not alike.
+        InvalidArgument: The workflows are not chains, or differ in length or options.
     """
     first = chains[0]
     for place, steps in enumerate(chains):
@@ -103,7 +105,7 @@ def _check_chain(name: str, place: int, steps: Sequence[AddedStep], first: Seque
 
 
 def may_fail_of(value: object) -> float:
-    """A number of jobs as an int, a part of them as a float. Raises InvalidArgument."""
+    """Validate `may_fail`: an int is a number of jobs, a float a fraction. Raises InvalidArgument."""
     if value is True:
         return 1.0
     if (isinstance(value, int) and 0 <= value < 1 << 31) or (isinstance(value, float) and 0 <= value < 1):

@@ -1,4 +1,4 @@
-"""Workflows as programs see them: their steps, how far each is, and what they returned."""
+"""Read-only views of a workflow's steps, with their progress and results."""
 
 from __future__ import annotations
 
@@ -24,18 +24,21 @@ if TYPE_CHECKING:
 
 
 _TELLING: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage.BLOCKED)
-"""Of parts that are not alike, the first of these says how far the whole is."""
+"""Stages by precedence: if a step's parts differ, the first match is the stage of the whole."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepView:
-    """A step of a workflow as it was when it was asked for.
+    """A snapshot of a workflow step, as returned by `Queue.steps`.
 
     Attributes:
-        state: waits (for steps before it), begins, open, done, failed, or blocked (a step before it failed).
-        after: the steps that it waits for.
-        always: it begins however they ended.
-        jobs, done, failed: how many it has, how many completed, and how many never will unless they are retried.
+        name: The step's name.
+        state: "waits" (for earlier steps), "begins", "open", "done", "failed", or "blocked" (an earlier step failed).
+        after: The steps that it depends on.
+        always: True if it starts however those ended.
+        jobs: The number of its jobs.
+        done: The number that completed.
+        failed: The number that will not complete unless retried.
     """
 
     name: str
@@ -48,10 +51,10 @@ class StepView:
     _read: Callable[[], Any] = field(repr=False, compare=False)
 
     def result(self) -> Any:
-        """What its job returned, or a list of what each of them did; None for one that did not complete.
+        """Read the step's result, or a list of results for a list of jobs. A job that did not complete gives None.
 
         Raises:
-            ResultLost: Raised when a result could not be kept.
+            ResultLost: A result could not be stored.
         """
         return self._read()
 
@@ -74,7 +77,7 @@ def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
 
 def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Sequence[StepPlan],
           stages_of_parts: set[Stage]) -> StepView:
-    """A step with what running jobs added to it."""
+    """Build the view of a step, including the jobs that running jobs added to it."""
     stage = next((one for one in _TELLING if one in stages_of_parts), Stage.DONE)
     after = dict.fromkeys(one.partition(MORE)[0] for one in parts[0].after)
     return StepView(name, stage.value, tuple(one for one in after if one != name), parts[0].always,
@@ -84,7 +87,7 @@ def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Seque
 
 
 def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any] | None = None) -> Any:
-    """What a completed workflow returned: its last step that is no `always` one; `read`: of each result's bytes."""
+    """Return a completed workflow's result: that of its last step without `always`. `read` decodes each result."""
     try:
         last = first_plan(record.body).last
     except CodecError:
@@ -96,7 +99,7 @@ def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any]
 def step_result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
                 read: Callable[[bytes], Any] | None = None) -> Any:
     """Return what the jobs of a step returned. `read` decodes each result."""
-    from callboard.core.running.taken import returned_in  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.running.taken import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
     step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"
     source = Source(step_id, step is None or step.many, 0 if step is None else len(step.jobs))
@@ -104,9 +107,9 @@ def step_result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
 
 
 def cause_of(store: JobStore, record: JobRecord) -> JobRecord | None:
-    """The first job that did not complete of a workflow that has failed, where that is still known.
+    """Return the first job of a failed workflow that did not complete, if it is still stored.
 
-    The leader does not copy what it said into the workflow's own error: that is not sealed.
+    The leader does not copy that job's message into the workflow's error, which is not encrypted.
     """
     row = store.flow(record.id) if is_flow(record) and record.state is JobState.FAILED else None
     if row is None:
@@ -120,5 +123,5 @@ def cause_of(store: JobStore, record: JobRecord) -> JobRecord | None:
 
 
 def is_flow(record: JobRecord) -> bool:
-    """Whether the job is a workflow."""
+    """Return True if the job is a workflow's root job."""
     return record.name == FLOW_NAME

@@ -1,4 +1,4 @@
-"""The HealthChecker: looks at queues now and then, and tells the program when one is not well."""
+"""Periodic health checks of queues, with a callback for alerts."""
 
 from __future__ import annotations
 
@@ -25,20 +25,27 @@ _STOP_TIMEOUT_S: Final = 10.0
 
 
 class HealthChecker:
-    """Checks queues at an interval, on a thread of its own: failed jobs, backlog, jobs in processing, unknown jobs.
+    """A background thread that checks queues for failed jobs, backlog, jobs in processing and unroutable jobs.
 
-    A queue that stays over a threshold is told of at each check. A queue whose store can't be reached is logged
-    (logger `callboard.healthcheck`) and checked again the next time.
+    A queue that stays over a threshold alerts at every check. An unreachable store is logged (logger
+    `callboard.healthcheck`) and tried again at the next check. A `with` block starts and stops the checker.
 
     Args:
-        queues: one Queue, several (each by its own name), or a dict of names to queues.
-        on_alert: called with the queue's name and an Alert (`kind`, `count`, `threshold`, `status`), on the checker's
-            thread, or on the one that calls `check_now`. What it raises is logged.
-        interval: seconds (or timedelta) from one check to the next.
-        thresholds: more than these many jobs is too many.
+        queues: One `Queue`, several with distinct names, or a dict of names to queues.
+        on_alert: Called with the queue's name and an `Alert` (`kind`, `count`, `threshold`, `status`), on the checker's
+            thread or the one that calls `check_now`. Its exceptions are logged.
+        interval: Seconds or a timedelta between checks. Defaults to 300 seconds.
+        thresholds: The job counts above which to alert. Defaults to `Thresholds()`.
 
     Raises:
-        InvalidArgument: Raised when there is no queue, two have one name, or the interval is 0.
+        InvalidArgument: No queue is given, two have the same name, or the interval is not positive.
+
+    Example:
+        >>> checker = callboard.HealthChecker(queue, thresholds=callboard.Thresholds(pending=2),
+        ...                                   on_alert=lambda name, alert: print(name, alert.kind, alert.count))
+        >>> job_ids = queue.push_many(send_receipt.bind(number) for number in range(3))
+        >>> alerts = checker.check_now()
+        default backlog 3
     """
 
     def __init__(self, queues: Queue | Iterable[Queue] | Mapping[str, Queue], *,
@@ -54,7 +61,7 @@ class HealthChecker:
         self._stop = threading.Event()
 
     def start(self) -> None:
-        """Check now, and then at each interval. Harmless when repeated."""
+        """Start the thread, which checks now and then at each interval. Idempotent."""
         with self._lock:
             if self._thread is not None:
                 return
@@ -64,7 +71,7 @@ class HealthChecker:
             self._thread.start()
 
     def stop(self) -> None:
-        """Check no more; waits up to 10 s for a check that is under way. Harmless when repeated."""
+        """Stop checking, and wait up to 10 seconds for a check in progress. Idempotent."""
         with self._lock:
             thread, self._thread = self._thread, None
             self._stop.set()
@@ -72,7 +79,7 @@ class HealthChecker:
             thread.join(_STOP_TIMEOUT_S)
 
     def check_now(self) -> list[tuple[str, Alert]]:
-        """Check all queues here and now, and call `on_alert`; what was found."""
+        """Check all queues on this thread, call `on_alert`, and return the (queue name, alert) pairs."""
         found: list[tuple[str, Alert]] = []
         for name, queue in self._queues.items():
             try:
@@ -87,13 +94,13 @@ class HealthChecker:
         return found
 
     def __enter__(self) -> Self:
-        """Start."""
+        """Start the checker."""
         self.start()
         return self
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None,
                  traceback: TracebackType | None) -> None:
-        """Stop."""
+        """Stop the checker."""
         self.stop()
 
     def _run(self, stop: threading.Event) -> None:
@@ -103,7 +110,10 @@ class HealthChecker:
 
 
 def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
-    """What waits for a queue's opening hours is no backlog; nor is what sleeps, which takes longer to count."""
+    """Return a queue's threshold alerts. Jobs that sleep or wait for opening hours are not backlog.
+
+    Sleeping jobs are slow to count, so they are counted only if there would be a backlog alert.
+    """
     store = queue.store
     excused = excused_of(openings(store, queue.only))
     counts = [one._replace(ready=0, delayed=0) if one.queue in excused else one for one in store.counts(queue.only)]
@@ -114,7 +124,7 @@ def _alerts(queue: Queue, thresholds: Thresholds) -> tuple[Alert, ...]:
 
 
 def _unknown(queue: Queue) -> list[Alert]:
-    """Jobs of the queue that wait for a node that knows them, and there is none."""
+    """Return an alert if the queue has jobs that no live node defines."""
     shelves = queue.store.shelves()
     stranded = unknown(shelves, queue.store.sessions()) if shelves.shelves else ()
     jobs = sum(shelf.jobs for shelf in stranded if queue.only is None or shelf.queue in queue.only)

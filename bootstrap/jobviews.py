@@ -1,4 +1,4 @@
-"""Jobs as programs see them: one by its id, or a page of those that match."""
+"""Read-only views of jobs, and paged job search."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ if TYPE_CHECKING:
 LIMIT_MAX: Final = 1_000
 """Limit of jobs in one page."""
 LOOKED_AT_MAX: Final = 10_000
-"""Jobs that one call looks at for a name or a tag."""
+"""The maximum number of jobs that one call scans for a name or a tag."""
 _IN_INDEX: Final = re.compile(r"tag=(-?\d{1,16})\.(\d{1,9})\.(\d{1,19})")
-"""Where a page goes on in the index of tags: a `Mark`, and the ref that all jobs are below. No id has a `=`."""
+"""A cursor into the tag index: a `Mark`, and an upper bound for refs. No job id contains `=`."""
 _REF_MAX: Final = (1 << 63) - 1
 _PART: Final = 200  # jobs in one read: each may carry a megabyte
 STATES: Final = {state.name.lower(): state for state in JobState if state is not JobState.FORGOTTEN}
@@ -40,21 +40,33 @@ STATES: Final = {state.name.lower(): state for state in JobState if state is not
 
 @dataclass(frozen=True, slots=True)
 class JobView:
-    """A job as it was when it was asked for.
+    """A snapshot of a job, as returned by `Queue.job` and `Queue.jobs`.
 
     Attributes:
-        state: waiting (for other jobs, or a limit), delayed, ready, assigned, running, completed, cancelled or failed.
-        arguments: as plain data; empty where they can't be read.
-        attempts, losses: how often it was tried, and how often its node died under it.
-        progress: what it last said: a fraction from 0.0 to 1.0 or None, and a message.
-        error_kind, error, traceback: of its last attempt that failed; empty where none did.
-        result: what it returned, as plain data, as long as that is kept; None where it returned None, where nothing is
-            kept or readable, and where it is large.
-        due_at: the earliest instant at which it may start; None where it waits for something else than time.
-        started_at, finished_at: of its last run; None before.
-        node: the one that has it, or had it last.
-        large_result_bytes: the size of a result beyond 64 KiB, which `Queue.result` reads; else None.
-        parent: the id of the job that started it, or its workflow, with `job.run` or `job.wait_first`; else None.
+        id: The job's id.
+        name: Its registered name.
+        queue: Its queue.
+        state: "waiting" (for other jobs or a limit), "delayed", "ready", "assigned", "running", "completed",
+            "cancelled" or "failed".
+        arguments: Its arguments as plain data. Empty if they can't be read.
+        headers: The headers it was pushed with.
+        tags: Its tags.
+        priority: From -100 to 100. Higher runs first.
+        attempts: The number of attempts so far.
+        losses: The number of runs lost because their node died.
+        max_attempts: Its own limit on attempts, or None for the node's default.
+        progress: Its last progress report, if any: a fraction from 0.0 to 1.0 or None, and a message.
+        error_kind: The kind of error of its last failed attempt. Empty if none failed.
+        error: That error's message.
+        traceback: That error's traceback.
+        result: Its return value as plain data. None if that is not retained, unreadable or large.
+        pushed_at: The time of the push.
+        due_at: The earliest time it may start. None if it waits for something other than time.
+        started_at: The start of its last run, or None.
+        finished_at: The end of its last run, or None.
+        node: The node that holds it, or held it last.
+        large_result_bytes: The size of a result over 64 KiB, else None. `Queue.result` reads such results.
+        parent: The id of the job that started it, or its workflow, with `job.run` or `job.wait_first`, else None.
     """
 
     id: str
@@ -83,10 +95,10 @@ class JobView:
 
 
 class JobPage(list[JobView]):
-    """Jobs, those that were pushed last first.
+    """A list of `JobView`, the most recently pushed first.
 
     Attributes:
-        next: what to give as `before` for the next page; None where there is none.
+        next: The cursor to pass as `before` for the next page, or None if there is none.
     """
 
     next: str | None = None
@@ -104,7 +116,7 @@ def page_of(store: JobStore, *, state: str | None, queue: str | None, name: str 
 
 def find(store: JobStore, *, state: str | None, queue: str | None, name: str | None, tag: str | None, limit: int,
          before: str | None, scan: bool = False) -> tuple[list[JobRecord], str | None]:
-    """The records behind a page, and where to go on."""
+    """Return the records of a page and the cursor for the next."""
     tag = tag and stored_tag(tag)
     wanted = _Wanted(_states(state), queue, name, tag)
     number = whole(limit, "limit", 1, LIMIT_MAX)
@@ -127,7 +139,10 @@ class _Wanted(NamedTuple):
 
 
 def _index_helps(store: JobStore, wanted: _Wanted) -> bool:
-    """Not where one call can look at all jobs: that finds those of earlier versions, too, which are in no index."""
+    """Return True if the tag index should be used.
+
+    A scan is preferred if one call covers all jobs: it also finds those pushed before the index existed.
+    """
     counted = {"delayed" if state is JobState.WAITING else state.name.lower() for state in wanted.states}
     counts = store.counts(None if wanted.queue is None else [wanted.queue])
     return sum(getattr(queue, state) for queue in counts for state in counted) >= LOOKED_AT_MAX and tags.in_use(store)
@@ -140,7 +155,7 @@ def _by_index(store: JobStore, wanted: _Wanted, tag: str, number: int, before: s
     found: dict[str, JobRecord] = {}
     looked_at = 0
     while mark is not None and len(found) < number and looked_at < LOOKED_AT_MAX:
-        part = min(_PART, max(number - len(found), looked_at))  # more at a time where few of them fit
+        part = min(_PART, max(number - len(found), looked_at))  # read more at a time when few match
         ids, after = tags.read(store, tag, mark, part)
         records = {record.id: record for record in (store.records(ids) if ids else ())}
         for at, job_id in enumerate(ids, start=1):
@@ -201,7 +216,7 @@ def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
 
 
 def view_of(record: JobRecord, parent: str | None = None) -> JobView:
-    """What the store says, which may have been written by another version, or not by callboard at all."""
+    """Convert a record, tolerating data written by another version or another program."""
     body = _body(record)
     error = _error(record)
     progress, due_ms = record.progress, due_ms_of(record)
@@ -219,7 +234,7 @@ def view_of(record: JobRecord, parent: str | None = None) -> JobView:
 
 
 def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:
-    """Arguments and headers; what can't be read is shown as bytes, of what is sealed it is said."""
+    """Return arguments and headers for display. An unreadable body shows as bytes, an encrypted one as a notice."""
     if not record.body and record.finished_ms is not None:
         return {"(not kept)": "the store needed the memory"}, {}
     try:
@@ -232,13 +247,13 @@ def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:
 
 
 def shown_result(view: JobView) -> Any:
-    """What it returned; of a large result, which is not read, how large it is."""
+    """Return the result for display. A large result is not read: only its size is shown."""
     size_bytes = view.large_result_bytes
     return view.result if size_bytes is None else f"(a large result of {size_bytes:,} bytes: not shown)"
 
 
 def shown_value(value: Any) -> Any:
-    """The value, if Python can show it."""
+    """Return the value, or a placeholder if it is nested too deeply to print."""
     return f"(nested more than {DEPTH_MAX} deep: not shown)" if is_deep(value) else value
 
 

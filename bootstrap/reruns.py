@@ -1,4 +1,4 @@
-"""An operator has a step of a workflow done once more. `core/workflows/anew.py` says what the leader makes of it."""
+"""Reruns of workflow steps. The leader's part is in `core/workflows/anew.py`."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ if TYPE_CHECKING:
 
 
 def rerun(store: JobStore, flow_id: str, step: str) -> None:
-    """Have a step done once more, and all that follows from it, each in its turn; durable when this returns.
+    """Run a step again, and then all steps that depend on it. The request is durable when this returns.
 
-    Their jobs forget what they did, and events that they got or waited for are asked for anew.
+    Their jobs lose their stored progress, and wait again for events that they had received or awaited.
 
     Raises:
-        NotFound: Raised when there is no such workflow or step, or a job of these steps is not kept any more.
-        Conflict: Raised when the workflow was cancelled, or a job of these steps is under way or has added to it.
-        CodecError: Raised when what their jobs did can't be read: for want of the payload key, say.
+        NotFound: The workflow or step does not exist, or a job of these steps is no longer retained.
+        Conflict: The workflow was cancelled, or a job of these steps is in progress or has added jobs to it.
+        CodecError: The jobs' stored progress can't be read, for example without the payload key.
     """
     state = store.job_states([text(flow_id, "a workflow's id", 400)]).get(flow_id, JobState.FORGOTTEN)
     row = None if state is JobState.FORGOTTEN else store.flow(flow_id)
@@ -58,7 +58,7 @@ def _unknown(flow_id: str) -> NotFound:
 
 
 def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> list[str]:
-    """The jobs that are done once more. Their states count: the leader may not have heard of the last ones."""
+    """Return the ids of the jobs to rerun. Their own states decide, since the leader's plan may lag behind."""
     ids = [step.job_id(flow_id, place) for step in steps for place in step.places(*ENDED, At.OPEN, At.STOPS)]
     over = anew.ended(store, ids)
     other = next((job_id for job_id in ids if job_id not in over), None)
@@ -71,7 +71,7 @@ def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> lis
 
 
 def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Drop]:
-    """Events go now, so that one which is sent right after this is the new one."""
+    """Yield deletions of the jobs' events. They go now, so that an event sent right after the rerun counts as new."""
     for job_id in anew.remembering(store, job_ids):
         names = anew.names_of(store, job_id)
         if anew.has_added(names):

@@ -1,4 +1,4 @@
-"""The workflow that a running job belongs to, and what the job adds to it."""
+"""A running job's handle to its workflow, for adding steps dynamically."""
 
 from __future__ import annotations
 
@@ -45,64 +45,64 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _ALONE: Final = b"\0"
-"""Remembered of what was added and is no list of jobs."""
+"""The marker stored for an added step that is not a list of jobs."""
 _READ_MAX: Final = 1_000
 
 
 class Notes(Protocol):
-    """What earlier attempts of the job have added, by the name of the step."""
+    """A record of the steps that earlier attempts of the job added, by name."""
 
     def added(self, name: str) -> bytes | None:
-        """What was noted; None: nothing was added under this name."""
+        """Return the record for a step, or None if nothing was added under this name."""
         ...
 
     def note_added(self, name: str, data: bytes) -> None:
-        """Have later attempts know it."""
+        """Record an addition for later attempts."""
         ...
 
     def until_back(self, ask: Callable[[], T]) -> T:
-        """What the store answers, which may be away for as long as the job may run."""
+        """Call the store, retrying while it is unavailable, up to the job's timeout."""
         ...
 
 
 class RunningWorkflow:
-    """`callboard.current_job().workflow`, of one run.
+    """The workflow of the current job: `callboard.current_job().workflow`.
 
     Attributes:
-        id: the workflow's.
+        id: The workflow's id.
     """
 
     def __init__(self, store: JobStore, context: JobContext, notes: Notes) -> None:
-        """Nothing is read yet."""
+        """Bind the handle to one run, without reading the store."""
         self.id = flow_of(context.job_id)
         self._store = store
         self._context = context
         self._notes = notes
         self._by = step_of(context.job_id)[0].partition(MEMBER)[2]
         self._lock = threading.Lock()
-        self._before: dict[str, Counter[bytes]] = {}  # marks of earlier attempts that this one has not come to yet
+        self._before: dict[str, Counter[bytes]] = {}  # marks of jobs that earlier attempts added and this one has not
         self._alone: set[str] = set()
         self._added = Workflow()
-        self._unsure = False  # the store was away while something was added
-        self._unheard: list[StepPlan] = []  # added here; the leader may not have heard of them
+        self._unsure = False  # the store was unavailable during an addition
+        self._unheard: list[StepPlan] = []  # added here, perhaps not yet seen by the leader
 
     def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow],
             **options: Any) -> None:
-        """Add jobs that begin now. What waits for the step of this job waits for them, too.
+        """Add jobs that start now. Steps that depend on the current job's step wait for these too.
 
-        A list can be added to a step that has one, as long as nothing that waits for that can have begun. Its results
-        stand behind those of the others. A later attempt may add the same again: only what is new is added then.
+        A list can extend a step that has a list, as long as no step that depends on it can have started. The new
+        results follow the existing ones. A retry may repeat the call: only new jobs are added.
 
         Args:
-            name: of the step.
-            jobs: as for `Workflow.add`. They may take the results of, or wait for, what this run has added before:
-                then they begin once that is done, and the step of this job, which may add more.
-            options: as for `Workflow.add`.
+            name: The step's name.
+            jobs: As for `Workflow.add`. They may depend on steps that this run added earlier. They then start once
+                those are done and so is the current job's step, which could add more.
+            **options: As for `Workflow.add`.
 
         Raises:
-            InvalidArgument: Raised as by `Workflow.add`, and when it is too late for this step, or too early.
-            PermanentError: Raised when a name comes twice in this run, and not with lists.
-            StaleToken: Raised when the job runs elsewhere by now.
+            InvalidArgument: As for `Workflow.add`, or it is too late or too early to extend this step.
+            PermanentError: The name was already used in this run, and not both times with a list.
+            StaleToken: The job has been reassigned.
         """
         with self._lock:
             flow = self._added.following(name).add(name, jobs, **options)
@@ -120,18 +120,18 @@ class RunningWorkflow:
 
     @cached_property
     def _body(self) -> bytes:
-        """Of the workflow's own job; empty where that is gone."""
+        """The body of the workflow's root job, or empty if that is gone."""
         job = self._notes.until_back(lambda: self._store.job(self.id))
         return b"" if job is None else job.body
 
     @cached_property
     def _of_all(self) -> dict[str, Any]:
-        """What the push of the workflow said for all its jobs, and holds for these."""
+        """The options of the workflow's push that added jobs inherit."""
         options = read_body(self._body).options if self._body else {}
         return {name: options[name] for name in ("tenant", "limit") if name in options}
 
     def _add_alone(self, name: str, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> None:
-        """One job or workflow: by its name alone it is the same at a later attempt."""
+        """Add one job or workflow. A retry recognises it by its name alone."""
         if name in self._alone:
             raise PermanentError(f"step {name!r} is added twice in this run: give each a name of its own, or add() a "
                                  "list of jobs")
@@ -147,7 +147,7 @@ class RunningWorkflow:
         self._alone.add(name)
 
     def _add_list(self, name: str, step: StepPlan, jobs: Sequence[NewJob]) -> None:
-        """Those of the list that no earlier attempt has added."""
+        """Add those jobs of a list that no earlier attempt has added."""
         noted = self._notes.added(name)
         if noted == _ALONE:
             raise PermanentError(f"step {name!r} was added without a list, and gets none: give this one another name")
@@ -167,13 +167,13 @@ class RunningWorkflow:
         return None
 
     def _push_more(self, name: str, step: StepPlan, before: int, jobs: Sequence[NewJob]) -> None:
-        """Under a name that is this job's alone: what the store knows of it is there."""
+        """Extend a step under a name unique to this job, so that an id conflict means they are already added."""
         more = replace(step, name=name_of_more(name, self._context.job_id, before // MARK_BYTES, jobs),
                        jobs=step.jobs[: len(jobs)])
         self._push([more], [replace(job, id=more.job_id(self.id, place)) for place, job in enumerate(jobs)])
 
     def _push(self, steps: Sequence[StepPlan], jobs: Sequence[NewJob]) -> bool:
-        """Whether they are added; else the store knows one of the ids."""
+        """Write the steps and their jobs. Return False if one of the ids already exists."""
         def push() -> bool:
             try:
                 tags.index(self._store, jobs)
@@ -193,7 +193,7 @@ class RunningWorkflow:
         return True
 
     def _known(self, jobs: Sequence[NewJob]) -> list[NewJob]:
-        """Those that this job has added and not noted: it died in between, or had no answer."""
+        """Return the jobs that were added but not recorded, because of a crash or a lost reply."""
         if self._context.attempt == 1 and not self._context.losses and not self._unsure:
             return []
         ids = [job.id for job in jobs]
@@ -202,7 +202,7 @@ class RunningWorkflow:
         return [job for job in jobs if found.get(job.id) == (job.name, job.body)]
 
     def _plan(self) -> FlowPlan:
-        """The workflow as it is now, with what was added here."""
+        """Read the current plan, including the steps added by this run."""
         row = self._store.flow(self.id)
         if row is None:
             raise NotFound(f"workflow {self.id} is gone: it was purged or forgotten, and nothing can be added", self.id)
@@ -210,7 +210,7 @@ class RunningWorkflow:
         return FlowPlan([*plan.steps, *(step for step in self._unheard if plan.step(step.name) is None)], plan.root)
 
     def _first_plan(self) -> FlowPlan:
-        """The workflow as it was pushed."""
+        """Return the plan as it was first pushed."""
         try:
             return first_plan(self._body)
         except CodecError:

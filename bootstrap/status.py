@@ -1,4 +1,4 @@
-"""What `Client.status()` and `callboard status` show: nodes, leader, queues, slots, what runs, health."""
+"""The cluster status behind `Client.status()` and `callboard status`."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ if TYPE_CHECKING:
     from callboard.core.watching.minutes import History
 
 RUNNING_MAX = 1_000
-"""Running jobs in one Status."""
+"""The maximum number of running jobs listed in a Status."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoolStatus:
-    """One pool of a node.
+    """One worker pool of a node.
 
     Attributes:
-        queues: the queues it serves, with their weights.
-        slots: jobs that run side by side.
-        held: jobs that it has been given and not finished: running, or about to.
+        queues: The queues it serves, with their weights.
+        slots: Its concurrency: the number of jobs it can run at once.
+        held: The number of unfinished jobs assigned to it, running or about to.
     """
 
     name: str
@@ -55,12 +55,12 @@ class NodeView:
     """One live node.
 
     Attributes:
-        leader: it assigns jobs.
-        reachable: it answered, so restarts and running jobs' seconds are known.
-        draining: it is given nothing new.
-        isolating: it runs a job alone that lost two nodes; others may join it after half a minute.
-        restarts: its actors, and how often each was restarted.
-        scraped: monitoring reads its numbers, which are the cluster's, too, while it leads.
+        leader: True if it is the leader, which assigns jobs.
+        reachable: True if it answered, so that restarts and running times are known.
+        draining: True if it gets no new jobs.
+        isolating: True if it runs a job alone because two nodes died running it. Others may join after 30 seconds.
+        restarts: The restart count of each of its actors.
+        scraped: True if its metrics are scraped. While it leads, they include the cluster's.
     """
 
     node: str
@@ -80,16 +80,17 @@ class NodeView:
 
     @property
     def slots(self) -> int:
-        """Of all pools together."""
+        """The total slots of all pools."""
         return sum(pool.slots for pool in self.pools)
 
 
 @dataclass(frozen=True, slots=True)
 class RunningView:
-    """A running job; pid and seconds are None where its node did not answer.
+    """A running job. `pid` and `seconds` are None if its node did not answer.
 
     Attributes:
-        fraction, message: what the job last said of its progress; the fraction is 0.0 to 1.0.
+        fraction: The progress that the job last reported, from 0.0 to 1.0.
+        message: The message of that report.
     """
 
     id: str
@@ -104,20 +105,21 @@ class RunningView:
 
 @dataclass(frozen=True, slots=True)
 class QueueView:
-    """Jobs of one queue by state; slots of the live nodes that serve it (shared with a pool's other queues).
+    """One queue's job counts by state, and its settings.
 
     Attributes:
-        delayed: all that can't start yet, also what `waiting` and `in_line` count.
-        assigned: handed to a node, and not begun yet.
-        waiting: those that wait for other jobs, such as the steps of workflows.
-        in_line: those that need room under a key, or their tenant's turn, also if their time has not come.
-        empty_in_s: how long what waits for a slot or a limit lasts at the pace of the last minutes; None where nobody
-            can tell, or none wait.
-        ordered: slots that operators ordered, by the node's name; "*" for all others. They hold until they are lifted.
-        hours: its opening hours, and whether it is closed; None: it has none.
-        waits: how many wait for a slot, for a limit and for other steps, and since when.
-        stopped: keys that its jobs wait for, and under which nothing begins.
-        grows: by so many jobs a minute its backlog grew of late; 0: it did not, or nobody can tell.
+        delayed: All jobs that can't start yet, including `waiting` and `in_line`.
+        assigned: Jobs assigned to a node but not started.
+        slots: The slots of the live nodes that serve it. A pool shares its slots among its queues.
+        waiting: Jobs that wait for other jobs, such as workflow steps.
+        in_line: Jobs that wait for a concurrency limit, a rate limit or their tenant's turn, even if not yet due.
+        empty_in_s: Estimated seconds to clear the jobs that wait for a slot or a limit, at the last minutes'
+            throughput. None if unknown, or if none wait.
+        ordered: Slot overrides set by `scale`, by node name, with "*" for all other nodes. They last until removed.
+        hours: Its opening hours and whether it is closed, or None if it has none.
+        waits: The number of jobs that wait for a slot, a limit or other steps, and since when.
+        stopped: Keys that its jobs wait for and that admit no jobs.
+        grows: The backlog's recent growth in jobs per minute. 0 if it did not grow, or if unknown.
     """
 
     queue: str
@@ -142,39 +144,39 @@ class QueueView:
 
     @property
     def closed(self) -> bool:
-        """It is outside its opening hours."""
+        """True outside the queue's opening hours."""
         return self.hours is not None and self.hours.closed
 
     @property
     def timed(self) -> int:
-        """Of the delayed ones, those that wait for their time."""
+        """The number of delayed jobs that wait only for their due time."""
         return max(0, self.delayed - self.waits.step.jobs - self.waits.limit.jobs)
 
     @property
     def apart(self) -> tuple[str, ...]:
-        """What can't start yet and waits for something else than its time, in words."""
+        """Descriptions of the jobs that wait for other steps or for limits."""
         kinds = (self.waits.step, "other steps"), (self.waits.limit, self.waits.limits)
         return tuple(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}"
                      for wait, what in kinds if wait.jobs)
 
     @property
     def busy(self) -> str:
-        """Such as `3 of 4`. The slots of a pool that was made smaller are there until their jobs end."""
+        """Slot usage, such as `3 of 4`. A pool that was scaled down keeps its slots until their jobs end."""
         running = self.running if self.slots else 0
         return f"{running:,} of {max(running, self.slots):,}"
 
 
 @dataclass(frozen=True, slots=True)
 class UnknownView:
-    """Jobs that a node was given and does not know.
+    """Unroutable jobs of one name: a node was assigned them and could not run them.
 
     Attributes:
-        name: of the jobs.
-        jobs: how many wait, counted up to 1,000.
-        nodes: live nodes that know them, can open them and serve the queue; none: no node can run them.
-        missing: without such a node: unknown_job (no node defines them), no_key (none has the payload key that they
-            are sealed with), not_sealed (all take only sealed ones); or in words, where no node's function fits their
-            arguments: `a function that takes argument language`.
+        name: The jobs' name.
+        jobs: The number waiting, counted up to 1,000.
+        nodes: Live nodes that define them, can decrypt them and serve their queue.
+        missing: The reason if `nodes` is empty: `unknown_job` (no node defines them), `no_key` (none has their payload
+            key), `not_sealed` (all accept only encrypted jobs) or, if no function fits their arguments, a phrase such
+            as `a function that takes argument language`.
     """
 
     name: str
@@ -186,21 +188,23 @@ class UnknownView:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """The state of a cluster at one moment.
+    """A snapshot of a cluster, as returned by `Client.status`.
 
     Attributes:
-        leader: the node that assigns; None between two terms.
-        epoch: the store's number of the leader's term; only grows.
-        health: healthy, warning or critical, by the number of failed jobs; a warning also where jobs wait that no live
-            node can run, or that wait for one that runs alone, where nodes live and none leads, and where a
-            queue's opening hours can't be read.
-        slots: of all live nodes.
-        paused: queues from which nothing is assigned.
-        jobs: all queues together.
-        unknown: jobs that wait for a node that knows them and can open them, or for room on it.
-        unserved: queues in which jobs wait and that no live node serves, and how many wait there; not those that
-            are closed, or have just opened.
-        trouble: why none of the nodes leads, if a person has to see to that: another store has the cluster backend.
+        store: The store's address, without its password.
+        leader: The leader's name, or None between two terms.
+        epoch: The store's number for the leader's term. It only grows.
+        health: "healthy", "warning" or "critical", by the number of failed jobs. Also "warning" if no live node can run
+            some jobs, jobs wait behind an isolated job, live nodes have no leader, or opening hours can't be read.
+        slots: The total slots of all live nodes.
+        paused: The names of paused queues.
+        jobs: Job counts of all queues together.
+        nodes: The live nodes, sorted by name.
+        queues: The queues, sorted by name.
+        running: Up to 1,000 running jobs.
+        unknown: Jobs that wait for a node that defines and can decrypt them, or for capacity on it.
+        unserved: The number of waiting jobs in each queue that no live node serves, unless closed or just opened.
+        trouble: A diagnosis if no node can lead because another store uses the cluster backend, else empty.
     """
 
     store: str
@@ -218,7 +222,7 @@ class Status:
     trouble: str = ""
 
     def to_dict(self) -> dict[str, Any]:
-        """Plain data, for JSON."""
+        """Return the status as plain data, for JSON."""
         return dataclasses.asdict(self)
 
 
@@ -227,9 +231,9 @@ def status_of(  # noqa: PLR0913 - one for each read
     running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: Shelves,
     waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None, leaderless: bool = False,
 ) -> Status:
-    """Put together what the store says, and what those nodes told that could be asked (by boot id).
+    """Combine the store's data with the nodes' replies (`told`, by boot id).
 
-    `leaderless`: the cluster backend says that nobody leads, though the store may still name who led last.
+    `leaderless` means that the cluster backend reports no leader, though the store may still name the last one.
     """
     nodes = tuple(_node(view, fence, told.get(view.info.boot_id))
                   for view in sorted(sessions, key=lambda view: view.info.node))
@@ -264,7 +268,7 @@ def status_of(  # noqa: PLR0913 - one for each read
 
 
 def _held_up(counts: Sequence[QueueCounts], nodes: Sequence[NodeView]) -> bool:
-    """Jobs wait though slots are free: each node that serves their queue runs a job that must be alone."""
+    """Return True if ready jobs wait because every node that serves their queue is isolating a job."""
     alone_of: dict[str, bool] = {}
     for node in nodes:
         for queue in {queue for pool in node.pools for queue in pool.queues}:
@@ -273,7 +277,7 @@ def _held_up(counts: Sequence[QueueCounts], nodes: Sequence[NodeView]) -> bool:
 
 
 def _ahead(rows: Sequence[JobRecord], told: Mapping[str, NodeStatus]) -> dict[str, str]:
-    """Jobs that the store counts as running and that only wait on their nodes, which have told so; and their queues."""
+    """Return the queue, by job id, of jobs that the store counts as running but their nodes have not started."""
     begun = {job[0] for status in told.values() for job in status.running}
     whole = {status.node for status in told.values() if len(status.running) < RUNNING_MAX}
     return {row.id: row.queue for row in rows if row.node in whole and row.id not in begun}
@@ -308,11 +312,7 @@ def _node(view: SessionView, fence: FenceView, told: NodeStatus | None) -> NodeV
 
 
 def with_backlogs(status: Status, store: JobStore, counts: Sequence[QueueCounts], history: History | None) -> Status:
-    """The same, with what waits in each queue and how that goes on, and what was ordered for it.
-
-    Raises:
-        StoreUnavailable: Raised when the store can't be reached.
-    """
+    """Return the status with each queue's backlog, trend and slot overrides. Raises StoreUnavailable."""
     counted = [WaitingCount(one.queue, one.waiting, one.in_line) for one in status.queues if one.waiting or one.in_line]
     hours = {one.queue: one.hours for one in status.queues if one.hours}
     backlogs, desired = read_backlogs(store, counts, counted, hours, history), store.desired()
@@ -333,9 +333,9 @@ def _with_apart(queue: QueueView, apart: WaitingCount | None, hours: Opening | N
 
 def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahead: Mapping[str, str],
            told: Mapping[str, NodeStatus]) -> QueueView:
-    """ahead: jobs that wait on their nodes, as far as that is known; they count as assigned.
+    """Build a queue's view. Jobs in `ahead` still wait on their nodes, and count as assigned.
 
-    So does what is beyond the slots, unless nodes say that it runs: a pool that was made smaller lets its jobs end.
+    So do jobs beyond the slots, unless nodes report them as running: a scaled-down pool lets its jobs finish.
     """
     slots = sum(pool.slots for node in nodes for pool in node.pools if name in pool.queues)
     if counts is None:
@@ -350,13 +350,13 @@ def _queue(name: str, counts: QueueCounts | None, nodes: Sequence[NodeView], ahe
 
 
 def _in_own_pools(queue: str, told: Mapping[str, NodeStatus]) -> int:
-    """Jobs in pools that serve this queue alone. Short ones are others by now than those that the store has named."""
+    """Count running jobs in pools that serve only this queue. Ids won't do: short jobs end between the two reads."""
     return sum(job[2] == pool.name for status in told.values() for pool in status.pools
                if [share.queue for share in pool.queues] == [queue] for job in status.running)
 
 
 def _running(rows: Sequence[JobRecord], told: Mapping[str, NodeStatus]) -> tuple[RunningView, ...]:
-    """What the store says runs; with pid and seconds where the job's node told them."""
+    """Build the views of the store's running jobs, with pid and seconds if their node reported them."""
     details = {job_id: (pid, round(seconds, 3)) for status in told.values()
                for job_id, _, _, pid, seconds in status.running}
     views: list[RunningView] = []

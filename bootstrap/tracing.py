@@ -1,4 +1,4 @@
-"""Traces and numbers by OpenTelemetry, in the terms of its conventions for messaging.
+"""OpenTelemetry traces and metrics, following its semantic conventions for messaging.
 
     from callboard import tracing
 
@@ -35,16 +35,18 @@ if TYPE_CHECKING:
     from callboard.core.context import JobContext
     from callboard.core.defining.hooks import Push
 
+__all__ = ["instrument"]
+
 FLUSH_MS: Final = 4_000
-"""How long a child that ends may take to send what it has: less than its hooks may."""
+"""Timeout for the flush when a worker process exits. Shorter than the timeout of its stop hooks."""
 _BUCKETS_S: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 60.0, 300.0)
 
 
 class _Instruments:
-    """Made anew in each process: providers have threads and connections, which no fork copies.
+    """The tracer and histograms, created in each process: providers' threads and connections do not survive a fork.
 
     Args:
-        setup: makes the providers of this process; None: they are made elsewhere.
+        setup: Creates this process's providers. None if they are created elsewhere.
     """
 
     def __init__(self, setup: Callable[[], object] | None, *, parent: bool) -> None:
@@ -53,7 +55,7 @@ class _Instruments:
         self._pid = 0
 
     def _here(self) -> None:
-        """Make them for this process, if that is not done."""
+        """Create the instruments on first use in this process."""
         if self._pid != os.getpid():
             self._pid = os.getpid()
             if self._setup is not None and isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider):
@@ -68,7 +70,7 @@ class _Instruments:
                 explicit_bucket_boundaries_advisory=_BUCKETS_S)
 
     def send(self, push: Push) -> Iterator[None]:
-        """Around a push."""
+        """Trace and time a push."""
         self._here()
         about = _attributes("send", push.queue)
         batch = {"messaging.batch.message_count": push.count} if push.count > 1 else {}  # no series for each size
@@ -81,7 +83,7 @@ class _Instruments:
                 span.set_attribute("messaging.message.id", push.ids[0])
 
     def process(self, job: JobContext) -> Iterator[None]:
-        """Around a run of a job."""
+        """Trace and time a run of a job."""
         self._here()
         about = _attributes("process", job.queue)
         sent = propagate.extract(job.headers)
@@ -104,13 +106,14 @@ class _Instruments:
 
 
 def instrument(setup: Callable[[], object] | None = None, *, parent: bool = False) -> None:
-    """Trace the pushes of this program, and the jobs that its node runs. Call it once, where the jobs are defined.
+    """Trace this program's pushes and the jobs that its node runs. Call it once, where the jobs are defined.
 
     Args:
-        setup: makes the providers (`trace.set_tracer_provider(...)`). It is called in each process before its first
-            push or job, on a node in each child, after the fork; not in a program that has made them already.
-        parent: a job belongs to the trace of its push. Otherwise it begins a trace of its own, with a link to the push:
-            jobs that run hours later, or by the thousand, would make traces that nobody can read.
+        setup: A function that creates the providers (`trace.set_tracer_provider(...)`). It is called in each process
+            before its first push or job, so in worker processes after the fork. It is skipped if a tracer provider is
+            already set.
+        parent: Make each job part of its push's trace. By default a job starts its own trace, linked to the push: jobs
+            that run hours later, or by the thousand, would make traces unreadable.
     """
     instruments = _Instruments(setup, parent=parent)
     around_push(instruments.send)
@@ -119,7 +122,7 @@ def instrument(setup: Callable[[], object] | None = None, *, parent: bool = Fals
 
 
 def _flush() -> None:
-    """A child ends: send what it has."""
+    """Export pending spans and metrics before a worker process exits."""
     for provider in (trace.get_tracer_provider(), metrics.get_meter_provider()):
         flush = getattr(provider, "force_flush", None)  # the API's own providers have none
         if flush is not None:

@@ -1,4 +1,4 @@
-"""Workflows as programs write them: steps, what each waits for, and what it takes of those before it."""
+"""Workflow definitions: steps and their dependencies, chains, fan-out and fan-in."""
 
 from __future__ import annotations
 
@@ -35,46 +35,58 @@ _NOT_OF_STEPS: Final = ("unique", "id", "eta", "at")
 
 
 class Workflow:
-    """Jobs that belong together: each step begins when those that it waits for are done.
+    """A graph of jobs in which each step starts when the steps that it depends on are done.
 
-    Push it as a job: `queue.push(flow)` gives its id, which `queue.result`, `cancel`, `callboard job` and the failed
-    list take. It is done when all its steps are.
+    Push it like a job. Its id works with `queue.result`, `queue.cancel`, `queue.failed` and `callboard job`. It is done
+    when all its steps are, and its result is that of its last step without `always`.
 
     Args:
-        name: what people see of it; up to 200 letters, digits and `_.:@/+-`.
+        name: A display name of up to 200 letters, digits and `_.:@/+-`. Defaults to "workflow".
+
+    Raises:
+        InvalidArgument: The name is invalid.
+
+    Example:
+        >>> flow = (callboard.Workflow("sum-of-squares")
+        ...         .add("squares", [square.bind(3), square.bind(4)])
+        ...         .add("sum", total.bind(callboard.result("squares"))))
+        >>> flow_id = queue.push(flow)
+        >>> report = callboard.testing.drain(queue)  # in production, nodes run the jobs
+        >>> queue.result(flow_id)
+        25
     """
 
     def __init__(self, name: str = "workflow") -> None:
-        """No steps yet."""
+        """Create an empty workflow."""
         self.name = name_of(name, "a workflow's name")
         self._steps: dict[str, AddedStep] = {}
-        self._taken: set[str] = set()  # steps whose results others take: they are kept, whatever their jobs say
-        self._groups: dict[str, tuple[str, ...]] = {}  # of workflows in this one, their steps; the last has the result
-        self._hollow: set[str] = set()  # such workflows without steps: they stand for what they wait for
+        self._taken: set[str] = set()  # steps whose results others use: stored even with result_ttl=0
+        self._groups: dict[str, tuple[str, ...]] = {}  # the steps of each nested workflow; the last has the result
+        self._hollow: set[str] = set()  # empty nested workflows: their names resolve to their dependencies
         self._earlier: dict[str, tuple[AddedStep, ...]] = {}  # see `following`
 
     def add(self, name: str, jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow], *,
             after: str | Iterable[str] = (), always: bool = False, may_fail: float = 0, **options: Any) -> Workflow:
-        """Add a step: one job, any number of them, or another workflow.
+        """Add a step: one job, several parallel jobs, or another workflow.
 
         Args:
-            name: of the step, unique in the workflow; up to 100 letters, digits and `_.:@/+-`.
-            jobs: `function.bind(...)` or a Job instance; a list of them, or of chains of one length; or a Workflow,
-                whose steps are named `name/...`. An argument may be `callboard.result("other")`, or hold it in lists
-                and dicts: what that step returned, a list if it has a list of jobs.
-            after: the steps that it waits for, beside those whose results it takes; "*": all that were added before.
-            always: it begins also when they failed or were cancelled. Their results are None then.
-            may_fail: so many of its jobs or chains may fail, or this part of them (0.01), or with True all: the step
-                is done all the same, and their results are None.
-            options: of each of its jobs, those of `queue.push` but unique, id, eta and at. `delay` and `expires` count
-                from when the step may begin.
+            name: The step's name, unique in the workflow: up to 100 letters, digits and `_.:@/+-`.
+            jobs: `function.bind(...)` or a `Job` instance; a list of those, or of chains of equal length; or a
+                `Workflow`, whose steps are named `name/...`. Arguments may contain `callboard.result("other")`, also
+                within lists and dicts.
+            after: Steps to wait for, besides those whose results it uses. "*" means all steps added so far.
+            always: Start even if those steps failed or were cancelled. Their results are then None.
+            may_fail: The jobs or chains that may fail without failing the step: a number, a fraction such as 0.01, or
+                True for all. Their results are None. Defaults to 0.
+            **options: Options for each job, as for `Queue.push`, except `unique`, `id`, `eta` and `at`. `delay` and
+                `expires` count from when the step may start.
 
         Returns:
-            The workflow.
+            This workflow, so that calls can be chained.
 
         Raises:
-            InvalidArgument: Raised when the name is taken, a step that is named is none, or there are too many: 1,000
-                steps, 10,000 jobs in lists.
+            InvalidArgument: The name is taken, a dependency is unknown, or the workflow would exceed 1,000 steps or
+                10,000 jobs in lists.
         """
         self._check_name(name)
         for one in _NOT_OF_STEPS:
@@ -96,7 +108,11 @@ class Workflow:
         return self
 
     def take(self, steps: Iterable[str]) -> None:
-        """Keep what these steps return, also where a job says `result_ttl=0`: somebody reads it while this runs."""
+        """Store these steps' results even if a job has `result_ttl=0`, so they can be read while the workflow runs.
+
+        Args:
+            steps: The steps' names.
+        """
         self._taken.update(self._source(name).name for name in steps)
 
     def _check_name(self, name: str) -> None:
@@ -115,7 +131,7 @@ class Workflow:
         self._steps[step.name] = step
 
     def _add_flow(self, like: AddedStep, other: Workflow) -> None:
-        """The other one's steps, under names of their own."""
+        """Add another workflow's steps, with prefixed names."""
         if like.always or like.may_fail:
             raise InvalidArgument(f"{'always' if like.always else 'may_fail'}= is for single steps, not for a workflow "
                                   "in another one")
@@ -131,7 +147,7 @@ class Workflow:
         self._groups[like.name] = tuple(names[one] for one in other._steps) or like.after
 
     def _add_chains(self, like: AddedStep, given: Sequence[Any]) -> None:
-        """Side by side: each goes on when its own job is done."""
+        """Add parallel chains, each of which advances independently."""
         if like.always:
             raise InvalidArgument("always= is for single steps, not for a list of chains")
         chains = [one if isinstance(one, Workflow) else chain(bound_job(one)) for one in given]
@@ -143,13 +159,20 @@ class Workflow:
         self._taken.update(one for column in columns for job in column.jobs for one in taken_by(job))
 
     def has(self, name: str) -> bool:
-        """Whether a step has this name."""
+        """Return True if a step or nested workflow has this name.
+
+        Args:
+            name: The name to look up.
+        """
         return name in self._steps or name in self._groups
 
     def following(self, name: str) -> Workflow:
-        """A workflow without steps for one of this name, which may wait for those of this one and take their results.
+        """Return an empty workflow whose steps may depend on this one's. Internal.
 
-        For a running job, which adds one step at a time. How many jobs the earlier ones have is not settled yet.
+        A running job uses it to add one step at a time, so the earlier steps' job counts are not final.
+
+        Args:
+            name: The name of the step that will be added.
         """
         flow = Workflow(self.name)
         own = {one: tuple(replace(step, jobs=()) for step in self._behind(one))
@@ -158,14 +181,14 @@ class Workflow:
         return flow
 
     def _last(self) -> str:
-        """The step before: what `result()` without a name means."""
+        """Return the name of the previous step, which `result()` without a name refers to."""
         found = next((name for name in reversed(self._steps) if not self._steps[name].always), None)
         if found is None:
             raise InvalidArgument("result() is what the step before returns, and there is none: name a step")
         return found
 
     def _behind(self, name: str) -> Sequence[AddedStep]:
-        """The steps that a name stands for."""
+        """Resolve a name to its steps."""
         if self.has(name):
             return [step for one in self._groups.get(name, (name,))
                     for step in ([self._steps[one]] if one in self._steps else self._earlier[one])]
@@ -175,7 +198,7 @@ class Workflow:
         return self._earlier[name]
 
     def _named(self, names: str | Iterable[str]) -> tuple[str, ...]:
-        """The steps that these names stand for."""
+        """Resolve the value of `after` to step names."""
         if names == ALL:
             earlier = (step.name for some in self._earlier.values() for step in some)
             return tuple(dict.fromkeys([*earlier, *self._steps]))
@@ -183,7 +206,7 @@ class Workflow:
         return tuple(dict.fromkeys(step.name for name in given for step in self._behind(name)))
 
     def _source(self, name: str) -> AddedStep:
-        """The step whose result a name stands for."""
+        """Resolve a name to the step that provides its result."""
         if name in self._hollow:
             raise InvalidArgument(f"{name!r} is a workflow without steps, and has no result; an empty list of jobs "
                                   "has one, the empty list")
@@ -194,65 +217,87 @@ class Workflow:
 
     @property
     def definitions(self) -> list[JobDefinition]:
-        """Of its jobs, one for each."""
+        """The definition of each job in the workflow."""
         return [job.definition for step in self._steps.values() for job in step.jobs]
 
     def plan(self, *, waits: bool = False) -> list[StepPlan]:
-        """The steps for the leader; waits: none begins before that has heard of them."""
+        """Return the step plans for the leader. Internal.
+
+        Args:
+            waits: Start no step until the leader has seen the plans.
+        """
         return FlowPush(self._steps.values(), "", {}).plan(waits=waits)
 
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
-        """What a push writes: the workflow's own job, and behind it all others.
+        """Build the records that a push writes: the root job, then all others. Internal.
 
         Args:
-            flow_id: the workflow's.
-            queue: where jobs wait that name no queue.
-            given: the push's options, after `due_in`.
+            flow_id: The workflow's id.
+            queue: The queue for jobs that name none.
+            given: The push's options, after `due_in`.
 
         Raises:
-            InvalidArgument: Raised when an option is none of a workflow's, or an argument is no plain data.
+            InvalidArgument: An option does not apply to workflows, or an argument can't be serialised.
         """
         push = FlowPush(self._steps.values(), queue, given)
         return [push.root(flow_id, self.name), *push.jobs(flow_id, self._taken, self._source)]
 
 
 def _several(jobs: object) -> tuple[bool, list[Any]]:
-    """Whether it is a list of jobs, and the jobs; `bound_job` says what else is wrong."""
+    """Return whether `jobs` is a collection, and the jobs as a list. `bound_job` validates them later."""
     if isinstance(jobs, Iterable) and not isinstance(jobs, (Job, BoundJob)):
-        return True, list(as_yielded(jobs))  # pyright: ignore[reportUnknownArgumentType]  # of whatever
+        return True, list(as_yielded(jobs))  # pyright: ignore[reportUnknownArgumentType]  # items of any type
     return False, [jobs]
 
 
 def result(step: str = "") -> Any:
-    """Stands, among the arguments of a workflow's job, for what a step returns; a list if that has a list of jobs.
+    """Return a placeholder for a step's result, to use in the arguments of a later job in the workflow.
+
+    That job waits for the step. If the step has a list of jobs, it gets the list of their results.
 
     Args:
-        step: its name; "": the step that was added before.
+        step: The step's name. Defaults to the previous step, not counting those with `always`.
+
+    Example:
+        >>> flow = callboard.chain(square.bind(3), square.bind(callboard.result()))
     """
     return StepResult(step)
 
 
 def event(name: str, timeout: float | timedelta | None = None, default: Any = None) -> BoundJob:
-    """A step that waits for what `queue.send(flow_id, name, value)` sends. That value is its result.
+    """Return a workflow step that waits for `queue.send(flow_id, name, value)`. The value is its result.
 
-    It is a job that runs for two moments: a node has to serve its queue.
+    The step is a job that runs briefly before and after the wait, so a node must serve its queue.
 
     Args:
-        name: of the event.
-        timeout: seconds or timedelta from when the step begins; None waits for as long as it takes.
-        default: its result once that time is over; plain data.
+        name: The event's name.
+        timeout: Seconds or a timedelta from the step's start. By default it waits indefinitely.
+        default: The step's result after a timeout, as plain data.
 
     Raises:
-        InvalidArgument: Raised when the name or the timeout is none.
+        InvalidArgument: The name or the timeout is invalid.
+
+    Example:
+        >>> flow_id = queue.push(callboard.chain(callboard.event("paid"), send_receipt.bind(17)))
+        >>> queue.send(flow_id, "paid")
+        True
     """
     timeout_s = None if timeout is None else from_now(timeout, f"the timeout of event {name!r}")
     return event_job().bind((step_name(name), timeout_s, default), {})
 
 
 def chain(*jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow]) -> Workflow:
-    """A workflow whose jobs run one after the other. `result()` is what the one before returned.
+    """Return a workflow whose jobs run one after another. Raises as `Workflow.add`.
 
-    They may be given as one list. A list among other jobs is a step whose jobs run side by side.
+    Args:
+        *jobs: Jobs or workflows, or one list of them. A list among other arguments is a step of parallel jobs. In a
+            job's arguments, `result()` is the previous step's result.
+
+    Example:
+        >>> flow_id = queue.push(callboard.chain(square.bind(3), square.bind(callboard.result())))
+        >>> report = callboard.testing.drain(queue)  # in production, nodes run the jobs
+        >>> queue.result(flow_id)
+        81
     """
     flow = Workflow("chain")
     before = ""
@@ -264,18 +309,47 @@ def chain(*jobs: Job | BoundJob | Workflow | Iterable[Job | BoundJob | Workflow]
 
 
 def group(jobs: Iterable[Job | BoundJob | Workflow], *, may_fail: float = 0) -> Workflow:
-    """A workflow whose jobs, or chains, run side by side. Its result is the list of theirs; see `Workflow.add`."""
+    """Return a workflow whose jobs run in parallel (fan-out). Its result is the list of their results.
+
+    Args:
+        jobs: Up to 10,000 jobs, singly or in chains of equal length.
+        may_fail: The number or fraction of them that may fail, as for `Workflow.add`. Defaults to 0.
+
+    Raises:
+        InvalidArgument: As for `Workflow.add`.
+
+    Example:
+        >>> flow_id = queue.push(callboard.group(square.bind(number) for number in (1, 2, 3)))
+        >>> report = callboard.testing.drain(queue)  # in production, nodes run the jobs
+        >>> queue.result(flow_id)
+        [1, 4, 9]
+    """
     return Workflow("group").add("jobs", jobs, may_fail=may_fail)
 
 
 def chord(jobs: Iterable[Job | BoundJob | Workflow], callback: Job | BoundJob, *, may_fail: float = 0) -> Workflow:
-    """As `group`, and then the callback, once; `result()` is the list of their results."""
+    """Return a workflow that runs jobs in parallel and then one callback (fan-out and fan-in).
+
+    Args:
+        jobs: Jobs or chains, as for `group`.
+        callback: The job to run once they are done. In its arguments, `result()` is the list of their results.
+        may_fail: The number or fraction of `jobs` that may fail, as for `Workflow.add`. Defaults to 0.
+
+    Raises:
+        InvalidArgument: As for `Workflow.add`.
+
+    Example:
+        >>> flow_id = queue.push(callboard.chord([square.bind(3), square.bind(4)], total.bind(callboard.result())))
+        >>> report = callboard.testing.drain(queue)  # in production, nodes run the jobs
+        >>> queue.result(flow_id)
+        25
+    """
     flow = Workflow("chord").add("jobs", jobs, may_fail=may_fail)
     return flow.add(_free_name(flow, callback), callback, after="jobs")
 
 
 def _free_name(flow: Workflow, jobs: object) -> str:
-    """A name for a step, by its job."""
+    """Derive an unused step name from the job's name."""
     name = "jobs" if isinstance(jobs, Iterable) else flow.name
     if isinstance(jobs, Workflow):
         name = jobs.name

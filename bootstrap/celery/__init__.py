@@ -1,11 +1,12 @@
-"""Modules written for Celery, on callboard: change `from celery import ...` to `from callboard.celery import ...`.
+"""Celery's API on callboard: change `from celery import ...` to `from callboard.celery import ...`.
 
-See docs/moving.md for what works, what differs and what does not; `callboard celery check` tells it of a project.
+See docs/moving.md for what works, what differs and what is unsupported. `callboard celery check` reports that for a
+project.
 """
 
 from __future__ import annotations
 
-from callboard.celery import worker as worker  # its hooks: a node loads the apps
+from callboard.celery import worker as worker  # registers the hooks by which a node loads the apps
 from callboard.celery.app.base import Celery, shared_task
 from callboard.celery.app.task import Task
 from callboard.celery.canvas import (

@@ -1,6 +1,6 @@
-"""What is kept beside a task's job, and goes with it: its exception in full, and a state that was set by hand.
+"""Data stored beside a task's job and deleted with it: its full exception, and a custom state.
 
-They are notes of the kind that a payload key seals.
+Both are key-value entries of the kind that a payload key encrypts.
 """
 
 from __future__ import annotations
@@ -23,24 +23,24 @@ MAX_BYTES: Final = 256 << 10
 
 
 class Aside(NamedTuple):
-    """What is kept of a job; empty where nothing is, or it can't be read."""
+    """A job's stored exception and state. Each is empty if it is missing or unreadable."""
 
     error: dict[str, Any]
     state: dict[str, Any]
 
 
 def keep(store: JobStore, job_id: str, what: str, value: dict[str, Any], by: JobContext | str) -> bool:
-    """Keep plain data in place of what was kept; False where that run is over, or that job is gone.
+    """Store plain data, replacing the previous value. Return False if the run has ended or the job is gone.
 
     Args:
-        store: the job's.
-        job_id: of which it tells.
+        store: The job's store.
+        job_id: The job that the data describes.
         what: ERROR or STATE.
-        value: the data.
-        by: the run that says it, or the id of a job: it goes with that job.
+        value: The data.
+        by: The run that writes it, or a job's id. The data is deleted with that job.
 
     Raises:
-        PayloadTooLarge: Raised when it has more than 256 KiB.
+        PayloadTooLarge: The data exceeds 256 KiB.
     """
     data = encode(value, max_bytes=MAX_BYTES, what=f"a task's {what}")
     put = Put(DATA, _note_id(job_id, what), data, by if isinstance(by, str) else by.job_id)
@@ -49,11 +49,11 @@ def keep(store: JobStore, job_id: str, what: str, value: dict[str, Any], by: Job
 
 
 def kept(store: JobStore, job_id: str) -> Aside:
-    """Both, in one read."""
+    """Read a job's exception and state in one call."""
     ids = [_note_id(job_id, what) for what in (ERROR, STATE)]
     try:
         found = {note.id: decode(note.data, max_bytes=MAX_BYTES) for note in store.notes([These(DATA, ids)]).notes[0]}
-    except CodecError:  # sealed, or not ours: the job's own record tells the rest
+    except CodecError:  # encrypted or foreign: fall back to the job's own record
         found = {}
     return Aside(*(cast("dict[str, Any]", one) if isinstance(one := found.get(name), dict) else {} for name in ids))
 

@@ -1,4 +1,4 @@
-"""What an attempt of a task's job knows of those before it: what they asked for, and if the last one was killed."""
+"""State carried between a task's attempts: the changes that retries asked for, and whether the last was killed."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ T = TypeVar("T")
 
 
 class Before(NamedTuple):
-    """The attempts before this one.
+    """A summary of the earlier attempts.
 
     Attributes:
-        changes: what they have changed; the newest counts.
-        requeued: how many were rejected and put back: those are no retries.
-        redelivered: the last one was, or its process died.
-        killed: why the last one ended, if it did not ask for another.
+        changes: The changes they asked for. The latest wins.
+        requeued: The number that were rejected and requeued. These do not count as retries.
+        redelivered: True if the last one was requeued or killed.
+        killed: The last one's error, if it was killed.
     """
 
     changes: dict[str, Any]
@@ -38,17 +38,17 @@ class Before(NamedTuple):
 
 
 def ask_store(context: JobContext, ask: Callable[[JobStore], T]) -> T:
-    """Ask the job's store, and wait for one that is away: a task is not tried again for that."""
+    """Call the job's store, waiting out an outage: a task would not be retried for that error."""
     return steps_of_run(context).until_back(lambda: ask(store_of_jobs()))
 
 
 def retry_with(context: JobContext, **changes: Any) -> None:
-    """Remember for the next attempt what is different there: args, kwargs, headers, max_retries, or `requeued`."""
+    """Record changes for the next attempt: args, kwargs, headers, max_retries, or `requeued`."""
     context.step(_step(context.attempt + 1), lambda: plain(changes))
 
 
 def before(context: JobContext) -> Before:
-    """Asks the store, unless it is the first attempt."""
+    """Summarise the earlier attempts. The first attempt does not read the store."""
     if context.attempt == 1:
         return Before({})
     changes: dict[str, Any] = {}

@@ -30,18 +30,18 @@ if TYPE_CHECKING:
 _STAMP: Final = re.compile(r":(\d{8}T\d{6}Z)$")
 _NAME_MAX: Final = 100
 _PROMPT_S: Final = 5
-"""A tick that is pushed within this time is not late: the leader has to look first."""
+"""A tick pushed within this time is not late: the leader needs a moment to poll."""
 _CLEANUP: Final = "celery.backend_cleanup"
 """Needs no entry: a store forgets old results by itself."""
 MODULE: Final = "callboard.celery.beat"
 
 
 def declare_entries(app: Any) -> None:
-    """Make a job of each entry of an app's `beat_schedule`.
+    """Define a job for each entry of an app's `beat_schedule`.
 
     Raises:
-        ImproperlyConfigured: Raised when an entry has no task or schedule.
-        InvalidSchedule: Raised when its schedule can't be read.
+        ImproperlyConfigured: An entry has no task or no schedule.
+        InvalidSchedule: A schedule can't be parsed.
     """
     for name, entry in dict(app.conf.beat_schedule or {}).items():
         if not isinstance(entry, dict) or not entry.get("task") or entry.get("schedule") is None:  # pyright: ignore[reportUnknownMemberType]
@@ -74,9 +74,9 @@ def _declare(app: Any, name: str, entry: Mapping[str, Any]) -> None:
 
 
 def cron_of(when: schedule | crontab, zone: str, deadline_s: float | None) -> Cron:
-    """The cron entry by which what was missed runs once, however late; a crontab only within the deadline.
+    """Return a cron entry that runs a missed schedule once, however late. A crontab must be within the deadline.
 
-    Where not each tick is due, the newest one may be the wrong one: then all fire, and `due_s` chooses.
+    If not every tick is due, the latest may be the wrong one. Then all fire, and `due_s` chooses.
     """
     if isinstance(when, schedule):
         return Cron(when.line, "UTC", "all", min(when.every_s + when.unit_s, DELAY_MAX_S))
@@ -85,7 +85,7 @@ def cron_of(when: schedule | crontab, zone: str, deadline_s: float | None) -> Cr
 
 
 def due_s(when: schedule | crontab, zone: str, tick_s: int, pushed_s: float) -> list[int]:
-    """The instants for which a tick pushes the task; of a late tick only those that no newer one had overtaken."""
+    """Return the instants for which a tick pushes the task. A late tick omits those superseded by a newer one."""
     late = pushed_s - tick_s > _PROMPT_S
     if isinstance(when, schedule):
         return [at_s for at_s in when.instants_s(tick_s) if not late or at_s + when.every_s > pushed_s]
@@ -102,7 +102,7 @@ def due_s(when: schedule | crontab, zone: str, tick_s: int, pushed_s: float) -> 
 
 
 def timing(options: Mapping[str, Any], instant_s: int, now_s: float) -> dict[str, Any]:
-    """Options of a call that is pushed ahead of its instant: the entry's `countdown` and `expires` count from that."""
+    """Return the options for a call pushed ahead of its instant, from which `countdown` and `expires` count."""
     found = {"eta": datetime.fromtimestamp(instant_s + (options.get("countdown") or 0), UTC), "countdown": 0}
     expires = options.get("expires")
     if isinstance(expires, timedelta):
@@ -113,12 +113,12 @@ def timing(options: Mapping[str, Any], instant_s: int, now_s: float) -> dict[str
 
 
 def task_id(entry: str, instant_s: int) -> str:
-    """The id of the task that an entry pushes for an instant: the same however often it does."""
+    """Return the deterministic id of the task that an entry pushes for an instant."""
     return str(uuid.uuid5(uuid.NAMESPACE_OID, f"{entry}:{instant_s}"))
 
 
 def job_name(entry: str) -> str:
-    """`beat:add_every_10`, for the entry `add every 10`."""
+    """Return `beat:NAME` for an entry. A name that must be sanitised or shortened gets a hash suffix."""
     plain = re.sub(r"[^A-Za-z0-9_.:@/+-]+", "_", entry)
     if plain == entry and len(plain) <= _NAME_MAX:
         return f"beat:{plain}"
@@ -126,18 +126,18 @@ def job_name(entry: str) -> str:
 
 
 def _tick_s(job_id: str) -> int | None:
-    """The instant that a job was pushed for; None where no tick pushed it."""
+    """Return the tick that a job was pushed for, or None if no tick pushed it."""
     found = _STAMP.search(job_id)
     return None if found is None else int(datetime.strptime(found[1], "%Y%m%dT%H%M%S%z").timestamp())
 
 
 def _pushed_s(job_id: str, tick_s: int) -> float:
-    """When the leader pushed this job: to wait in a long queue does not make it one that was missed."""
+    """Return when the leader pushed this job. A long wait in the queue does not count as a missed tick."""
     if time.time() - tick_s <= _PROMPT_S:
         return tick_s
     return default_queue().job(job_id).pushed_at.timestamp()
 
 
 def _weekday(instant_s: int, zone: str) -> int:
-    """From Sunday."""
+    """Return the day of the week, with Sunday as 0."""
     return datetime.fromtimestamp(instant_s, cron.zone(zone)).isoweekday() % 7

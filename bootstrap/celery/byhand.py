@@ -1,4 +1,4 @@
-"""`update_state`: a state that a task gives itself, or that is given to it by its id."""
+"""`update_state`: custom task states, set by the task itself or by its id."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _NAME_MAX: Final = 60
 
 
 def say_own(context: JobContext, state: str, meta: Any) -> None:
-    """As the job's progress, which asks no store; what is too long for that is kept aside. Raises as `aside.keep`."""
+    """Report the state as job progress, without a store call unless it is too long. Raises as `aside.keep`."""
     said = {"state": state, "meta": _plain(meta)}
     text = json.dumps(said, ensure_ascii=False, default=str)
     if len(text) > PROGRESS_MESSAGE_MAX:
@@ -32,16 +32,16 @@ def say_own(context: JobContext, state: str, meta: Any) -> None:
 
 
 def keep_own(context: JobContext, state: str, meta: Any, *, ignored: bool = False) -> None:
-    """Keep it in full, for this run; `ignored`: as how the task ended. Raises as `aside.keep`."""
+    """Store this run's full state. `ignored` marks it as the task's final state. Raises as `aside.keep`."""
     said = {"state": state, "meta": _plain(meta), "token": list(context.token), "ignored": ignored}
     ask_store(context, lambda store: aside.keep(store, context.job_id, aside.STATE, said, context))
 
 
 def say_of(task_id: str, state: str, meta: Any) -> None:
-    """Of any task: it holds until that one runs and says otherwise, or ends; of one that has ended for good.
+    """Set any task's state. It lasts until that task sets another or ends, and permanently if it has ended.
 
     Raises:
-        Unsupported: Raised when no job has this id and none runs here: nothing would ever remove it.
+        Unsupported: No job has this id and none is running here, so nothing would ever delete the state.
     """
     store, job_id = default_queue().store, job_of(default_queue(), task_id)
     record = store.job(job_id)
@@ -60,7 +60,7 @@ def _plain(meta: Any) -> Any:
 
 
 def _fraction(meta: Any) -> float | None:
-    """How far it is, where `meta` says it as most do."""
+    """Return the progress from the usual keys of `meta`: `current` or `done`, and `total`."""
     said = cast("dict[str, Any]", meta) if isinstance(meta, dict) else {}
     done, total = said.get("current", said.get("done")), said.get("total")
     if isinstance(done, (int, float)) and isinstance(total, (int, float)) and total > 0:

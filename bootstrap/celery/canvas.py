@@ -1,4 +1,4 @@
-"""Signatures: calls that are written down, and the algebra that joins them to chains, groups and chords.
+"""Celery's canvas: signatures, and the chains, groups and chords that combine them.
 
 Each is a dict of plain data as Celery has it, so that it can be an argument of a task, or lie in a settings file.
 """
@@ -19,32 +19,32 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
 _NOT_OF_STEPS: Final = ("task_id", "link", "link_error", "group_id", "root_id", "parent_id")
-"""Options of a whole that its steps don't share."""
+"""Options of a chain, group or chord that its steps do not inherit."""
 _PARTS: Final = ("tasks", "header", "body", "kwargs")
-"""What stands among the kwargs of a whole, and is no argument."""
+"""Keys in a composite's kwargs that hold its structure instead of arguments."""
 
 
 def uuid() -> str:
-    """A new task id."""
+    """Return a new task id."""
     return str(uuids.uuid4())
 
 
 def listed(value: Any) -> list[Any]:
-    """A list of one or several; of None none."""
+    """Return one value or a collection as a list. None gives an empty list."""
     if value is None:
         return []
     return list(value) if isinstance(value, (list, tuple, set)) else [value]
 
 
 class Signature(dict[str, Any]):
-    """A task with some of its arguments and options, to be called later, or given to other tasks.
+    """A task with some of its arguments and options, to be called later or passed to other tasks.
 
     Args:
-        task: a task, its name, or a signature's dict.
-        args: arguments by place; those of a call stand before them.
-        kwargs: arguments by name.
-        options: as for `apply_async`.
-        immutable: a call adds no arguments.
+        task: A task, its name, or a signature's dict.
+        args: Positional arguments. Those of a later call go before them.
+        kwargs: Keyword arguments.
+        options: As for `Task.apply_async`.
+        immutable: Ignore the arguments of a later call.
     """
 
     _kinds: ClassVar[dict[str, type[Signature]]] = {}
@@ -52,7 +52,7 @@ class Signature(dict[str, Any]):
     def __init__(self, task: Any = None, args: Iterable[Any] | None = None, kwargs: Mapping[str, Any] | None = None,
                  options: Mapping[str, Any] | None = None, type: Any = None, subtask_type: str | None = None,  # noqa: A002 - Celery's name
                  immutable: bool = False, app: Any = None, **more: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
-        """Write it down."""
+        """Store the call as a dict."""
         del type
         self._app = app
         self._task: Any = None
@@ -66,14 +66,14 @@ class Signature(dict[str, Any]):
                          options={**(options or {}), **more}, subtask_type=subtask_type, immutable=immutable)
 
     def __init_subclass__(cls, kind: str = "", **kwargs: Any) -> None:
-        """`kind`: as the dict names it."""
+        """Register a subclass under `kind`, its `subtask_type`."""
         super().__init_subclass__(**kwargs)
         if kind:
             cls._kinds[kind] = cls
 
     @classmethod
     def from_dict(cls, given: Mapping[str, Any], app: Any = None) -> Signature:
-        """The signature that a dict says. Raises InvalidTaskError."""
+        """Rebuild a signature from its dict. Raises InvalidTaskError."""
         if not isinstance(given.get("task"), str):
             raise InvalidTaskError(f"a signature names its task: {given!r}"[:300])
         kind = cls._kinds.get(str(given.get("subtask_type")), Signature)
@@ -81,13 +81,13 @@ class Signature(dict[str, Any]):
         Signature.__init__(found, {"args": (), "kwargs": {}, "options": {}, "subtask_type": None, "immutable": False,
                                    **given}, app=app)
         found["args"] = tuple(found["args"])
-        found._read()  # noqa: SLF001 - as ours
+        found._read()  # noqa: SLF001 - the same class
         return found
 
     def _read(self) -> None:
-        """Make signatures of the dicts within."""
+        """Convert nested dicts to signatures."""
 
-    # What it says
+    # Fields
 
     @property
     def task(self) -> str:
@@ -96,12 +96,12 @@ class Signature(dict[str, Any]):
 
     @property
     def name(self) -> str:
-        """The same."""
+        """The task's name, as `task`."""
         return self.task
 
     @property
     def args(self) -> tuple[Any, ...]:
-        """Arguments by place."""
+        """The positional arguments."""
         return cast("tuple[Any, ...]", self["args"])
 
     @args.setter
@@ -110,7 +110,7 @@ class Signature(dict[str, Any]):
 
     @property
     def kwargs(self) -> dict[str, Any]:
-        """Arguments by name."""
+        """The keyword arguments."""
         return cast("dict[str, Any]", self["kwargs"])
 
     @kwargs.setter
@@ -128,7 +128,7 @@ class Signature(dict[str, Any]):
 
     @property
     def immutable(self) -> bool:
-        """Whether a call adds no arguments."""
+        """True if the arguments of a later call are ignored."""
         return bool(self["immutable"])
 
     @immutable.setter
@@ -137,7 +137,7 @@ class Signature(dict[str, Any]):
 
     @property
     def subtask_type(self) -> str | None:
-        """`chain`, `group`, `chord` and so on; None: one task."""
+        """The kind of signature, such as `chain`, `group` or `chord`. None for a single task."""
         return cast("str | None", self["subtask_type"])
 
     @property
@@ -147,7 +147,7 @@ class Signature(dict[str, Any]):
 
     @property
     def app(self) -> Any:
-        """Whose task it is."""
+        """The app that the task belongs to."""
         return self._app or get_current_app()
 
     @property
@@ -155,27 +155,27 @@ class Signature(dict[str, Any]):
         """The task itself. Raises NotRegistered."""
         return direct(self._task) if self._task is not None else self.app.tasks[self.task]
 
-    # What is done with it
+    # Operations
 
     def merged(self, args: Any = (), kwargs: Any = None, options: Any = None) -> tuple[tuple[Any, ...], dict[str, Any],
                                                                                        dict[str, Any]]:
-        """Arguments and options of a call with these."""
+        """Return the signature's args, kwargs and options, merged with those of a call."""
         together = {**self.options, **(options or {})}
         if self.immutable:
             return tuple(self.args), dict(self.kwargs), together
         return (*(args or ()), *self.args), {**self.kwargs, **(kwargs or {})}, together
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the task here and now, as a function."""
+        """Call the task directly, as a function."""
         args, kwargs, _ = self.merged(args, kwargs)
         return self.type(*args, **kwargs)
 
     def delay(self, *args: Any, **kwargs: Any) -> Any:
-        """Push it, with these arguments before its own."""
+        """Enqueue the task, with `args` before its own, and return its result object."""
         return self.apply_async(args, kwargs)
 
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
-        """Push it; see `Task.apply_async`."""
+        """Enqueue the task with further arguments and options. See `Task.apply_async`."""
         del route_name
         args, kwargs, options = self.merged(args, kwargs, _given(options))
         if self._task is None and self.task not in self.app.tasks:
@@ -183,21 +183,21 @@ class Signature(dict[str, Any]):
         return self.type.apply_async(args, kwargs, **options)
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run it here and now, as a task."""
+        """Run the task synchronously in this process. See `Task.apply`."""
         args, kwargs, options = self.merged(args, kwargs, _given(options))
         return self.type.apply(args, kwargs, **options)
 
     def clone(self, args: Any = None, kwargs: Any = None, **options: Any) -> Self:
-        """A copy, with more arguments and options."""
+        """Return a copy with further arguments and options."""
         args, kwargs, options = self.merged(args, kwargs, options)
         made = Signature.from_dict({**self, "args": args, "kwargs": kwargs, "options": deepcopy(options)}, self._app)
-        made._task = self._task  # noqa: SLF001 - as ours
+        made._task = self._task  # noqa: SLF001 - the same class
         return cast("Self", made)
 
     partial = clone
 
     def replace(self, args: Any = None, kwargs: Any = None, options: Any = None) -> Self:
-        """A copy with others instead."""
+        """Return a copy with the given args, kwargs or options replaced."""
         made = self.clone()
         for name, value in (("args", args), ("kwargs", kwargs), ("options", options)):
             if value is not None:
@@ -205,33 +205,33 @@ class Signature(dict[str, Any]):
         return made
 
     def set(self, immutable: bool | None = None, **options: Any) -> Self:  # noqa: FBT001 - as users call it
-        """Set options of the push; itself."""
+        """Set options, and return this signature."""
         if immutable is not None:
             self.set_immutable(immutable)
         self.options.update(options)
         return self
 
     def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - as users call it
-        """Whether a call adds no arguments."""
+        """Set whether the arguments of a later call are ignored."""
         self.immutable = immutable
 
     def freeze(self, _id: str | None = None, **_: Any) -> Any:
-        """Give it an id now; its result to come."""
+        """Assign a task id without enqueuing, and return the `AsyncResult`."""
         self.options["task_id"] = self.id or _id or uuid()
         result = self.app.AsyncResult(self.id)
         result.promised = True
         return result
 
     def link(self, callback: Any) -> Any:
-        """Call this when the task has returned, with its result; the callback."""
+        """Add a callback that gets the task's result, and return the callback."""
         return self._add("link", callback)
 
     def link_error(self, errback: Any) -> Any:
-        """Call this when the task has failed for good; the errback."""
+        """Add an errback for a permanent failure, and return the errback."""
         return self._add("link_error", errback)
 
     def on_error(self, errback: Any) -> Self:
-        """As link_error; itself."""
+        """Add an errback as `link_error` does, but return this signature."""
         self.link_error(errback)
         return self
 
@@ -242,22 +242,22 @@ class Signature(dict[str, Any]):
         return callback
 
     def stamp(self, *_: Any, **__: Any) -> Any:
-        """Raises Unsupported."""
+        """Raise Unsupported: use `headers` instead of stamps."""
         raise Unsupported("stamps can't be kept: give the push headers={...}, which the task finds in its request")
 
     def __or__(self, other: Any) -> Any:
-        """`this | that`: a chain."""
+        """Chain two signatures: `this | that`."""
         if not isinstance(other, Signature):
             return NotImplemented
         if isinstance(other, group) and not other.tasks and not isinstance(self, _Whole):
-            return _chain(self.clone(), other.clone(), app=self._app)  # here alone Celery keeps it: it hands on []
+            return _chain(self.clone(), other.clone(), app=self._app)  # Celery keeps it only here: it passes on []
         return _joined([self, other], self._app)
 
     def __ior__(self, other: Any) -> Any:  # a dict would be merged in place
         return self | other
 
     def __invert__(self) -> Any:
-        """`~sig`: push it, and wait for the result."""
+        """Enqueue the task and wait for its result: `~sig`."""
         return self.apply_async().get()
 
     def __deepcopy__(self, memo: Any) -> Signature:
@@ -267,11 +267,11 @@ class Signature(dict[str, Any]):
         return signature, (dict(self),)
 
     def __json__(self) -> dict[str, Any]:
-        """As plain data."""
+        """Return the signature as plain data."""
         return dict(self)
 
     def reprcall(self, *args: Any, **kwargs: Any) -> str:
-        """As the call would be written."""
+        """Format the signature as a function call."""
         shown = [*map(repr, (*args, *self.args)), *(f"{key}={one!r}" for key, one in {**self.kwargs, **kwargs}.items())]
         return f"{self.task}({', '.join(shown)})"
 
@@ -280,11 +280,11 @@ class Signature(dict[str, Any]):
 
 
 class _Whole(Signature):
-    """Several signatures as one."""
+    """A composite signature: the base of chains, groups and chords."""
 
     @property
     def tasks(self) -> list[Any]:
-        """Its parts."""
+        """The signatures that it contains."""
         return cast("list[Any]", self.kwargs["tasks"])
 
     @tasks.setter
@@ -296,11 +296,11 @@ class _Whole(Signature):
 
     @property
     def app(self) -> Any:
-        """That of its first part which has one."""
-        return self._app or next((one._app for one in self.tasks if one._app is not None), None) or get_current_app()  # noqa: SLF001 - as ours
+        """Its own app, else that of its first part that has one, else the current app."""
+        return self._app or next((one._app for one in self.tasks if one._app is not None), None) or get_current_app()  # noqa: SLF001 - the same class
 
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
-        """Push all of it."""
+        """Enqueue all its tasks as one workflow, and return the result object."""
         del route_name
         if self.app.conf.task_always_eager:
             return self.apply(args, kwargs, **options)
@@ -308,12 +308,12 @@ class _Whole(Signature):
         return self.app.start_flow(self, args or (), kwargs or {}, {**self.options, **_given(options), **links})
 
     def given(self, args: Any, kwargs: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """The arguments for its first tasks, of a call with these."""
+        """Return the arguments for its first tasks, merged with those of a call."""
         args, kwargs, _ = self.merged(args, kwargs)
         return args, {name: value for name, value in kwargs.items() if name not in _PARTS}
 
     def __call__(self, *args: Any, **options: Any) -> Any:
-        """Push it, as Celery does for a whole."""
+        """Enqueue it, as calling a composite does in Celery."""
         return self.apply_async(args, **options)
 
     def __len__(self) -> int:
@@ -327,17 +327,17 @@ class _chain(_Whole):  # noqa: N801 - Celery's name
     """Tasks one after the other, each with the result of the one before as its first argument."""
 
     def __new__(cls, *_: Any, **__: Any) -> Self:
-        """Each is a `chain`."""
+        """Create an instance of `chain`."""
         return cast("Self", dict.__new__(chain))
 
     def __init__(self, *tasks: Any, **options: Any) -> None:
-        """They stay as they are given."""
+        """Keep the tasks as given, without forming chords."""
         app = options.pop("app", None)
         Signature.__init__(self, "celery.chain", (), {"tasks": _parts(tasks, app)}, options, subtask_type="chain",
                            app=app)
 
     def steps(self) -> list[Any]:
-        """Copies of its parts, which have its links; parts without tasks are left out, unless nothing else is there."""
+        """Return copies of the parts, with the chain's links. Empty parts are dropped, unless all are empty."""
         found = [one.clone() for one in [one for one in self.tasks if not is_empty(one)] or self.tasks[:1]]
         for step in found:
             for errback in listed(self.options.get("link_error")):
@@ -347,7 +347,7 @@ class _chain(_Whole):  # noqa: N801 - Celery's name
         return found
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run them here and now; the last one's result."""
+        """Run the tasks synchronously, and return the last one's result object."""
         last: Any = None
         whole = self.clone(**_given(options))
         shared = {name: value for name, value in whole.options.items() if name not in _NOT_OF_STEPS}
@@ -360,7 +360,7 @@ class _chain(_Whole):  # noqa: N801 - Celery's name
         return last
 
     def freeze(self, _id: str | None = None, **_: Any) -> Any:
-        """Give all of it ids now; the last one's result to come."""
+        """Assign ids to all tasks, and return the last one's result object."""
         last: Any = None
         steps = [one for one in self.tasks if not is_empty(one)] or self.tasks[:1]
         for position, step in enumerate(steps):
@@ -375,10 +375,17 @@ class _chain(_Whole):  # noqa: N801 - Celery's name
 
 
 class chain(_chain, kind="chain"):  # noqa: N801 - Celery's name
-    """`chain(a, b, c)`, the same as `a | b | c`: what a group is followed by becomes the body of a chord."""
+    """Tasks that run in sequence, each with the previous result as its first argument.
+
+    `chain(a, b, c)` is the same as `a | b | c`. Whatever follows a group becomes the body of a chord.
+
+    Args:
+        *tasks: Signatures, or one list of them.
+        **options: As for `Task.apply_async`.
+    """
 
     def __new__(cls, *tasks: Any, **options: Any) -> Any:
-        """A chain; or a chord, where all that there is is one."""
+        """Return a chain, or a chord if the tasks reduce to one."""
         app = options.pop("app", None)
         given = _parts(tasks, app)
         made: Any = _joined([_chain(), *given], app) if len(given) > 1 else _chain(given, app=app)
@@ -386,23 +393,23 @@ class chain(_chain, kind="chain"):  # noqa: N801 - Celery's name
         return made
 
     def __init__(self, *tasks: Any, **options: Any) -> None:
-        """It is made already, unless `_chain` was called."""
+        """Initialise only if `_chain` was called: otherwise `__new__` has done it."""
         if "task" not in self:
             super().__init__(*tasks, **options)
 
 
 class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
-    """Tasks side by side: `group(a, b)` or `group(f.s(i) for i in range(10))`; the result has one for each."""
+    """Tasks that run in parallel: `group(a, b)` or `group(f.s(i) for i in range(10))`. Each has its own result."""
 
     def __init__(self, *tasks: Any, **options: Any) -> None:
-        """Of signatures, or of one list of them."""
+        """Take signatures, or one iterable of them, and options as for `Task.apply_async`."""
         app = options.pop("app", None)
         if len(tasks) == 1 and isinstance(tasks[0], group):
             tasks = tuple(tasks[0].tasks)
         super().__init__("celery.group", (), {"tasks": _parts(tasks, app)}, options, subtask_type="group", app=app)
 
     def members(self) -> list[Any]:
-        """Copies of its parts, with those of groups within in their places; parts without tasks are left out."""
+        """Return copies of the parts, with nested groups flattened and empty parts dropped."""
         found: list[Any] = []
         for one in self.tasks:
             if isinstance(one, group):
@@ -418,7 +425,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
         return found
 
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
-        """Push all of it. Raises TypeError for links, as Celery does."""
+        """Enqueue all tasks and return their `GroupResult`. Raises TypeError for links, as Celery does."""
         if options.get("link") is not None:
             raise TypeError("a group takes no link=: what runs behind all of it is the body of a chord")
         if options.get("link_error") is not None:
@@ -426,35 +433,35 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
         return super().apply_async(args, kwargs, route_name, **options)
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> GroupResult:
-        """Run them here and now."""
+        """Run the tasks synchronously, and return their `GroupResult`."""
         options = {**self.options, **_given(options)}
         shared = {name: value for name, value in options.items() if name not in _NOT_OF_STEPS}
         return GroupResult(options.get("task_id") or uuid(),
                            [one.apply(*self.given(args, kwargs), **shared) for one in self.members()])
 
     def freeze(self, _id: str | None = None, **_: Any) -> Any:
-        """Give all of it ids now; the results to come."""
+        """Assign ids to all tasks, and return their `GroupResult`."""
         self.tasks = self.members()  # copies: one signature may stand in several places
         self.options.pop("link", None)
         return GroupResult(self.options.setdefault("task_id", _id or uuid()), [one.freeze() for one in self.tasks])
 
     def set_immutable(self, immutable: bool) -> None:  # noqa: FBT001 - as users call it
-        """Of each task."""
+        """Set `immutable` on each task."""
         for one in self.tasks:
             one.set_immutable(immutable)
 
     def link(self, callback: Any) -> Any:
-        """As Celery: to the first task alone, and without its result."""
+        """Link a callback to the first task only, and without its result, as Celery does."""
         return self.tasks[0].link(signature(callback, clone=True).set(immutable=True)) if self.tasks else callback
 
     def link_error(self, errback: Any) -> Any:
-        """To each task."""
+        """Add an errback to each task."""
         for one in self.tasks:
             one.link_error(errback)
         return errback
 
     def skew(self, start: float = 1.0, stop: float | None = None, step: float = 1.0) -> Self:
-        """Let them begin one after the other: `start`, `start + step` seconds from now, and so on; itself."""
+        """Stagger the tasks' countdowns as `start`, `start + step` seconds and so on. Return this group."""
         wait_s = start
         for one in self.tasks:
             one.set(countdown=wait_s)
@@ -466,18 +473,18 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
 
 
 class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
-    """A group, and a body that runs when all of it has returned, with the list of results."""
+    """A group (the header), and a body that runs with the list of its results once all have succeeded."""
 
     def __init__(self, header: Any, body: Any = None, task: str = "celery.chord", args: Any = (), kwargs: Any = None,
                  app: Any = None, **options: Any) -> None:
-        """`chord(header)(body)`, or `chord(header, body)`."""
+        """Create a chord, for `chord(header)(body)` or `chord(header, body)`."""
         head = header if isinstance(header, group) else group([one.clone() for one in _parts((header,), app)], app=app)
         super().__init__(task, args, {**(kwargs or {}), "header": head, "body": signature(body, app=app)}, options,
                          subtask_type="chord", app=app)
 
     @property
     def tasks(self) -> Any:
-        """The header's."""
+        """The header's tasks."""
         return self.kwargs["header"].tasks
 
     @tasks.setter
@@ -486,7 +493,7 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
 
     @property
     def body(self) -> Any:
-        """What runs last."""
+        """The signature that runs after the header."""
         return self.kwargs["body"]
 
     @body.setter
@@ -499,14 +506,14 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
                           "header": header.clone() if isinstance(header, group) else group(header, app=self._app)}
 
     def __call__(self, body: Any = None, **options: Any) -> Any:
-        """Push it, with this body."""
+        """Enqueue the chord, with this body if given."""
         whole = self.clone()
         if body is not None:
             whole.body = signature(body, app=self._app, clone=True)
         return whole.apply_async((), {}, **options)
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run all of it here and now; the body's result."""
+        """Run the chord synchronously, and return the body's result object."""
         done = self.kwargs["header"].apply(*self.given(args, kwargs))
         whole = self.clone(**_given(options))
         result = whole.linked_body().apply((done.get(disable_sync_subtasks=False),), **{
@@ -515,7 +522,7 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
         return result
 
     def linked_body(self) -> Any:
-        """A copy of the body, which has the links of the whole beside its own."""
+        """Return a copy of the body, with the chord's links added."""
         body = self._needs_body().clone()
         for callback in listed(self.options.get("link")):
             body.link(callback)
@@ -529,7 +536,7 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
         return self.body
 
     def freeze(self, _id: str | None = None, **_: Any) -> Any:
-        """Give all of it ids now; the body's result to come."""
+        """Assign ids to all tasks, and return the body's result object."""
         header = self.kwargs["header"].freeze()
         result = self._needs_body().freeze(_id or self.id)
         first_of(result).parent = header
@@ -537,11 +544,11 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
         return result
 
     def link(self, callback: Any) -> Any:
-        """To the body."""
+        """Link a callback to the body."""
         return self._needs_body().link(callback)
 
     def link_error(self, errback: Any) -> Any:
-        """To the body, which fails when one of the group does."""
+        """Add an errback to the body, which also fails if a task of the header does."""
         if self.app.conf.get("task_allow_error_cb_on_chord_header"):
             self.kwargs["header"].link_error(errback)
         return self._needs_body().link_error(errback)
@@ -555,10 +562,10 @@ class chord(_Whole, kind="chord"):  # noqa: N801 - Celery's name
 
 
 class _Map(Signature):
-    """One task for a list."""
+    """A single job that calls a task for each item of a list."""
 
     def __init__(self, task: Any, it: Iterable[Any], **options: Any) -> None:
-        """The list is sent with it."""
+        """Store the task and the items of `it` as the job's arguments."""
         app = options.pop("app", None)
         kind = type(self).__name__.removeprefix("x")
         super().__init__(f"celery.{kind}", (), {"task": signature(task, app=app), "it": list(it)}, options,
@@ -574,41 +581,50 @@ class xmap(_Map, kind="xmap"):  # noqa: N801 - Celery's name
 
 
 class xstarmap(_Map, kind="xstarmap"):  # noqa: N801 - Celery's name
-    """`task.starmap(list)`: the same, where each item is a list of arguments."""
+    """`task.starmap(list)`: one job that calls the task with each list of arguments."""
 
 
 class chunks(Signature, kind="chunks"):  # noqa: N801 - Celery's name
     """`task.chunks(list, n)`: a group of jobs, each of which calls the task for n items."""
 
     def __init__(self, task: Any, it: Iterable[Any], n: int, **options: Any) -> None:
-        """Each item is a list of arguments."""
+        """Store the task, the argument lists in `it`, and the chunk size `n`."""
         app = options.pop("app", None)
         super().__init__("celery.chunks", (), {"task": signature(task, app=app), "it": list(it), "n": n}, options,
                          subtask_type="chunks", immutable=True, app=app)
 
     def group(self) -> group:
-        """The jobs."""
+        """Return the group with one job per chunk."""
         task, items, size = (self.kwargs[name] for name in ("task", "it", "n"))
         return group([xstarmap(task, items[at : at + size], app=self._app) for at in range(0, len(items), size)],
                      app=self._app)
 
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
-        """Push them."""
+        """Enqueue the chunks and return their `GroupResult`."""
         del args, kwargs, route_name
         return self.group().apply_async(**{**self.options, **_given(options)})
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
-        """Run them here and now."""
+        """Run the chunks synchronously."""
         del args, kwargs
         return self.group().apply(**{**self.options, **_given(options)})
 
     def __call__(self, *_: Any, **options: Any) -> Any:
-        """Push them."""
+        """Enqueue the chunks."""
         return self.apply_async(**options)
 
 
 def signature(varies: Any, args: Any = None, *more: Any, app: Any = None, clone: bool = False, **kwargs: Any) -> Any:
-    """A signature of a task, its name, or a dict; a signature stays as it is, or is copied; None stays None."""
+    """Return a `Signature` for a task.
+
+    Args:
+        varies: A task, its name, or a signature's dict. A signature or None is returned unchanged.
+        args: Positional arguments for the task.
+        *more: Further positional arguments of `Signature`.
+        app: The task's app. Defaults to the current one.
+        clone: If `varies` is a signature, return a copy.
+        **kwargs: Further keyword arguments of `Signature`, and call options.
+    """
     if varies is None:
         return None
     if isinstance(varies, Signature):
@@ -620,7 +636,7 @@ def signature(varies: Any, args: Any = None, *more: Any, app: Any = None, clone:
 
 
 def maybe_signature(varies: Any, app: Any = None, clone: bool = False) -> Any:  # noqa: FBT001, FBT002 - as users call it
-    """As `signature`, for a dict alone; anything else stays as it is."""
+    """Convert a dict as `signature` does, and return any other value unchanged."""
     return signature(varies, app=app, clone=clone) if isinstance(varies, dict) else varies
 
 
@@ -633,7 +649,7 @@ def _given(options: dict[str, Any]) -> dict[str, Any]:
 
 
 def _parts(tasks: Sequence[Any], app: Any) -> list[Any]:
-    """Signatures of what was given: one by one, or as one list."""
+    """Convert arguments, given singly or as one iterable, to signatures."""
     if len(tasks) == 1 and not isinstance(tasks[0], dict):
         only = tasks[0]
         tasks = list(only) if hasattr(only, "__iter__") and not isinstance(only, str) else [only]
@@ -644,26 +660,26 @@ def _parts(tasks: Sequence[Any], app: Any) -> list[Any]:
 
 
 def is_empty(sig: Any) -> bool:
-    """Whether it is a chain or group in which there is no task."""
+    """Return True for a chain or group that contains no task."""
     return isinstance(sig, (_chain, group)) and all(map(is_empty, sig.tasks))
 
 
 def first_of(result: Any) -> Any:
-    """The result with which a line of parents begins."""
+    """Return a result's earliest ancestor."""
     while result.parent is not None:
         result = result.parent
     return result
 
 
 def _short(first: Any, text: str) -> str:
-    """The module of the first task is named once."""
+    """Shorten a repr by naming the first task's module only once."""
     module = str(first.task).rpartition(".")[0]
     head, named, rest = text.partition(f"{module}.")
     return head + named + re.sub(rf"(?<![\w.-]){re.escape(module)}\.", "", rest) if module else text
 
 
 def _joined(parts: Sequence[Any], app: Any) -> Any:
-    """These, one after the other: behind a group all that follows is the body of a chord."""
+    """Join signatures in sequence. Everything after a group becomes the body of a chord."""
     begins, *others = parts
     steps = _unchained(begins)
     for step in (step for other in others for step in _unchained(other) if not is_empty(step)):
@@ -674,7 +690,7 @@ def _joined(parts: Sequence[Any], app: Any) -> Any:
         following = step.members()[0] if isinstance(step, group) and len(step.members()) == 1 else step
         if isinstance(last, chord) and not isinstance(following, chord):
             last.body = last.linked_body() | following
-            for name in ("link", "link_error", "task_id"):  # they are of what has been its end
+            for name in ("link", "link_error", "task_id"):  # these belonged to its former last task
                 last.options.pop(name, None)
         else:
             steps.append(following)
@@ -685,7 +701,7 @@ def _joined(parts: Sequence[Any], app: Any) -> Any:
 
 
 def _unchained(sig: Any) -> list[Any]:
-    """Copies of a chain's parts, or of what is no chain."""
+    """Return copies of a chain's parts, or a list with a copy of any other signature."""
     if not isinstance(sig, _chain) or sig.args or sig.immutable:
         return [sig.clone()]
     steps = sig.steps() if sig.tasks else []

@@ -1,4 +1,4 @@
-"""What a task has pushed, kept for `AsyncResult.children`."""
+"""The record of the tasks that a task has pushed, for `AsyncResult.children`."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ _LOG: Final = logging.getLogger("callboard.celery")
 
 
 def keep_children(task: Any, request: Context) -> None:
-    """At the end of a run on a node: a write where the task has pushed anything, unless it has `trail=False`."""
+    """Store a run's children when it ends on a node, if it has any and `trail` is on."""
     if not request.children or not task.trail or task.setting("ignore_result"):
         return
     try:
         try:
             _keep(request, [ids_of(one) for one in request.children])
-        except PayloadTooLarge as error:  # who asks for them is told
+        except PayloadTooLarge as error:  # store the error, which readers then get
             _keep(request, str(error))
-    except QueueError as error:  # the task has done its work, and must not fail of this
+    except QueueError as error:  # the task's work is done, so this must not fail it
         _LOG.warning("the children of task %s are not kept: %s", request.id, error)
 
 

@@ -19,11 +19,11 @@ from callboard.core.workflows.flowplan import Root
 
 
 class ChordErrors(Job):
-    """Runs once the header of a chord is over, however it went.
+    """A job that runs after a chord's header has ended, whatever its outcome.
 
     Attributes:
-        steps: all of the header.
-        tasks: those with which the body begins: `id`, `task`, `root_id` and `errbacks` of each.
+        steps: All steps of the header.
+        tasks: The body's first tasks, each with `id`, `task`, `root_id` and `errbacks`.
     """
 
     steps: list[str] = field(default_factory=list[str])
@@ -32,7 +32,7 @@ class ChordErrors(Job):
     job_name: ClassVar[Any] = "celery.chord_errors"
 
     def handle(self) -> None:
-        """Tell them of the first task that failed, if one did."""
+        """Call the errbacks with the header's first failure, if any."""
         queue, flow_id = default_queue(), flow_of(current_job().job_id)
         plan = plan_in(queue, flow_id)
         job_id = None if plan is None or plan.root is Root.CANCELLED else first_failed(plan, flow_id, self.steps)
@@ -47,7 +47,7 @@ class ChordErrors(Job):
 
 
 def call_errbacks(request: Context, error: BaseException) -> None:
-    """For a task that has failed of another one's error: its own class hears nothing, and Python has no traceback."""
+    """Call the errbacks of a task that failed because another did. Its handlers are skipped; there is no traceback."""
     info = ExceptionInfo(error)
     info.traceback = ""
     for position, errback in enumerate(listed(request.errbacks)):

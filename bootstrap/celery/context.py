@@ -1,4 +1,4 @@
-"""What a run of a task knows of itself: `self.request`."""
+"""The request of a running task: `self.request`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _REPR_MAX: Final = 1024
 
 
 class Context:
-    """The request of one run. What is not set is None, or what stands here."""
+    """The request of one run. Unset fields have the defaults below."""
 
     args: Any = None
     kwargs: Any = None
@@ -47,33 +47,33 @@ class Context:
     utc: bool | None = None
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        """Set these."""
+        """Set fields from a dict or by keyword."""
         self.children: list[Any] = []
         self.asked: list[tuple[Any, dict[str, Any]]] = []  # retries that were not raised, and what is changed in each
-        self.said: tuple[str, Any] | None = None  # the state that the run gave itself last, and its meta
+        self.said: tuple[str, Any] | None = None  # the run's latest custom state and its meta
         self.update(*args, **kwargs)
 
     def update(self, *args: Any, **kwargs: Any) -> None:
-        """Set more, from a dict or by name."""
+        """Set fields from a dict or by keyword."""
         given = dict(*args, **kwargs)
         vars(self).update(given)
         if "timelimit" in given:
             self.time_limit, self.soft_time_limit = given["timelimit"] or (None, None)
 
     def clear(self) -> None:
-        """Forget all that was set."""
+        """Remove all fields that were set."""
         vars(self).clear()
 
     def id_of(self, what: str) -> str:
-        """The id of something that this run pushes: the same at each attempt."""
+        """Derive an id for something that this run pushes. It is the same in every attempt."""
         return str(uuid.uuid5(uuid.NAMESPACE_OID, f"{self.id}:{what}"))
 
     def get(self, key: str, default: Any = None) -> Any:
-        """As of a dict."""
+        """Return a field, or `default` if there is none."""
         return getattr(self, key, default)
 
     def __getattr__(self, name: str) -> Any:
-        """On a node: a header of the push under its own name, and the arguments as text, which few ask for."""
+        """On a node, look up a header by name, or compute the rarely used `argsrepr` and `kwargsrepr`."""
         headers = vars(self).get("headers") or {}
         if name in headers and not self.is_eager:
             return headers[name]

@@ -1,4 +1,4 @@
-"""What is current: the app, and the task that runs here with its request."""
+"""The current app, and the currently running task with its request."""
 
 from __future__ import annotations
 
@@ -17,32 +17,32 @@ if TYPE_CHECKING:
 
 
 class _Apps:
-    """The process's apps, and the tasks that each of them has.
+    """The process's apps and their shared tasks.
 
     Attributes:
-        current: the app that was made or chosen last.
-        make: makes an app for who has none.
-        shared: by name, what gives an app its task of that name.
+        current: The app that was created or selected last.
+        make: Creates a default app for programs that have none.
+        shared: By task name, a function that adds the task to an app.
     """
 
     def __init__(self) -> None:
-        """No app yet."""
+        """Start without apps."""
         self.current: Any = None
         self.make: Callable[[], Any] | None = None
         self.shared: dict[str, Constructor] = {}
         self._all: weakref.WeakSet[Any] = weakref.WeakSet()
 
     def add(self, app: Any) -> None:
-        """An app was made."""
+        """Register a new app."""
         self._all.add(app)
 
     def all(self) -> list[Any]:
-        """All that are in use, the current one last: its tasks are those that run."""
+        """Return all live apps, the current one last, since its tasks are those that run."""
         current = get_current_app()
         return [*(app for app in self._all if app is not current), current]
 
     def share(self, name: str, constructor: Constructor) -> None:
-        """Give each app this task, also those that have theirs already."""
+        """Add a task to every app, including finalized ones."""
         self.shared[name] = constructor
         for app in list(self._all):
             if app.finalized:
@@ -53,7 +53,7 @@ apps: Final = _Apps()
 
 
 def get_current_app() -> Any:
-    """The current app; a new one where the program has none."""
+    """Return the current app, creating one if the program has none."""
     if apps.current is None and apps.make is not None:
         apps.current = apps.make()
     return apps.current
@@ -66,12 +66,12 @@ _running: contextvars.ContextVar[tuple[tuple[Any, Context], ...]] = contextvars.
 
 
 def push_request(task: Any, request: Context) -> None:
-    """This task runs here from now on."""
+    """Mark a task as running in this context."""
     _running.set((*_running.get(), (task, request)))
 
 
 def pop_request(task: Any) -> None:
-    """It has ended."""
+    """Remove a task's latest request from this context."""
     running = _running.get()
     for position in reversed(range(len(running))):
         if running[position][0] is task:
@@ -80,18 +80,18 @@ def pop_request(task: Any) -> None:
 
 
 def request_of(task: Any) -> Context | None:
-    """The newest request of a task that runs here; None: it does not."""
+    """Return a task's latest request, or None if it is not running here."""
     return next((request for one, request in reversed(_running.get()) if one is task), None)
 
 
 def running_task() -> Any:
-    """The task that runs here, or None."""
+    """Return the task that is running here, or None."""
     running = _running.get()
     return running[-1][0] if running else None
 
 
 def running_request() -> Context | None:
-    """The request of the task that a node, or `apply`, runs here; None where none is."""
+    """Return the request of the task that a node or `apply` is running here, or None."""
     return next((request for _, request in reversed(_running.get()) if not request.called_directly), None)
 
 

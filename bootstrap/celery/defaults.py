@@ -70,7 +70,7 @@ DEFAULTS: Final[dict[str, Any]] = {
     "worker_pool_start_method": "fork", "worker_prefetch_multiplier": 4, "worker_proc_alive_timeout": 4.0,
     "worker_redirect_stdouts_level": "WARNING", "worker_soft_shutdown_timeout": 0.0,
     "worker_task_log_format": f"{_LINE} %(task_name)s[%(task_id)s]: %(message)s", "worker_timer_precision": 1.0,
-    # Of result backends
+    # Result backends
     "azureblockblob_base_path": "", "azureblockblob_connection_timeout": 20, "azureblockblob_container_name": "celery",
     "azureblockblob_read_timeout": 120, "azureblockblob_retry_increment_base": 2,
     "azureblockblob_retry_initial_backoff_sec": 2, "azureblockblob_retry_max_attempts": 3, "cache_backend_options": {},
@@ -83,6 +83,6 @@ STAND_INS: Final = {
     "timezone": "TIME_ZONE", "task_default_exchange": "task_default_queue",
     "task_default_routing_key": "task_default_queue", "broker_read_url": "broker_url", "broker_write_url": "broker_url",
 }
-"""Settings that have another one's value while they have none; TIME_ZONE is Django's."""
+"""Settings that fall back to another one while unset. TIME_ZONE is Django's."""
 OF_ENVIRONMENT: Final = frozenset({"broker_url", "broker_read_url", "broker_write_url", "result_backend"})
-"""Settings for which a variable, `CELERY_BROKER_URL`, goes first."""
+"""Settings that an environment variable such as `CELERY_BROKER_URL` overrides."""

@@ -11,8 +11,16 @@ from callboard.core.errors import TimeLimitExceeded as _TimeLimit
 if TYPE_CHECKING:
     from datetime import datetime
 
+__all__ = [
+    "AlreadyRegistered", "BackendError", "BackendGetMetaError", "BackendStoreError", "CeleryError", "CeleryWarning",
+    "ChordError", "EncodeError", "Ignore", "ImproperlyConfigured", "IncompleteStream", "InvalidTaskError",
+    "MaxRetriesExceededError", "NotKept", "NotRegistered", "OperationalError", "QueueNotFound", "Reject", "Retry",
+    "SecurityError", "SoftTimeLimitExceeded", "TaskError", "TaskPredicate", "TaskRevokedError", "Terminated",
+    "TimeLimitExceeded", "TimeoutError", "Unsupported", "WorkerLostError", "WorkerShutdown", "WorkerTerminate",
+]
+
 OperationalError = StoreUnavailable
-"""Raised when the store can't be reached: what a broker was."""
+"""Raised when the store, which replaces the broker, can't be reached."""
 TimeLimitExceeded = _TimeLimit
 """Raised in a task whose `time_limit` has passed; it has failed, and two seconds later its process is killed."""
 
@@ -21,7 +29,7 @@ class SoftTimeLimitExceeded(_TimeLimit):
     """Raised in a task whose `soft_time_limit` has passed: it may clean up until its `time_limit`."""
 
     def __init__(self, *args: Any) -> None:
-        """Mostly without arguments."""
+        """Accept any arguments; usually there are none."""
         super().__init__()
         self.args = args
 
@@ -30,23 +38,23 @@ class SoftTimeLimitExceeded(_TimeLimit):
 
 
 class EncodeError(Unserialisable):
-    """Raised when an argument or a result is no plain data."""
+    """Raised when an argument or a result can't be serialised."""
 
 
 class CeleryError(Exception):
-    """Root of the errors that Celery's users know."""
+    """The base class of Celery's errors."""
 
 
 class CeleryWarning(UserWarning):
-    """Root of the warnings."""
+    """The base class of Celery's warnings."""
 
 
 class NotKept(CeleryWarning):
-    """Says what a module asks for, and callboard does not do; nothing that the tasks need is lost."""
+    """A warning that a Celery feature is ignored. Nothing that the tasks need is lost."""
 
 
 class Unsupported(UsageError, CeleryError):
-    """Raised when a module asks for what callboard can't keep: it names the thing and the remedy."""
+    """Raised for a Celery feature that callboard does not support. The message names it and the remedy."""
 
 
 class ImproperlyConfigured(CeleryError):
@@ -54,25 +62,25 @@ class ImproperlyConfigured(CeleryError):
 
 
 class SecurityError(CeleryError):
-    """Kept for who catches it; never raised."""
+    """Never raised. Defined for code that catches it."""
 
 
 class TaskPredicate(CeleryError):
-    """Root of what a task raises to say what is to become of it."""
+    """The base class of exceptions by which a task controls its own outcome."""
 
 
 class Retry(TaskPredicate):
-    """Raised by `task.retry`: the task is tried again.
+    """Raised by `task.retry` to have the task retried.
 
     Attributes:
-        exc: what made the task ask for it, if anything.
-        when: seconds from now, or a datetime.
-        sig: what runs next, where the task runs eagerly.
+        exc: The exception that caused the retry, if any.
+        when: Seconds from now, or a datetime.
+        sig: For an eager task, the signature that runs next.
     """
 
     def __init__(self, message: str | None = None, exc: BaseException | str | None = None,
                  when: float | datetime | None = None, *, is_eager: bool = False, sig: Any = None) -> None:
-        """Keep why and when."""
+        """Keep the retry's cause and time."""
         super().__init__(message, exc, when)
         self.message = message
         self.exc = exc if isinstance(exc, BaseException) else None
@@ -82,7 +90,7 @@ class Retry(TaskPredicate):
         self.sig = sig
 
     def humanize(self) -> str:
-        """When, in words."""
+        """Describe the retry's time in words."""
         return f"in {self.when}s" if isinstance(self.when, (int, float)) else f"at {self.when}"
 
     def __str__(self) -> str:
@@ -92,14 +100,14 @@ class Retry(TaskPredicate):
 
 
 class Ignore(TaskPredicate):
-    """Raised by a task that has said itself what became of it."""
+    """Raised by a task to end with the state that it has set itself."""
 
 
 class Reject(TaskPredicate):
-    """Raised by a task that can't be done: it goes to the failed list, or with `requeue` back to its queue."""
+    """Raised by a task to fail permanently or, with `requeue`, to return to its queue."""
 
     def __init__(self, reason: object = None, requeue: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
-        """Keep the two."""
+        """Keep the reason, and whether to requeue."""
         super().__init__(reason, requeue)
         self.reason = reason
         self.requeue = requeue
@@ -109,7 +117,7 @@ class Reject(TaskPredicate):
 
 
 class TaskError(CeleryError):
-    """Root of errors about a task."""
+    """The base class of errors about a task."""
 
 
 class NotRegistered(KeyError, TaskError):
@@ -120,11 +128,11 @@ class NotRegistered(KeyError, TaskError):
 
 
 class AlreadyRegistered(TaskError):
-    """Kept for who catches it; never raised."""
+    """Never raised. Defined for code that catches it."""
 
 
 class QueueNotFound(KeyError, TaskError):
-    """Kept for who catches it; never raised: a queue is there when something waits in it."""
+    """Never raised, since queues are created on demand. Defined for code that catches it."""
 
 
 class InvalidTaskError(TaskError):
@@ -132,7 +140,7 @@ class InvalidTaskError(TaskError):
 
 
 class IncompleteStream(TaskError):
-    """Kept for who catches it; never raised."""
+    """Raised when a result's descendants are traversed and one of them has not finished."""
 
 
 class TimeoutError(TaskError, builtins.TimeoutError):  # noqa: A001 - Celery's name
@@ -140,7 +148,7 @@ class TimeoutError(TaskError, builtins.TimeoutError):  # noqa: A001 - Celery's n
 
 
 class MaxRetriesExceededError(TaskError):
-    """Raised when a task asks for more retries than it may have, and for no reason that could be raised instead."""
+    """Raised when a task has no retries left, and `retry` was given no `exc` to raise instead."""
 
     def __init__(self, *args: Any, task_args: Any = (), task_kwargs: Any = None) -> None:
         """Keep the task's arguments, too."""
@@ -150,11 +158,11 @@ class MaxRetriesExceededError(TaskError):
 
 
 class TaskRevokedError(TaskError):
-    """Raised when the result of a task is asked for that was revoked, or has expired."""
+    """Raised when getting the result of a task that was revoked or has expired."""
 
 
 class ChordError(TaskError):
-    """Raised when a task failed for whose result a chord's body waits."""
+    """Raised for a chord's body when a task of its header has failed."""
 
 
 class WorkerLostError(PermanentError, CeleryError):
@@ -162,19 +170,19 @@ class WorkerLostError(PermanentError, CeleryError):
 
 
 class Terminated(CeleryError):
-    """Kept for who catches it; never raised."""
+    """Never raised. Defined for code that catches it."""
 
 
 class BackendError(Exception):
-    """Root of errors about results."""
+    """The base class of errors about results."""
 
 
 class BackendGetMetaError(BackendError):
-    """Kept for who catches it; never raised."""
+    """Never raised. Defined for code that catches it."""
 
 
 class BackendStoreError(BackendError):
-    """Kept for who catches it; never raised."""
+    """Never raised. Defined for code that catches it."""
 
 
 class WorkerShutdown(SystemExit):

@@ -1,4 +1,4 @@
-"""Chains, groups and chords as workflows of callboard: one push writes all of their tasks, and none is lost between.
+"""Chains, groups and chords as callboard workflows: one push writes all their tasks, so none is lost in between.
 
 A task that waits for one step gets what that returned as its first argument, by `callboard.result`. Behind a group of
 chains it waits for several, and reads their results itself: which ones stands in `more["takes"]`.
@@ -32,24 +32,24 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     Given = tuple[Any, Any]
-    """Arguments by place and by name."""
+    """Positional and keyword arguments."""
 
 _OF_LAST: Final = ("task_id", "group_id", "group_index", "chord")
-"""Options of a chain or chord that are its last task's."""
+"""Options of a chain or chord that apply to its last task."""
 _OF_WHOLE: Final = (*_OF_LAST, "link", "link_error")
 _OF_START: Final = ("countdown", "eta")
 _NOTHING: Final = ((), dict[str, Any]())
 
 
 class _Part(NamedTuple):
-    """What was added.
+    """A signature that has been added to the workflow.
 
     Attributes:
-        steps: whose results are its own: a step's name, or a list of such for a group of several steps.
-        result: as Celery's users get it.
-        family: `parent_id` and `root_id` of what follows it.
-        errbacks: those that hear of it where it is the body of a chord whose header fails, with the task of each.
-        gives: what follows takes its result.
+        steps: The steps that provide its result: one name, or a list for a group of several steps.
+        result: Its Celery result object.
+        family: The `parent_id` and `root_id` for the tasks that follow it.
+        errbacks: The errbacks, each with its task, to call if it is a chord's body and the header fails.
+        gives: True if the next part receives its result.
     """
 
     steps: Any
@@ -60,18 +60,18 @@ class _Part(NamedTuple):
 
 
 def start_flow(app: Any, whole: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
-    """Push a chain, group or chord; its result to come.
+    """Push a chain, group or chord, and return its result object.
 
     Args:
-        app: whose tasks they are.
-        whole: the signature.
-        args: given to the tasks that begin.
-        kwargs: likewise.
-        options: of the push.
+        app: The tasks' app.
+        whole: The signature.
+        args: Positional arguments for the first tasks.
+        kwargs: Keyword arguments for the first tasks.
+        options: The push's options.
 
     Raises:
-        Unsupported: Raised when an option can't be kept.
-        InvalidArgument: Raised when there are more than 1,000 steps or 10,000 tasks.
+        Unsupported: An option is not supported.
+        InvalidArgument: There are more than 1,000 steps or 10,000 tasks.
     """
     given = options.get("task_id")
     own_id = uuid() if not given or _is_frozen(whole, given) else str(given)
@@ -88,7 +88,7 @@ def start_flow(app: Any, whole: Any, args: Any, kwargs: Any, options: Mapping[st
 
 
 def _is_frozen(sig: Any, task_id: str) -> bool:
-    """Whether its id came by `freeze`: that may be pushed again, where a known id of a push makes no second job."""
+    """Return True if the id came from `freeze`. Unlike an id given to a push, that does not deduplicate."""
     if isinstance(sig, group):
         return sig.id == task_id and bool(sig.tasks) and all(one.id for one in sig.tasks)
     if isinstance(sig, chord):
@@ -99,20 +99,20 @@ def _is_frozen(sig: Any, task_id: str) -> bool:
 
 
 class Flow:
-    """A workflow that is being written.
+    """A builder of the workflow for a signature.
 
     Attributes:
-        queue: of the task that was added last; None: the default one.
-        options: of its push: it stays for as long as the results of its tasks, which are found by it.
+        queue: The queue of the last task added, or None for the default queue.
+        options: Options for its push. It is retained as long as its tasks' results, which are found through it.
     """
 
     def __init__(self, app: Any, flow_id: str, name: str, known_id: str, more: Mapping[str, Any] | None = None) -> None:
-        """`known_id`: by which its last task is found anyway; `more`: what each task finds in its request."""
+        """Start an empty workflow. `known_id` already finds its last task; `more` goes into each task's request."""
         self.workflow = Workflow(name)
         self.queue: str | None = None
         self.options: dict[str, Any] = {}
         self._calls: list[Call] = []
-        self._jobs: dict[str, str] = {}  # by the ids that signatures had
+        self._jobs: dict[str, str] = {}  # job ids, by the task ids that signatures came with
         self._names: list[str] = []
         self._app = app
         self._id = flow_id
@@ -120,7 +120,7 @@ class Flow:
         self._more = more or {}
 
     def pushed(self) -> None:
-        """Let the ids of its signatures be found, and tell who listens."""
+        """Store the mapping from task ids to jobs, and send the publish signals."""
         if self._jobs and not keep(default_queue().store, self._id, TASK, self._jobs):
             warnings.warn(f"the ids of the tasks of {self._id} can't be kept, as the store does not have it: push it "
                           "outside of a transaction, or once that is committed", NotKept, stacklevel=4)
@@ -128,7 +128,7 @@ class Flow:
             call.tell()
 
     def add(self, sig: Any, before: _Part | None, given: Given, options: Mapping[str, Any]) -> _Part:
-        """Add a signature behind a part, with arguments and options of the push."""
+        """Add a signature after a part, with the push's arguments and options."""
         if sig.subtask_type == "chunks":
             sig = sig.group().set(**sig.options)
         if _is_task(sig):
@@ -146,7 +146,7 @@ class Flow:
             raise InvalidTaskError("a chain needs a task")
         steps = sig.steps()
         for position in reversed(range(len(steps) - 1)):
-            if isinstance(steps[position], group):  # its failure is told to what follows
+            if isinstance(steps[position], group):  # as a chord, so that its failure reaches the next step
                 steps[position : position + 2] = [chord(steps[position], steps[position + 1], app=self._app)]
         parts: list[_Part] = []
         for step in steps:
@@ -175,7 +175,7 @@ class Flow:
             part.result.id = group_id
             return part
         parts = [self.add(one, before, given, options) for one, options in members]
-        for part in parts:  # what stands before them is the group's parent, and told once
+        for part in parts:  # their predecessor is recorded once, as the group's parent
             _cut(part.result, before)
         found = GroupResult(group_id, [part.result for part in parts], parent=before.result if before else None)
         follows = {**parts[-1].family, **_only(parts[0].family, ("root_id",))}
@@ -183,7 +183,7 @@ class Flow:
 
     def _step(self, tasks: Sequence[tuple[Any, Mapping[str, Any]]], before: _Part | None, given: Given, *,
               many: bool) -> _Part:
-        """One step of tasks that wait for the same, each with options of the push."""
+        """Add one step of tasks with the same dependencies, each with its push options."""
         name = self._free(tasks[0][0].task.rpartition(".")[2] if tasks else "none")
         parent, follows = (None, {}) if before is None else (before.result, before.family)
         results: list[AsyncResult] = []
@@ -212,7 +212,7 @@ class Flow:
                      {"parent_id": results[-1].id, "root_id": root_id} if results else follows, errbacks)
 
     def _call(self, task: Any, before: _Part | None, given: Given, options: Mapping[str, Any], job_id: str) -> Call:
-        """The job of one task, with its options as its own."""
+        """Build one task's job, with its options merged into its definition."""
         args, kwargs, said = task.merged(*given, options)
         known = self._app.tasks.get(task.task)
         said = {**(known.options_of_calls() if known else {}), **said}
@@ -238,7 +238,7 @@ class Flow:
         return call._replace(job=replace(call.job, definition=definition, arguments=arguments))
 
     def _free(self, name: str) -> str:
-        """A name that no step has."""
+        """Return an unused step name."""
         name, number = name[: STEP_NAME_MAX - 10], 1
         found = name
         while self.workflow.has(found):
@@ -248,7 +248,7 @@ class Flow:
 
 
 def flat(steps: Any) -> list[str]:
-    """The names in a step's name, or lists of such."""
+    """Flatten a step name, or nested lists of names, into one list."""
     return [one for part in steps for one in flat(part)] if isinstance(steps, list) else [steps]
 
 
@@ -257,7 +257,7 @@ def _is_task(sig: Any) -> bool:
 
 
 def _cut(found: Any, before: _Part | None) -> None:
-    """End a line of parents where it comes to this part."""
+    """Cut a result's chain of parents where it reaches this part."""
     while before is not None and found is not None:
         if found.parent is before.result:
             found.parent = None

@@ -1,6 +1,6 @@
-"""What Celery's result backend knows beside results: ids that programs gave, what tasks pushed, and saved groups.
+"""The data that Celery's result backend stores beside results: custom task ids, children, and saved groups.
 
-Each is a note of the kind `data`, which is sealed with a payload key and goes with the job that owns it.
+Each is a key-value entry of the kind `data`, which a payload key encrypts. It is deleted with the job that owns it.
 
 | id | owner | data |
 |---|---|---|
@@ -31,11 +31,11 @@ CHILDREN: Final = "children"
 GROUP: Final = "group"
 _AT_ONCE: Final = 500
 _TEXT_MAX_BYTES: Final = 16 << 20
-_PLACE: Final = EXPIRING + 1  # what stands before that is swept with the owner's large result
+_PLACE: Final = EXPIRING + 1  # entries at earlier positions are swept with the owner's large result
 
 
 def _id(what: str, name: str) -> str:
-    """Of one length, whatever characters the name has."""
+    """Return an entry id of fixed length, whatever characters the name has."""
     return f"celery {what} {sha256(name.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
 
 
@@ -48,14 +48,14 @@ def _packed(what: str, name: str, value: Any) -> bytes:
 
 
 def keep(store: JobStore, owner: str, what: str, values: Mapping[str, Any], *, durable: bool = True) -> bool:
-    """Keep plain data under names while a job is there; False: there is no such job. Raises PayloadTooLarge."""
+    """Store named values for as long as a job exists. Return False if it does not. Raises PayloadTooLarge."""
     puts = [Put(DATA, _id(what, name), _packed(what, name, value), owner, _PLACE) for name, value in values.items()]
     return all(store.note([Change(puts[at : at + _AT_ONCE], owner=owner)], durable=durable).done[0]
                for at in range(0, len(puts), _AT_ONCE))
 
 
 def kept(store: JobStore, what: str, name: str) -> Any:
-    """What is kept under a name; None: nothing. Raises CodecError."""
+    """Return the value stored under a name, or None. Raises CodecError."""
     (found,) = store.notes([These(DATA, [_id(what, name)])]).notes
     try:
         return json.loads(zlib.decompressobj().decompress(found[0].data, _TEXT_MAX_BYTES)) if found else None
@@ -65,5 +65,5 @@ def kept(store: JobStore, what: str, name: str) -> Any:
 
 
 def drop(store: JobStore, what: str, name: str) -> None:
-    """Keep it no longer."""
+    """Delete the value stored under a name."""
     store.note([Change([Drop(DATA, _id(what, name))])], durable=True)

@@ -1,4 +1,4 @@
-"""Stand-ins for what is made when it is first used: a task whose app is not configured yet, the current app."""
+"""Proxies for objects resolved on use, such as the current app, or a task whose app is not configured yet."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ if TYPE_CHECKING:
 
 
 class Proxy:
-    """Passes everything on to what `find` returns, and says that it is that."""
+    """A transparent proxy for the object that `find` returns."""
 
     __slots__ = ("__weakref__", "_find")
 
     def __init__(self, find: Callable[[], Any]) -> None:
-        """`find` is called at each use."""
+        """Keep `find`, which is called at each use."""
         object.__setattr__(self, "_find", find)
 
     def _get_current_object(self) -> Any:
-        """The thing itself, under Celery's name for this."""
+        """Return the proxied object. The method's name is Celery's."""
         return object.__getattribute__(self, "_find")()
 
     @property
@@ -52,7 +52,7 @@ class Proxy:
         delattr(self._get_current_object(), name)
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the thing itself."""
+        """Call the proxied object."""
         return self._get_current_object()(*args, **kwargs)
 
     def __getitem__(self, key: Any) -> Any:
@@ -66,7 +66,7 @@ class Proxy:
 
     def __eq__(self, other: object) -> bool:
         mine = self._get_current_object()
-        return bool(mine == (other._get_current_object() if type(other) is Proxy else other))  # as ours
+        return bool(mine == (other._get_current_object() if type(other) is Proxy else other))
 
     def __hash__(self) -> int:
         return hash(self._get_current_object())
@@ -79,5 +79,5 @@ class Proxy:
 
 
 def direct(thing: Any) -> Any:
-    """The thing behind a Proxy; anything else as it is."""
+    """Return the object behind a Proxy, and any other value unchanged."""
     return object.__getattribute__(thing, "_find")() if type(thing) is Proxy else thing

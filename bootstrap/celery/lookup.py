@@ -26,19 +26,19 @@ if TYPE_CHECKING:
     from callboard.queue import Queue
 
 REPLACED: Final = "it is replaced by another task"
-"""What the job of a replaced task says while it waits."""
+"""The error text of a replaced task's job while it waits."""
 _UNKNOWN_S: Final = 0.1
-"""Between two looks for a task that is not pushed yet: no bell rings for that."""
+"""The poll interval for a task that has not been pushed yet, for which there is no notification."""
 
 
 def job_of(queue: Queue, task_id: str) -> str:
-    """The id of a task's job: its own, unless a signature in a chain, group or chord was given this one."""
+    """Return a task's job id. It is the task's id, unless that was set on a signature in a chain, group or chord."""
     found = kept(queue.store, TASK, task_id)
     return found if isinstance(found, str) else job_id_of(task_id)
 
 
 def look(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
-    """What became of a task. One that can't begin any more is what it waited for in vain."""
+    """Return a task's state. A task that can no longer start has the state of the dependency that failed."""
     meta = meta_of(queue, task_id, tracks_start=tracks_start)
     if meta.view is None and (job_id := job_of(queue, task_id)) != job_id_of(task_id):
         meta = meta_of(queue, job_id, tracks_start=tracks_start)
@@ -59,7 +59,7 @@ def look(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
 
 
 def _of_replacement(queue: Queue, job_id: str, *, tracks_start: bool) -> Meta:
-    """What it says of itself while it runs."""
+    """Return the replacement's state while it runs, else PENDING."""
     awaited = awaited_by(queue.store, [job_id]).get(job_id)
     if awaited is not None and awaited.what is For.JOB:
         found = look(queue, awaited.box, tracks_start=tracks_start)
@@ -69,19 +69,19 @@ def _of_replacement(queue: Queue, job_id: str, *, tracks_start: bool) -> Meta:
 
 
 def plan_in(queue: Queue, flow_id: str) -> FlowPlan | None:
-    """How far a workflow is; None: it is gone."""
+    """Return a workflow's current plan, or None if it is gone."""
     row = queue.store.flow(flow_id)
     return None if row is None else plan_of(row)
 
 
 def first_failed(plan: FlowPlan, flow_id: str, steps: Collection[str]) -> str | None:
-    """The first job of these steps that has ended without a result."""
+    """Return the id of the first job of these steps that ended without a result."""
     return next((step.job_id(flow_id, place) for at in (At.FAILED, At.NEVER) for step in plan.steps
                  if step.family in steps for place in step.places(at)), None)
 
 
 def _held_up_by(queue: Queue, job_id: str) -> str | None:
-    """The job for whose failure this one does not begin."""
+    """Return the id of the failed job that blocks this one, if any."""
     plan = plan_in(queue, flow_of(job_id)) if is_member(job_id) else None
     found = None if plan is None else plan.place(job_id)
     if plan is None or found is None:
@@ -90,11 +90,11 @@ def _held_up_by(queue: Queue, job_id: str) -> str | None:
 
 
 def await_end(queue: Queue, task_id: str, timeout: float | None, *, promised: bool) -> JobRecord:
-    """Wait for a task; the job that has ended, and says how: its own, or the one for whose failure it does not begin.
+    """Wait for a task, and return the job that has its outcome: its own, or the failed one that blocks it.
 
     Raises:
-        ResultTimeout: Raised when it has not ended in time.
-        NotFound: Raised when it was not pushed in time; without a timeout at once, unless it is `promised`.
+        ResultTimeout: The task did not end in time.
+        NotFound: It was not pushed in time. Without a timeout this is raised at once, unless it is `promised`.
     """
     deadline_s, job_id = deadline_of(None if timeout is None else max(timeout, 0)), job_id_of(task_id)
     while True:

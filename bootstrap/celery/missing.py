@@ -1,4 +1,4 @@
-"""What of Celery `callboard.celery` lacks: an import of it says so by name, with what to do. `check` says the same."""
+"""Import errors with remedies for the parts of Celery that `callboard.celery` lacks. `check` uses the same texts."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ _ELSE: Final = ("it is not among what callboard keeps of Celery: do without it; 
 
 
 def why_missing(name: str) -> str:
-    """Why there is no such thing, and what to do. `name`: below the package, such as `utils.time.rate`."""
+    """Return the reason and remedy for a missing name, given relative to the package, such as `utils.time.rate`."""
     while name and name not in _WHY:
         name = name.rpartition(".")[0]
     return _WHY.get(name, _ELSE)
@@ -60,35 +60,35 @@ def _message(whole: str) -> str:
 
 
 class _LastFinder:
-    """Is asked for a module when no other finder has it."""
+    """The last import finder, consulted only for modules that no other one finds."""
 
     @staticmethod
     def find_spec(fullname: str, path: object = None, target: object = None) -> None:
-        """Raises ModuleNotFoundError for a module below the package."""
+        """Raise ModuleNotFoundError for a module below the package."""
         del path, target
         if fullname.startswith(f"{_PACKAGE}."):
-            # Without `name`: with it, `from package import module` would put Python's own words in place of these.
+            # Omit `name`: with it, `from package import module` would replace this message with Python's own.
             raise ModuleNotFoundError(_message(fullname))
 
 
 class _Module(ModuleType):
-    """A module of the package, which says why it lacks a name."""
+    """A module of the package that explains its missing attributes."""
 
     def __getattr__(self, name: str) -> Any:
         whole = f"{self.__name__}.{name}"
         caller = sys._getframe(1)  # noqa: SLF001  # pyright: ignore[reportPrivateUsage]
         if name == "__path__" and caller.f_code.co_name == "_find_and_load_unlocked":
-            # `import callboard.celery.worker.request`: ours is no package, so no finder would be asked.
+            # As in `import callboard.celery.worker.request`: `worker` is not a package here, so no finder would run.
             raise ModuleNotFoundError(_message(str(caller.f_locals.get("name", self.__name__))))
         if (name.startswith("__") and name != "__version__") or whole in sys.modules:
             raise AttributeError(f"module {self.__name__!r} has no attribute {name!r}")
-        # `from module import name` drops the words of an AttributeError, and hasattr() bears no other error.
+        # `from module import name` discards an AttributeError's message, but hasattr() tolerates no other error.
         if caller.f_code.co_code[caller.f_lasti] == opmap["IMPORT_FROM"]:
             raise ImportError(_message(whole), name=self.__name__)
         raise AttributeError(_message(whole))
 
     def __setattr__(self, name: str, value: Any) -> None:
-        """Python puts a module that it has loaded into its package: so those that come later say it, too."""
+        """Convert submodules that are imported later, which Python sets as attributes of their package."""
         _adopt(value)
         super().__setattr__(name, value)
 
@@ -99,7 +99,7 @@ def _adopt(module: object) -> None:
 
 
 def explain_what_is_missing() -> None:
-    """From now on, an import of what the package lacks says why."""
+    """Install the hooks that explain failed imports from the package."""
     if not any(isinstance(finder, _LastFinder) for finder in sys.meta_path):
         sys.meta_path.append(_LastFinder())
     for name, module in list(sys.modules.items()):

@@ -1,4 +1,4 @@
-"""Options of tasks and of their calls: what becomes of each. Tasks are made by this table, and `check` tells it."""
+"""The support level of each task option and call option. Task creation and `check` both use these tables."""
 
 from __future__ import annotations
 
@@ -58,17 +58,17 @@ CALL_OPTIONS: Final = {option.name: option for option in (
 NOT_OF_RUNS: Final = {
     "backend": "there is no result backend: ask AsyncResult(id), or callboard.connect().job(id)",
 }
-"""What a task can't do with `self`, and what to do instead."""
+"""Unsupported attributes of a task's `self`, with their remedies."""
 REFUSED_CALLS: Final = {"celery.schedules.solar": "give crontab() a time of day"}
-"""What can be imported, and not be called."""
+"""Names that can be imported but not called, with their remedies."""
 
 
 def check_options(options: Mapping[str, Any]) -> None:
-    """Refuse what a task can't be, and warn of options that nothing reads.
+    """Reject unsupported task options, and warn of unknown ones.
 
     Raises:
-        Unsupported: Raised when an option can't be kept; names it.
-        ValueError: Raised when `rate_limit` is no rate.
+        Unsupported: An option is not supported. The message names it.
+        ValueError: `rate_limit` is invalid.
     """
     rate_of(options.get("rate_limit"))
     problem = problem_of("task_serializer", options.get("serializer"))
@@ -84,11 +84,7 @@ def check_options(options: Mapping[str, Any]) -> None:
 
 
 def check_call(name: str, options: Mapping[str, Any]) -> None:
-    """Warn of the options of a call that nothing reads.
-
-    Raises:
-        Unsupported: Raised when its serializer can't be kept.
-    """
+    """Warn of unknown call options. Raises Unsupported for an unsupported serializer."""
     problem = problem_of("task_serializer", options.get("serializer"))
     if problem:
         raise Unsupported(problem)

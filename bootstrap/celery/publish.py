@@ -1,4 +1,4 @@
-"""A call of a task on its way into the store: routes, signals, and Celery's options as callboard's."""
+"""Publishing a task call: routing, signals, and the translation of Celery's options to callboard's."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _KEPT: Final = ("retries", "priority", "shadow", "group_id", "group_index", "roo
                 "kwargsrepr", "replaced_task_nesting")
 """Options that the task finds in its request."""
 _OF_NODES: Final = ("time_limit", "soft_time_limit", "ignore_result")
-"""Options of a task that hold for a call by its name, too."""
+"""Task options that also apply to calls by name."""
 _SOON_S: Final = 0.001
 
 
@@ -41,8 +41,8 @@ class Call(NamedTuple):
     """A call of a task as a job.
 
     Attributes:
-        options: those of the push, as callboard names them.
-        tell: sends the signal that it was pushed.
+        options: The push's options, under callboard's names.
+        tell: Sends `after_task_publish`.
     """
 
     job: BoundJob
@@ -51,10 +51,10 @@ class Call(NamedTuple):
 
 
 def publish(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any]) -> str:
-    """Push a call of a task; its id. The arguments are those of `prepared`, and the errors.
+    """Push a task call and return its id. Arguments and errors are those of `prepared`.
 
     Raises:
-        OperationalError: Raised when the store can't be reached, however often the policy tries.
+        OperationalError: The store stayed unreachable for all tries of the retry policy.
     """
     call = prepared(app, task, name, args, kwargs, options)
     push_with_retries(call.job, call.options, app.conf, options)
@@ -64,20 +64,20 @@ def publish(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Map
 
 def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any], *,
              takes: Any = None) -> Call:
-    """A call of a task, ready to be pushed.
+    """Prepare a task call for pushing.
 
     Args:
-        app: whose settings count.
-        task: None where this process does not have it.
-        name: the task's.
-        args: of the call.
-        kwargs: likewise.
-        options: as for `apply_async`.
-        takes: steps of a workflow whose results are its first argument.
+        app: The app whose settings apply.
+        task: The task, or None for a call by name.
+        name: The task's name.
+        args: The call's positional arguments.
+        kwargs: Its keyword arguments.
+        options: As for `apply_async`.
+        takes: The workflow steps whose results become its first argument.
 
     Raises:
-        Unsupported: Raised when an option can't be kept.
-        EncodeError: Raised when an argument is no plain data.
+        Unsupported: An option is not supported.
+        EncodeError: An argument can't be serialised.
     """
     check_call(name, options)
     conf, known = app.conf, app.tasks.get(name) if task is None else task
@@ -109,7 +109,7 @@ def prepared(app: Any, task: Any, name: str, args: Any, kwargs: Any, options: Ma
 
 
 def _more(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[str, Any]:
-    """What the task is told beside its arguments; what is not set is left out."""
+    """Return the data sent to the task beside its arguments, leaving out unset values."""
     limits = [_seconds(options.get("time_limit")), _seconds(options.get("soft_time_limit"))]
     said = {
         "origin": f"gen{os.getpid()}@{platform.node()}", "callbacks": listed(options.get("link")),
@@ -121,7 +121,7 @@ def _more(options: Mapping[str, Any], others: Mapping[str, Any]) -> dict[str, An
 
 
 def _seconds(limit: Any) -> float | None:
-    """A time limit as it was given, if that is a number. Raises InvalidArgument."""
+    """Validate a time limit and return its seconds, keeping an int an int. Raises InvalidArgument."""
     if not limit:
         return None
     checked_s = seconds(float(limit) if isinstance(limit, str) else limit, "a task's time limit", above_zero=True)
@@ -129,7 +129,7 @@ def _seconds(limit: Any) -> float | None:
 
 
 def _of_callboard(conf: Any, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Options of callboard's push that say the same. A soft time limit is none of them: the run sees to it."""
+    """Translate Celery's options to push options. The soft time limit is not one: the run enforces it."""
     priority = options.get("priority")
     if isinstance(priority, int) and priority > PRIORITY_MAX:
         warnings.warn(f"priority={priority} counts as {PRIORITY_MAX}, the highest one", NotKept, stacklevel=2)
@@ -139,7 +139,7 @@ def _of_callboard(conf: Any, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 class _Times(NamedTuple):
-    """When a call may start, and when it expires: as options of the push, and as its request says it."""
+    """A call's start and expiry times, as push options (`pushed`) and as request fields (`said`)."""
 
     pushed: dict[str, Any]
     said: dict[str, Any]
@@ -170,13 +170,13 @@ def _times(options: Mapping[str, Any]) -> _Times:
 
 
 def _aware(when: datetime | str) -> datetime:
-    """Without a time zone it is in UTC, as for Celery."""
+    """Return an aware datetime. A naive one is in UTC, as in Celery."""
     found = datetime.fromisoformat(when) if isinstance(when, str) else when
     return found if found.tzinfo is not None else found.replace(tzinfo=UTC)
 
 
 def push_with_retries(job: BoundJob | Workflow, given: dict[str, Any], conf: Any, options: Mapping[str, Any]) -> None:
-    """Push a job, and again by the retry policy while the store can't be reached: it has its id, so it is one job."""
+    """Push a job, retrying by the policy while the store is unreachable. Its fixed id prevents duplicates."""
     policy = {**conf.task_publish_retry_policy, **(options.get("retry_policy") or {})}
     retries = policy.get("max_retries") if options.get("retry", conf.task_publish_retry) else 0
     wait_s, tried = float(policy.get("interval_start") or 0), 0
@@ -194,6 +194,6 @@ def push_with_retries(job: BoundJob | Workflow, given: dict[str, Any], conf: Any
 
 
 def family() -> dict[str, Any]:
-    """What a call from within a task belongs to."""
+    """Return the `parent_id` and `root_id` for a call made within a task."""
     request = running_request()
     return {} if request is None else {"parent_id": request.id, "root_id": request.root_id or request.id}

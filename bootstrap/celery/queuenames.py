@@ -1,4 +1,4 @@
-"""A broker takes any name for a queue; callboard's stand in flags and addresses, and have fewer letters."""
+"""Escaping of queue names. Brokers allow any, but callboard's appear in flags and URLs, so they are restricted."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ _SPELLED: Final = re.compile(r"(?:_\+[0-9A-F]{2})+")
 
 
 def ours(name: str) -> str:
-    """Each byte that a queue's name can't have is spelled out: `High Priority` is `High_+20Priority`."""
+    """Escape each byte that a queue name can't contain: `High Priority` becomes `High_+20Priority`."""
     return _OTHER.sub(lambda found: "".join(f"_+{byte:02X}" for byte in found[0].encode(errors="replace")), name)
 
 
 def theirs(name: str) -> str:
-    """What the project calls a queue."""
+    """Unescape a queue name to the project's own."""
     found = _SPELLED.sub(lambda found: bytes.fromhex(found[0].replace("_+", "")).decode(errors="replace"), name)
     return found if ours(found) == name else name

@@ -16,7 +16,10 @@ if TYPE_CHECKING:
 
 
 def as_data(error: BaseException) -> dict[str, Any]:
-    """In the form that tasks give `update_state`, and its attributes. What is no plain data is a text, or None."""
+    """Encode an exception as tasks do for `update_state`, plus its attributes.
+
+    Unserialisable arguments become text, and unserialisable attributes None.
+    """
     args: Any = OSError.__reduce__(error)[1] if isinstance(error, OSError) else error.args  # with the file's name
     return {"exc_type": type(error).__qualname__, "exc_module": type(error).__module__,
             "exc_message": [plain_or(one, quoted) for one in args],
@@ -25,7 +28,10 @@ def as_data(error: BaseException) -> dict[str, Any]:
 
 
 def from_data(data: object) -> Exception | None:
-    """An object of its class where this process has that, else a TaskError of its name; None: it is no such data."""
+    """Rebuild an exception in its own class if that is loaded, else as a TaskError with its name.
+
+    Return None if the data does not describe an exception.
+    """
     said = cast("dict[str, Any]", data) if isinstance(data, dict) else {}
     name, message = said.get("exc_type"), said.get("exc_message", [])
     if not isinstance(name, str):
@@ -42,19 +48,19 @@ def from_data(data: object) -> Exception | None:
 
 
 def named(name: str) -> type[Exception]:
-    """A class that stands for one which this process does not have."""
+    """Create a placeholder for an exception class that this process has not loaded."""
     return type(name if name.isidentifier() else "TaskError", (TaskError,), {})
 
 
 def subclasses(kind: type[Exception]) -> Iterator[type[Exception]]:
-    """All that this process has, however far below."""
+    """Yield all loaded subclasses, recursively."""
     for one in type.__subclasses__(kind):
         yield one
         yield from subclasses(one)
 
 
 def _search(module: str, path: str) -> type[Exception] | None:
-    """A class that no name leads to: made in a function, or in a script, which has another name on a node."""
+    """Find a class that has no import path: one defined in a function, or in a script, which a node renames."""
     found = {one for one in subclasses(Exception)
              if one.__qualname__ == path and _module(str(one.__module__)) == _module(module)}
     return found.pop() if len(found) == 1 else None
@@ -65,7 +71,7 @@ def _module(name: str) -> str:
 
 
 def _find(module: str, path: str) -> type[Exception] | None:
-    """By dicts alone: a module's `__getattr__` may import."""
+    """Look up a class through `__dict__` only, since a module's `__getattr__` may import."""
     found: object = sys.modules.get(module)
     for place, name in enumerate(path.split(".")):
         if found is None or (place and not issubclass(type(found), type)):
@@ -78,7 +84,7 @@ def _find(module: str, path: str) -> type[Exception] | None:
 
 
 def _made(kind: type[Exception], args: list[Any], attributes: dict[str, Any]) -> Exception:
-    """Python's own classes below it fill their fields, such as `errno`."""
+    """Create an exception with only its built-in base's constructor, which fills fields such as `errno`."""
     base: Any = next(one for one in kind.__mro__ if one.__module__ == "builtins"
                      and isinstance(one.__new__, BuiltinFunctionType)
                      and isinstance(one.__init__, WrapperDescriptorType))  # type: ignore[misc]

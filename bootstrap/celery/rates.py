@@ -33,23 +33,23 @@ _looked_s: Final[weakref.WeakKeyDictionary[JobStore, dict[str, float]]] = weakre
 
 
 class RateKey(NamedTuple):
-    """The key of a task that has a rate, and its numbers."""
+    """The key and limit of a rate-limited task."""
 
     name: str
     limit: KeyLimit
 
 
 class Turn(Job):
-    """Waits under a key for a task that was pushed without it, by a program that does not know its rate_limit."""
+    """A job that waits under a rate key on behalf of a task whose producer did not know its `rate_limit`."""
 
     job_name = "celery.turn"
 
     def handle(self) -> None:
-        """That it was let in is all."""
+        """Do nothing: being admitted is the job's whole purpose."""
 
 
 def rate_of(given: object) -> float:
-    """Starts in a second, of a number or of a text such as `100/m`; 0: no limit. Raises ValueError."""
+    """Parse a number or a text such as `100/m` into starts per second. 0 means no limit. Raises ValueError."""
     number, _, unit = str(given or 0).partition("/")
     with suppress(ValueError, KeyError):
         rate = float(number) / _UNITS_S[unit or "s"]
@@ -59,7 +59,7 @@ def rate_of(given: object) -> float:
 
 
 def rate_key(task: Any) -> RateKey | None:
-    """None where it has no rate. The key names the rate, so old and new code don't set each other's numbers."""
+    """Return a task's rate key, or None. The key includes the rate, so old and new code never share a limit."""
     rate = rate_of(task.setting("rate_limit"))
     if not rate or task.app.conf.worker_disable_rate_limits:
         return None
@@ -71,7 +71,7 @@ def rate_key(task: Any) -> RateKey | None:
 
 
 def order(store: JobStore, key: RateKey) -> None:
-    """Give the key its numbers unless it has some: those of an operator stay. Raises as the store."""
+    """Set the key's limit unless it has one, so that an operator's stays. Raises the store's errors."""
     looked_s, now_s = _looked_s.setdefault(store, {}), time.monotonic()
     if now_s < looked_s.get(key.name, -math.inf) + _LOOK_AGAIN_S:
         return
@@ -81,17 +81,20 @@ def order(store: JobStore, key: RateKey) -> None:
 
 
 def order_at_push(key: RateKey) -> None:
-    """The same, where it can be done now. Else the task's first run does it: until then one runs at a time."""
+    """Set the key's limit if that is possible now. Otherwise the first run does, and until then one runs at a time."""
     databases: Any = getattr(sys.modules.get("django.db"), "connections", None)
     if databases is not None and any(one.in_atomic_block for one in databases.all(initialized_only=True)):
         return  # the store may be in that database, and wait for the caller's lock
-    with suppress(StoreUnavailable):  # the push tells of it, by its retry policy
+    with suppress(StoreUnavailable):  # the push reports it, after its retries
         order(default_queue().store, key)
 
 
 def keep_to(context: JobContext, key: RateKey, *, has_key: bool) -> None:
-    """Before a run. A job without the key sleeps until that has let one in for it. Raises as `JobContext.run`."""
-    with suppress(StoreUnavailable, InvalidArgument):  # away, or in a node's memory: the next push or run does it
+    """Enforce the rate before a run.
+
+    A job without the key sleeps until a `Turn` is admitted for it. Raises as `JobContext.run`.
+    """
+    with suppress(StoreUnavailable, InvalidArgument):  # unreachable or in memory: the next push or run sets it
         order(store_of_jobs(), key)
     if not has_key:
         context.run(f"celery:turn:{context.attempt}", Turn(), limit=key.name, queue=context.queue)

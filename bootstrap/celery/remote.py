@@ -1,4 +1,4 @@
-"""What became of a task on a node, in Celery's words: its state, its result, and the exception it ended with."""
+"""Translation of a stored job to Celery's task state, result and exception."""
 
 from __future__ import annotations
 
@@ -25,15 +25,15 @@ if TYPE_CHECKING:
     from callboard.queue import Queue
 
 IGNORED: Final = {"__type__": "ignored", "__value__": ""}
-"""What a task returns that raised Ignore: what it said last of its state holds."""
+"""The result of a task that raised Ignore. Its last custom state applies."""
 _OURS: Final = {"ChildDied": WorkerLostError, "NodeLost": WorkerLostError, "Interrupted": WorkerLostError,
                 "Timeout": TimeLimitExceeded}
 REQUEUED: Final = "rejected, and put back"
-"""Begins the error of an attempt after which another one is no retry."""
+"""The error prefix of a requeued attempt, which does not count as a retry."""
 
 
 class Meta(NamedTuple):
-    """A task as the store has it; `result` is what it returned, raised, or says of itself while it runs."""
+    """A task's stored state. `result` is its return value, its exception, or the meta of its custom state."""
 
     state: str
     result: Any = None
@@ -42,7 +42,7 @@ class Meta(NamedTuple):
 
 
 def job_id_of(task_id: str) -> str:
-    """A task's id is its job's, unless a job can't have it: for its letters, or its length."""
+    """Return the task's id if it is a valid job id, else a UUID derived from it."""
     with suppress(InvalidArgument):
         return task_id if MEMBER in task_id else name_of(task_id, "id")
     return str(uuid.uuid5(uuid.NAMESPACE_OID, task_id))
@@ -50,7 +50,7 @@ def job_id_of(task_id: str) -> str:
 
 def meta_of(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
     """Look a task up. One that the store does not know is pending, as in Celery, and so is one that keeps no result."""
-    from callboard.jobviews import view_of  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.jobviews import view_of  # noqa: PLC0415 - keeps a producer's import fast
 
     job_id = job_id_of(task_id)
     record = queue.store.job(job_id)
@@ -74,7 +74,7 @@ def meta_of(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
 
 def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
     if view.large_result_bytes is not None:
-        with suppress(ResultLost):  # as of any result that is not kept: `get` says why
+        with suppress(ResultLost):  # like any lost result: `get` gives the reason
             return Meta(states.SUCCESS, original(queue.result(view.id, 0)), None, view)
     until_ms = record.result_until_ms
     gone = record.result is None and (until_ms is None or until_ms <= queue.store.store_now_ms())
@@ -92,7 +92,7 @@ def _unreturned(record: JobRecord, view: JobView, kept: aside.Aside, *, tracks_s
             states.STARTED if started else states.PENDING, None, None, view)
     if view.state != "failed" and (view.error_kind != RetryLater.__name__ or view.error.startswith(REQUEUED)):
         return _by_hand(kept.state, view) or Meta(states.PENDING, None, None, view)
-    # The hook of a job that has failed is a run of its own, so the attempt tells whose exception this is.
+    # A failed job's hook is a separate run, so the exception is matched by attempt.
     fits = kept.error.get("of") == [record.attempts, view.error_kind]
     error = (from_data(kept.error) if fits else None) or exception_of(view.error_kind, view.error, view.traceback)
     ended = states.REVOKED if fits and kept.error.get("revoked") else states.FAILURE
@@ -100,7 +100,7 @@ def _unreturned(record: JobRecord, view: JobView, kept: aside.Aside, *, tracks_s
 
 
 def _of_flow(queue: Queue, view: JobView) -> Meta:
-    """A chain or chord is what its last task is, or the one that failed."""
+    """Return a chain's or chord's state: that of its last task, or of the one that failed."""
     if view.state == "completed":
         return Meta(states.SUCCESS, original(queue.result(view.id, 0)), None, view)
     if view.state not in ("failed", "cancelled"):
@@ -115,7 +115,7 @@ def _of_flow(queue: Queue, view: JobView) -> Meta:
 
 
 def _said(view: JobView, kept: dict[str, Any]) -> Meta | None:
-    """What its progress says; `kept` has what was too long for that."""
+    """Return the state in a job's progress. `kept` has a state that was too long for that."""
     if view.progress is None:
         return None
     try:
@@ -134,7 +134,7 @@ def _by_hand(said: dict[str, Any], view: JobView | None) -> Meta | None:
 
 
 def error_said(state: str, meta: Any) -> BaseException:
-    """The exception of a state that was set by hand."""
+    """Return the exception for a state set by `update_state`."""
     if isinstance(meta, Exception):
         return meta
     kind = TaskRevokedError if state == states.REVOKED else TaskError
@@ -142,9 +142,9 @@ def error_said(state: str, meta: Any) -> BaseException:
 
 
 def exception_of(kind: str, message: str, traceback: str = "") -> BaseException:
-    """Of its texts alone, an exception of the class that the task raised, if this process has it.
+    """Rebuild an exception from its texts: in the original class if that is loaded, else as a TaskError so named.
 
-    Nothing is imported for it, nor called. Else a TaskError that is named so.
+    No module is imported, and no `__init__` is called.
     """
     if kind in _OURS and f".{kind}" not in traceback:
         return _OURS[kind](message)
@@ -166,7 +166,7 @@ def exception_of(kind: str, message: str, traceback: str = "") -> BaseException:
 
 
 def _key(message: str) -> object:
-    """What a KeyError shows of its key is how that is written."""
+    """Recover a KeyError's key from its message, which is the key's repr."""
     try:
         return ast.literal_eval(message)
     except (ValueError, SyntaxError):

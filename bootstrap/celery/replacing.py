@@ -1,8 +1,8 @@
-"""`self.replace` and `self.add_to_chord`: a running task has others done for it.
+"""`self.replace` and `self.add_to_chord`: delegating a running task's work to other tasks.
 
-The job of a replaced task stays, so that its result, and all that waits for it, become the replacement's. `replace`
-writes the signature down as a step, and the run ends as a retry: only later attempts read what a job remembers. These
-don't call the task. They run the signature as a workflow of the job's own, once, and sleep until that has ended.
+A replaced task's job stays, so that the replacement takes over its result and its dependants. `replace` stores the
+signature as a durable step and ends the run as a retry, since only later attempts read stored steps. Those attempts do
+not call the task. They run the signature once, as a child workflow, and sleep until it ends.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ _RUN: Final = "celery:replacement"
 
 
 def replace(request: Context, sig: Any) -> Any:
-    """Have this done in place of the task that runs here; of one that runs eagerly, its result.
+    """Replace the running task with a signature. For an eager task, run that and return its result.
 
     Raises:
-        Ignore: Raised on a node, to leave the task.
-        Unsupported: Raised when the task was called as a function.
-        Unserialisable: Raised when an argument is no plain data.
+        Ignore: On a node, to leave the task.
+        Unsupported: The task was called as a function.
+        Unserialisable: An argument can't be serialised.
     """
     if request.is_eager:
         return sig.apply(task_id=request.id, replaced_task_nesting=request.replaced_task_nesting + 1).get()
@@ -56,7 +56,7 @@ def replace(request: Context, sig: Any) -> Any:
 
 
 def replacement(task: Any, sig: Any) -> Any:
-    """A copy of what is to replace a task. Raises ImproperlyConfigured, in the words that programs look for."""
+    """Return a copy of the replacing signature. Raises ImproperlyConfigured, with the message that programs match."""
     found = signature(sig, app=task.app, clone=True)
     if found.subtask_type == "chain" and is_empty(found):
         raise ImproperlyConfigured("Cannot replace with an empty chain")
@@ -68,9 +68,9 @@ def _step(attempt: int) -> str:
 
 
 def result_of_replacement(task: Any, request: Context) -> list[Any]:
-    """What replaced the task at an earlier attempt has returned, as a list of one; an empty list: nothing did.
+    """Return the result of an earlier attempt's replacement in a list, which is empty if there was none.
 
-    The job sleeps until then. Raises what the replacement raised.
+    The job sleeps until the replacement ends. Raises the replacement's exception.
     """
     context = current_job()
     for attempt in range(1, context.attempt):
@@ -108,7 +108,7 @@ def _in_place(task: Any, request: Context, sig: Any) -> Any:
 
 
 def _run(own: _Own) -> Any:
-    """What it returned; the job sleeps until then. Raises what it raised."""
+    """Run a child workflow, sleep until it ends, and return its result or raise its exception."""
     try:
         return original(current_job().run(_RUN, own))
     except JobFailed as failed:
@@ -118,7 +118,7 @@ def _run(own: _Own) -> Any:
 
 
 class _Own:
-    """A signature as a job's own workflow, which is written only when it is pushed: its id is not known before."""
+    """A signature as a child workflow. It is built only when pushed, since its id is unknown before."""
 
     def __init__(self, app: Any, sig: Any, options: Mapping[str, Any], more: Mapping[str, Any]) -> None:
         self._app, self._sig, self._options, self._more = app, sig, options, more
@@ -126,11 +126,11 @@ class _Own:
 
     @property
     def definitions(self) -> list[JobDefinition]:
-        """Of its jobs, for hooks around the push."""
+        """The definition of each job, for `around_push` hooks."""
         return [bound(name, (), {}, {}).definition for name in _names(self._sig)]
 
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
-        """What the push writes. What names no queue goes to the default one, as all tasks do."""
+        """Build the records to write. Tasks that name no queue go to the default queue, as always."""
         del queue
         self._flow = self._written(flow_id)
         return self._flow.workflow.jobs(flow_id, DEFAULT_QUEUE, {**self._flow.options, **given})
@@ -143,13 +143,13 @@ class _Own:
         return flow
 
     def pushed(self) -> None:
-        """If this run has pushed it."""
+        """Call `Flow.pushed` if this run pushed the workflow."""
         if self._flow is not None:
             self._flow.pushed()
 
 
 def _names(sig: Any) -> list[str]:
-    """Of its tasks."""
+    """Return the names of a signature's tasks."""
     parts = [*getattr(sig, "tasks", ()), *listed(getattr(sig, "body", None))]
     return [name for one in parts for name in _names(one)] if hasattr(sig, "tasks") else [sig.task]
 
@@ -159,23 +159,23 @@ def _results(steps: Any) -> Any:
 
 
 class Gathered(Job):
-    """The results of a group of several steps, as one."""
+    """A job that combines the results of a group with several steps."""
 
     results: Any = None
 
     job_name: ClassVar[Any] = "celery.gathered"
 
     def handle(self) -> Any:
-        """As they came."""
+        """Return the results unchanged."""
         return self.results
 
 
 def add_to_chord(task: Any, sig: Any, *, lazy: bool) -> Any:
-    """Add a signature to the header of the chord that the running task is in; its result to come.
+    """Add a signature to the header of the running task's chord, and return its result object.
 
     Raises:
-        ValueError: Raised when the task is in no chord's header.
-        Unsupported: Raised when the header has chains or chords, and for `lazy`.
+        ValueError: The task is not in a chord's header.
+        Unsupported: The header has chains or chords, or `lazy` is set.
     """
     request = task.request
     if not request.chord:
@@ -198,7 +198,7 @@ def add_to_chord(task: Any, sig: Any, *, lazy: bool) -> Any:
 
 
 class Added(Job):
-    """Stands in a chord's header for what a task has added to it, which may be a chain or chord itself."""
+    """A job in a chord's header that runs an added signature, which may itself be a chain or chord."""
 
     sig: dict[str, Any] = field(default_factory=dict[str, Any])
     task_id: str = ""
@@ -208,7 +208,7 @@ class Added(Job):
     permanent: ClassVar[Any] = Ended
 
     def handle(self) -> Any:
-        """What that returned. Raises what it raised."""
+        """Run the signature, and return its result or raise its exception."""
         app = get_current_app()
         sig = signature(original(self.sig), app=app)
         return plain(_run(_Own(app, sig.set(task_id=sig.id or self.task_id), self.options, {})))

@@ -1,6 +1,6 @@
-"""Failures of tasks to Sentry, in programs that have started it.
+"""Reporting of task failures to Sentry, in programs that have initialised it.
 
-Its integration for Celery replaces functions within that package, so it hears nothing here: this takes its place.
+This replaces Sentry's Celery integration, which patches the package `celery` and so has no effect here.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ from callboard.celery import signals
 from callboard.celery.jobs import TaskJob
 
 _scopes: ContextVar[tuple[ExitStack, ...]] = ContextVar("callboard_celery_scopes", default=())
-"""One for each task that runs here: eager ones run within others."""
+"""One scope per running task: eager tasks nest within others."""
 
 
 def listen() -> None:
-    """Report what fails for good from now on, but for what a task `throws`."""
+    """Start reporting permanent failures, except for the exceptions in a task's `throws`."""
     sentry.reported_elsewhere.append(TaskJob)
     signals.task_prerun.connect(_begin)
     signals.task_postrun.connect(_end)

@@ -1,4 +1,4 @@
-"""Results as Celery's users ask for them: `AsyncResult`, those of a group, and those of what ran eagerly."""
+"""Celery's result objects: `AsyncResult`, `EagerResult`, `ResultSet` and `GroupResult`."""
 
 from __future__ import annotations
 
@@ -35,24 +35,26 @@ if TYPE_CHECKING:
 
     from callboard.queue import Queue
 
+__all__ = ["AsyncResult", "EagerResult", "GroupResult", "ResultSet", "allow_join_result", "result_from_tuple"]
+
 _LOOK_S: Final = 0.1
 _NeverComes: Final[type[Exception]] = type("TimeoutError", (TaskTimeout, ResultLost), {})
-"""Of a result that is ignored, or has expired: Celery waits for it until the timeout, and this says why at once."""
+"""The error for an ignored or expired result. Celery would wait until the timeout; this gives the reason at once."""
 
 
 class AsyncResult:
-    """A task's result, asked of the store at each look.
+    """A handle to a task's result. Its state is read from the store at each access, until the task has ended.
 
     Args:
-        id: the task's.
-        app: whose settings count; the current one unless given.
-        task_name: where the store knows no name.
-        parent: the result of what ran before.
+        id: The task's id.
+        app: The app whose settings apply. Defaults to the current one.
+        task_name: The task's name. Defaults to the one in the store.
+        parent: The result of the preceding task.
     """
 
     def __init__(self, id: Any, backend: Any = None, task_name: str | None = None, app: Any = None,  # noqa: A002 - Celery's name
                  parent: Any = None) -> None:
-        """Ask nothing yet."""
+        """Create the handle without reading the store."""
         if id is None and type(self) is AsyncResult:
             raise ValueError(f"AsyncResult needs a task's id, not {id!r}")
         del backend
@@ -72,7 +74,7 @@ class AsyncResult:
 
     @property
     def app(self) -> Any:
-        """Whose settings count."""
+        """The app whose settings apply."""
         return self._app or get_current_app()
 
     def _look(self) -> Meta:
@@ -85,7 +87,7 @@ class AsyncResult:
         return self._meta
 
     def then(self, callback: Callable[[Any], Any], on_error: Any = None, weak: bool = False) -> AsyncResult:  # noqa: FBT001, FBT002 - as users call it
-        """Call this with the result once it is seen to have ended: now, or by `get` or a look at its state."""
+        """Call `callback` with this result once its end is seen: now, in `get`, or when its state is read."""
         del weak
 
         def call(result: Any) -> None:
@@ -107,19 +109,19 @@ class AsyncResult:
 
     def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
             callback: Callable[..., Any] | None = None, disable_sync_subtasks: bool = True, **__: Any) -> Any:
-        """Wait for what the task returned. What else Celery takes is not needed.
+        """Wait for the task and return its result. Celery's other arguments are ignored.
 
         Args:
-            timeout: seconds; None waits without an end.
-            propagate: raise what the task raised; else return it.
-            callback: called with the id and the result.
-            disable_sync_subtasks: refuse to wait within a task.
+            timeout: Seconds to wait. By default there is no limit.
+            propagate: Raise the task's exception (the default). If False, return it.
+            callback: Called with the id and the result.
+            disable_sync_subtasks: Refuse to wait within a task (the default).
 
         Raises:
-            TimeoutError: Raised when it has not ended in time, or was not pushed by then. Without a timeout at
-                once where no task has this id, unless it came by `freeze`.
-            ResultLost: Raised when it has returned what can't be kept, or so long ago that it is not kept.
-            RuntimeError: Raised within a task.
+            TimeoutError: The task did not end, or was not pushed, in time. Without a timeout, an unknown id raises this
+                at once, unless the id came from `freeze`.
+            ResultLost: The result could not be stored, or has expired.
+            RuntimeError: Called within a task.
         """
         if self.ignored:
             return None
@@ -152,37 +154,37 @@ class AsyncResult:
 
     @property
     def state(self) -> str:
-        """PENDING, STARTED, RETRY, SUCCESS, FAILURE, REVOKED, or what the task gave itself."""
+        """PENDING, STARTED, RETRY, SUCCESS, FAILURE, REVOKED, or a custom state."""
         return self._look().state
 
     status = state
 
     @property
     def result(self) -> Any:
-        """What it returned, the exception it raised, or what it says of itself while it runs."""
+        """The task's return value, its exception, or the meta of its custom state."""
         return self._look().result
 
     info = result
 
     @property
     def traceback(self) -> str | None:
-        """Of its last failure, as text."""
+        """The traceback of its last failure, as text."""
         return self._look().traceback
 
     def ready(self) -> bool:
-        """Whether it has ended."""
+        """Return True if the task has ended."""
         return self.state in states.READY_STATES
 
     def successful(self) -> bool:
-        """Whether it has returned."""
+        """Return True if the task has succeeded."""
         return self.state == states.SUCCESS
 
     def failed(self) -> bool:
-        """Whether it has failed for good."""
+        """Return True if the task has failed permanently."""
         return self.state == states.FAILURE
 
     def maybe_throw(self, propagate: bool = True, callback: Any = None) -> Any:  # noqa: FBT001, FBT002 - as users call it
-        """Raise what it failed of, if it has."""
+        """Raise the task's exception if it failed or was revoked. Otherwise return its result."""
         meta = self._look()
         if meta.state in states.PROPAGATE_STATES and propagate:
             raise meta.result
@@ -203,17 +205,17 @@ class AsyncResult:
 
     @property
     def args(self) -> Any:
-        """Its arguments by place."""
+        """The task's positional arguments."""
         return original((self._view("arguments") or {}).get("args"))
 
     @property
     def kwargs(self) -> Any:
-        """Its arguments by name."""
+        """The task's keyword arguments."""
         return original((self._view("arguments") or {}).get("kwargs"))
 
     @property
     def queue(self) -> str | None:
-        """Where it waits, or waited."""
+        """The task's queue."""
         found: str | None = self._view("queue")
         usual = found == "default" and self.app.conf.task_default_queue == DEFAULT
         return DEFAULT if usual else found and theirs(found)
@@ -226,18 +228,18 @@ class AsyncResult:
 
     @property
     def retries(self) -> int:
-        """How often it was tried again."""
+        """The number of retries so far."""
         return max((self._view("attempts") or 0) - 1, 0)
 
     @property
     def date_done(self) -> datetime | None:
-        """When it ended."""
+        """The time at which the task ended, or None."""
         found: datetime | None = self._view("finished_at") if self.ready() else None
         return found
 
     @property
     def children(self) -> list[Any]:
-        """The results of what it has pushed, and of its links; known once it has ended."""
+        """The results of the tasks that it pushed, and of its links. Known once it has ended."""
         queue = default_queue()
         found = kept(queue.store, CHILDREN, self.id)
         if isinstance(found, str):
@@ -245,10 +247,10 @@ class AsyncResult:
         return [result_from_tuple(one, self._app) for one in found] if isinstance(found, list) else []
 
     def iterdeps(self, intermediate: bool = False) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - as users call it
-        """Itself and all that came of it, each behind who pushed it.
+        """Yield (parent, result) for this result and all its descendants, breadth first.
 
         Raises:
-            IncompleteStream: Raised when one has not ended, unless `intermediate` is given.
+            IncompleteStream: One of them has not ended, and `intermediate` is False.
         """
         line: deque[tuple[Any, Any]] = deque([(None, self)])
         while line:
@@ -260,15 +262,15 @@ class AsyncResult:
                 raise IncompleteStream(f"task {result.id} has not ended, and may push more")
 
     def collect(self, intermediate: bool = False, **kwargs: Any) -> Iterator[tuple[Any, Any]]:  # noqa: FBT001, FBT002 - as users call it
-        """Itself and all that came of it, each with what it returned; waits as `get`."""
+        """Yield (result, value) for this result and all its descendants, waiting as `get` does."""
         return ((result, result.get(**kwargs)) for _, result in self.iterdeps(intermediate))
 
     def get_leaf(self) -> Any:
-        """What the last of those returned."""
+        """Return the value of the last result that `collect` yields."""
         return [value for _, value in self.collect()][-1]
 
     def build_graph(self, intermediate: bool = False) -> dict[Any, list[Any]]:  # noqa: FBT001, FBT002 - as users call it
-        """For each of those, what it has pushed."""
+        """Return a mapping from this result and each descendant to its children."""
         graph = _Graph()
         for by, result in self.iterdeps(intermediate):
             graph.setdefault(result, [])
@@ -278,11 +280,11 @@ class AsyncResult:
 
     @property
     def graph(self) -> dict[Any, list[Any]]:
-        """The same."""
+        """The result of `build_graph()`."""
         return self.build_graph()
 
     def revoke(self, connection: Any = None, terminate: bool = False, signal: Any = None, **_: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
-        """Cancel it; if it runs, only with `terminate`."""
+        """Cancel the task. A running one is cancelled only with `terminate`."""
         del connection, signal
         queue = default_queue()
         job_id = job_of(queue, self.id)
@@ -291,7 +293,7 @@ class AsyncResult:
                 _orders(queue).give(CancelJob(job_id))
 
     def forget(self) -> None:
-        """Take it off the failed list; one that has returned is PENDING from now on, until its result goes."""
+        """Delete a failed task. A successful one shows as PENDING from now on, until its result expires."""
         queue = default_queue()
         job_id = job_of(queue, self.id)
         self._meta = None
@@ -303,13 +305,13 @@ class AsyncResult:
                 say_of(job_id, states.PENDING, None)
 
     def as_tuple(self) -> tuple[Any, Any]:
-        """The id and the parent's, as plain data; see `result_from_tuple`."""
+        """Return the id and the parents' ids as plain data. See `result_from_tuple`."""
         return (self.id, None if self.parent is None else self.parent.as_tuple()), None
 
     __json__ = as_tuple
 
     def as_list(self) -> list[str]:
-        """Its id, and those of its parents."""
+        """Return the id, followed by those of its ancestors."""
         return [self.id, *([] if self.parent is None else self.parent.as_list())]
 
     def __eq__(self, other: object) -> bool:
@@ -347,7 +349,7 @@ def _orders(queue: Queue) -> Orders:
 
 
 def failure_of(failed: JobFailed) -> BaseException:
-    """What the task raised whose job has failed; of a workflow, the first one that did."""
+    """Return the exception of a failed job's task or, for a workflow, of its first failed task."""
     found = meta_of(default_queue(), str(failed.job), tracks_start=False).result
     return found if isinstance(found, BaseException) else exception_of(failed.kind, str(failed))
 
@@ -357,7 +359,7 @@ class EagerResult(AsyncResult):
 
     def __init__(self, id: str | None, ret_value: Any, state: str, traceback: str | None = None,  # noqa: A002 - Celery's name
                  name: str | None = None) -> None:
-        """Keep what became of it."""
+        """Keep the task's outcome."""
         super().__init__(id, task_name=name)
         self._meta = Meta(state, ret_value, traceback)
 
@@ -366,12 +368,12 @@ class EagerResult(AsyncResult):
         return self._meta
 
     def ready(self) -> bool:
-        """It has run."""
+        """Return True: the task has already run."""
         return True
 
     def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
             disable_sync_subtasks: bool = True, **__: Any) -> Any:
-        """What it returned. Raises what it raised, and within a task as `AsyncResult.get`."""
+        """Return the task's result or raise its exception. Within a task, raises as `AsyncResult.get`."""
         del timeout
         check_may_wait(disabled=disable_sync_subtasks)
         meta = self._look()
@@ -385,16 +387,16 @@ class EagerResult(AsyncResult):
     wait = get
 
     def revoke(self, *_: Any, **__: Any) -> None:
-        """It has run: from now on it says that it was revoked, as Celery's does."""
+        """Mark the result as revoked, as Celery does. The task has already run."""
         self._meta = Meta(states.REVOKED)
 
     @property
     def children(self) -> list[Any]:
-        """None, as in Celery."""
+        """Always empty, as in Celery."""
         return []
 
     def forget(self) -> None:
-        """There is nothing to forget."""
+        """Do nothing: eager results are not stored."""
 
     def __repr__(self) -> str:
         return f"<EagerResult: {self.id}>"
@@ -405,20 +407,20 @@ def _native_meta(result: AsyncResult) -> dict[str, Any]:
 
 
 class ResultSet:
-    """Several results."""
+    """A collection of results."""
 
     def __init__(self, results: Iterable[Any], app: Any = None, **_: Any) -> None:
-        """In the order in which `get` returns them."""
+        """Keep the results, in the order in which `get` returns their values."""
         self._app = app
         self.results = list(results)
 
     def add(self, result: Any) -> None:
-        """One more, unless it is there."""
+        """Add a result unless it is present."""
         if result not in self.results:
             self.results.append(result)
 
     def remove(self, result: Any) -> None:
-        """Leave one out. Raises KeyError when it is not there."""
+        """Remove a result. Raises KeyError if it is not present."""
         try:
             self.results.remove(result)
         except ValueError:
@@ -426,7 +428,7 @@ class ResultSet:
 
     def get(self, timeout: float | None = None, propagate: bool = True, *_: Any,  # noqa: FBT001, FBT002 - as users call it
             **more: Any) -> list[Any]:
-        """All results, in order; the timeout is for all of them together. Raises as AsyncResult.get."""
+        """Wait for all results and return them in order. `timeout` is the total seconds. Raises as AsyncResult.get."""
         deadline_s = None if timeout is None else time.monotonic() + timeout
         return [one.get(timeout=None if deadline_s is None else max(deadline_s - time.monotonic(), 0),
                         propagate=propagate, **more)
@@ -436,7 +438,7 @@ class ResultSet:
     join_native = get
 
     def iter_native(self, timeout: float | None = None, **_: Any) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Each id with what became of the task, as they end. Raises TimeoutError."""
+        """Yield each task's id and outcome as it ends. Raises TimeoutError."""
         deadline_s = float("inf") if timeout is None else time.monotonic() + timeout
         left = self._tasks()
         while left:
@@ -449,36 +451,36 @@ class ResultSet:
             time.sleep(_LOOK_S if left else 0)
 
     def _tasks(self) -> list[AsyncResult]:
-        """Also those of groups within."""
-        return [task for one in self.results for task in (one._tasks() if isinstance(one, ResultSet) else [one])]  # noqa: SLF001 - as ours
+        """Return the task results, with nested groups flattened."""
+        return [task for one in self.results for task in (one._tasks() if isinstance(one, ResultSet) else [one])]  # noqa: SLF001 - the same class
 
     def ready(self) -> bool:
-        """Whether all have ended."""
+        """Return True if all tasks have ended."""
         return all(one.ready() for one in self.results)
 
     def waiting(self) -> bool:
-        """Whether one has not."""
+        """Return True if any task has not ended."""
         return not self.ready()
 
     def successful(self) -> bool:
-        """Whether all have returned."""
+        """Return True if all tasks have succeeded."""
         return all(one.successful() for one in self.results)
 
     def failed(self) -> bool:
-        """Whether one has failed for good."""
+        """Return True if any task has failed permanently."""
         return any(one.failed() for one in self.results)
 
     def completed_count(self) -> int:
-        """How many have returned."""
+        """Return the number of tasks that have succeeded."""
         return sum(one.successful() for one in self.results)
 
     def revoke(self, *args: Any, **kwargs: Any) -> None:
-        """Cancel them; see AsyncResult."""
+        """Revoke each task. See `AsyncResult.revoke`."""
         for one in self.results:
             one.revoke(*args, **kwargs)
 
     def forget(self) -> None:
-        """Forget each."""
+        """Forget each result. See `AsyncResult.forget`."""
         for one in self.results:
             one.forget()
 
@@ -499,7 +501,7 @@ class GroupResult(ResultSet):
     """The results of a group."""
 
     def __init__(self, id: str | None = None, results: Iterable[Any] = (), parent: Any = None, **kwargs: Any) -> None:  # noqa: A002 - Celery's name
-        """With the group's id."""
+        """Keep the group's id, its results and its parent."""
         super().__init__(results, **kwargs)
         self.id = id
         self.parent = parent
@@ -510,21 +512,21 @@ class GroupResult(ResultSet):
         return self.results
 
     def as_tuple(self) -> tuple[Any, Any]:
-        """The ids, as plain data; see `result_from_tuple`."""
+        """Return the ids as plain data. See `result_from_tuple`."""
         parent = None if self.parent is None else self.parent.as_tuple()
         return (self.id, parent), [one.as_tuple() for one in self.results]
 
     __json__ = as_tuple
 
     def as_list(self) -> list[str]:
-        """The ids of its tasks."""
+        """Return the ids of its tasks."""
         return [one.id for one in self._tasks()]
 
     def save(self, backend: Any = None) -> GroupResult:
-        """Let `restore` find it, for as long as the store has its last task; itself.
+        """Store the group for `restore`, for as long as its last task is retained. Return this group.
 
         Raises:
-            Unsupported: Raised when the store has none of its tasks.
+            Unsupported: None of its tasks is in the store.
         """
         del backend
         queue = default_queue()
@@ -540,7 +542,7 @@ class GroupResult(ResultSet):
 
     @classmethod
     def restore(cls, id: str, backend: Any = None, app: Any = None) -> Any:  # noqa: A002 - Celery's name
-        """The group that was saved with this id; None: there is none."""
+        """Return the group that was saved with this id, or None."""
         del backend
         found = kept(default_queue().store, GROUP, str(id))
         return None if found is None else result_from_tuple(found, app)
@@ -556,12 +558,12 @@ class GroupResult(ResultSet):
 
 
 def ids_of(result: Any) -> tuple[Any, Any]:
-    """As `as_tuple`, without parents: a chain may have a thousand."""
+    """Return `as_tuple` without the parents, of which a chain may have a thousand."""
     return (result.id, None), [ids_of(one) for one in result.results] if isinstance(result, GroupResult) else None
 
 
 def result_from_tuple(r: Any, app: Any = None) -> Any:
-    """The result of which `as_tuple` gave this. Raises CodecError."""
+    """Rebuild a result from the output of `as_tuple`. Raises CodecError."""
     match r:
         case AsyncResult() | ResultSet():
             return r

@@ -1,4 +1,4 @@
-"""`task_routes`: to which queue a task goes."""
+"""`task_routes`: routing tasks to queues."""
 
 from __future__ import annotations
 
@@ -20,15 +20,9 @@ DEFAULT: Final = "celery"
 
 
 def routed(routes: Any, name: str, args: Any, kwargs: Any, options: Mapping[str, Any], task: Any) -> dict[str, Any]:
-    """What the routes say of a call, below what the call itself says.
+    """Return a call's options merged over those of its first matching route.
 
-    Args:
-        routes: as for `routers_of`.
-        name: the task's.
-        args: the call's.
-        kwargs: likewise.
-        options: likewise.
-        task: as functions are given it.
+    `routes` is as for `routers_of`. The other arguments are passed to each router.
     """
     for router in routers_of(routes):
         found = router(name, args, kwargs, dict(options), task=task)
@@ -39,21 +33,21 @@ def routed(routes: Any, name: str, args: Any, kwargs: Any, options: Mapping[str,
 
 
 def routers_of(routes: Any) -> list[Callable[..., Any]]:
-    """Functions that answer for a call, of which the first answer counts.
+    """Convert `task_routes` to router functions. The first one that returns a route wins.
 
     Args:
-        routes: a dict of names and patterns, a list of such pairs, a function, an object or class with
-            `route_for_task`, or the path of one of these; or a list of them.
+        routes: A dict of names and patterns, a list of such pairs, a function, an object or class with
+            `route_for_task`, or the import path of one of these. Or a list of them.
 
     Raises:
-        ImproperlyConfigured: Raised when it is anything else, or a path leads nowhere.
+        ImproperlyConfigured: A route has another form, or a path can't be imported.
     """
     several: Sequence[Any] = routes if isinstance(routes, (list, tuple)) else [routes]  # pyright: ignore[reportUnknownVariableType]
     return [_router(route) for route in several if route is not None]
 
 
 def _is_pair(route: Any) -> bool:
-    """A pattern and its route, not a list of such."""
+    """Return True for a single (pattern, route) pair, as opposed to a list of pairs."""
     parts = cast("Sequence[object]", route) if isinstance(route, (list, tuple)) else ()
     return bool(parts) and isinstance(parts[0], (str, re.Pattern))
 
@@ -73,19 +67,19 @@ def _router(route: Any) -> Callable[..., Any]:
 
 @cache
 def _made(route: str | type) -> Callable[..., Any]:
-    """Once: a router may remember something."""
+    """Import or instantiate a router. Cached, since a router may have state."""
     if isinstance(route, type):
         return _router(route())
     module, _, name = route.replace(":", ".").rpartition(".")
     try:
-        found = getattr(import_module(module), name)  # the settings name it: user code does, and no data
+        found = getattr(import_module(module), name)  # safe: the name comes from settings, not from data
     except (ImportError, AttributeError, ValueError) as error:
         raise ImproperlyConfigured(f"task_routes names {route!r}, which can't be imported: {error}") from error
     return _router(found)
 
 
 def _look_up(routes: Mapping[Any, Any], name: str, *_: Any, **__: Any) -> Any:
-    """A task's own name goes before all patterns."""
+    """Return a task's route. An exact name wins over all patterns."""
     if name in routes:
         return routes[name]
     return next((answer for pattern, answer in routes.items() if _matches(pattern, name)), None)
@@ -98,15 +92,15 @@ def _matches(pattern: str | re.Pattern[str], name: str) -> bool:
 
 
 def queue_of(options: Mapping[str, Any], default: str, queues: Any = None) -> str | None:
-    """The queue that a call's options name; None: callboard's default one.
+    """Return the queue that a call's options select, or None for callboard's default queue.
 
     Args:
-        options: the call's, with what its route says.
+        options: The call's options, merged with its route's.
         default: `task_default_queue`.
-        queues: `task_queues`, whose bindings say where an exchange and a routing key lead.
+        queues: `task_queues`, whose bindings map exchanges and routing keys to queues.
 
     Raises:
-        Unsupported: Raised when they name an exchange that leads to no queue, or lead to several.
+        Unsupported: An exchange leads to no queue, or the options lead to several.
     """
     queue = options.get("queue")
     exchange, key = _name(options.get("exchange")), options.get("routing_key")
@@ -123,20 +117,20 @@ def queue_of(options: Mapping[str, Any], default: str, queues: Any = None) -> st
 
 
 def served(default: str, queues: Any) -> list[str]:
-    """The queues of a node that is given none: callboard's default one, and those of a worker without -Q."""
+    """Return a node's default queues: callboard's default queue, and those of a Celery worker without -Q."""
     names = [binding.queue for binding in _bindings(queues)] or [_name(default)]
     return list(dict.fromkeys(["default", *(ours(name) for name in names if name != DEFAULT)]))
 
 
 class _Binding(NamedTuple):
-    """What a broker would put into a queue. Exchange and key are empty where the settings leave them out."""
+    """A queue's binding. Exchange and key are empty if the settings omit them."""
 
     queue: str
     exchange: str
     key: str
 
     def takes(self, exchange: str, key: str | None) -> bool:
-        """Whether a call comes here; in the binding's key `*` stands for a word, `#` for any number of them."""
+        """Return True if a call matches. In the binding's key, `*` matches one word and `#` any number of words."""
         if not key:
             return exchange == self.exchange
         if exchange and self.exchange and exchange != self.exchange:
@@ -147,7 +141,7 @@ class _Binding(NamedTuple):
 
 
 def _bindings(queues: Any) -> Iterator[_Binding]:
-    """Of `task_queues`: kombu's queues, or dicts by their names."""
+    """Yield the bindings of `task_queues`, given as kombu queues or as dicts by name."""
     given: Any = queues or ()
     named = given.items() if hasattr(given, "items") else ((_name(queue), queue) for queue in given)
     for name, queue in named:
@@ -161,5 +155,5 @@ def _part(thing: Any, name: str) -> Any:
 
 
 def _name(thing: Any) -> str:
-    """Of a queue or an exchange."""
+    """Return the name of a queue or an exchange."""
     return str(getattr(thing, "name", thing) or "")

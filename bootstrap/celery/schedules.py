@@ -1,4 +1,4 @@
-"""When beat entries are due: `crontab`, and every so many seconds."""
+"""Schedules for beat entries: `crontab` and fixed intervals."""
 
 from __future__ import annotations
 
@@ -14,11 +14,13 @@ from callboard.core.errors import InvalidSchedule
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+__all__ = ["crontab", "maybe_schedule", "schedule", "solar"]
+
 _DAYS: Final = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 _MONTHS: Final = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _PART: Final = re.compile(r"(\*|\w+)(?:-(\w+))?(?:/(\d+))?")
 _UNITS: Final = ((86_400, "0 0 * * *"), (3_600, "0 * * * *"), (60, "* * * * *"))
-"""How often an entry that is due every so many seconds is looked at, and the cron line for that."""
+"""The tick intervals available to interval schedules, each with its cron expression."""
 
 
 class _Field(NamedTuple):
@@ -33,15 +35,15 @@ _FIELDS: Final = (_Field("minute", 0, 59), _Field("hour", 0, 23), _Field("day_of
 
 
 class schedule:  # noqa: N801 - Celery's name
-    """Due every `run_every` (seconds or timedelta), counted from 1970.
+    """A fixed interval of `run_every` seconds (or a timedelta), counted from 1970.
 
     Raises:
-        InvalidSchedule: Raised when that is less than a second.
+        InvalidSchedule: The interval is shorter than a second.
     """
 
     def __init__(self, run_every: float | timedelta | None = None, relative: bool = False,  # noqa: FBT001, FBT002 - as users call it
                  nowfun: Any = None, app: Any = None) -> None:
-        """Counted from 1970 it is on the clock's hours anyway, as with `relative`."""
+        """Validate the interval. `relative` is ignored: counting from 1970 already aligns it with the clock."""
         del relative, nowfun, app
         every = run_every if isinstance(run_every, timedelta) else timedelta(seconds=run_every or 0)
         if every < timedelta(seconds=1):
@@ -53,21 +55,21 @@ class schedule:  # noqa: N801 - Celery's name
 
     @property
     def every_s(self) -> int:
-        """Whole seconds."""
+        """The interval in whole seconds."""
         return round(self.run_every.total_seconds())
 
     @property
     def unit_s(self) -> int:
-        """How often it has to be looked at."""
+        """The seconds between two ticks of its cron entry."""
         return next((unit_s for unit_s, _ in _UNITS if self.every_s % unit_s == 0), 60)
 
     @property
     def line(self) -> str:
-        """The cron line for that."""
+        """The cron expression for those ticks."""
         return dict(_UNITS)[self.unit_s]
 
     def instants_s(self, tick_s: int) -> list[int]:
-        """When it is due from this look to the next one."""
+        """Return the due instants from this tick up to the next."""
         first = -(-tick_s // self.every_s) * self.every_s
         return list(range(first, tick_s + self.unit_s, self.every_s))
 
@@ -82,17 +84,17 @@ class schedule:  # noqa: N801 - Celery's name
 
 
 class crontab:  # noqa: N801 - Celery's name
-    """Due when minute, hour and both days match.
+    """A schedule that is due when minute, hour, month and both day fields match.
 
-    Each is a number, a list of them, or a text as in a cron line.
+    Each field is a number, a list of numbers, or a text as in a cron expression. All default to "*".
 
     Raises:
-        InvalidSchedule: Raised when one can't be read.
+        InvalidSchedule: A field can't be parsed.
     """
 
     def __init__(self, minute: Any = "*", hour: Any = "*", day_of_week: Any = "*", day_of_month: Any = "*",
                  month_of_year: Any = "*", nowfun: Any = None, **_: Any) -> None:
-        """Keep them as they were given."""
+        """Parse the fields, and keep their original values."""
         if nowfun is not None:
             warnings.warn("crontab(nowfun=...) is not asked: all entries go by the app's timezone; for another one "
                           "use callboard.job(cron=callboard.Cron(line, timezone=...))", NotKept, stacklevel=2)
@@ -108,7 +110,7 @@ class crontab:  # noqa: N801 - Celery's name
 
     @classmethod
     def from_string(cls, line: str) -> crontab:
-        """Of a cron line with five fields."""
+        """Create a crontab from a cron expression with five fields."""
         fields = line.split()
         if len(fields) != len(_FIELDS):
             raise InvalidSchedule(f"a crontab has five fields, not {line!r}")
@@ -117,13 +119,13 @@ class crontab:  # noqa: N801 - Celery's name
 
     @property
     def weekdays(self) -> frozenset[int]:
-        """The days of the week that the line can't say: where it names days of the month, both have to match."""
+        """The weekdays to check separately: a cron expression can't require both day fields to match."""
         both = len(self.day_of_month) < 31 and len(self.day_of_week) < 7  # noqa: PLR2004 - days
         return frozenset(self.day_of_week) if both else frozenset()
 
     @property
     def line(self) -> str:
-        """As callboard's cron entries have it."""
+        """The cron expression for callboard's entry."""
         fields = list(self._lines)
         if self.weekdays:
             fields[-1] = "*"
@@ -143,23 +145,19 @@ class crontab:  # noqa: N801 - Celery's name
 
 
 class solar:  # noqa: N801 - Celery's name
-    """Where the sun stands.
-
-    Raises:
-        Unsupported: Raised always.
-    """
+    """Celery's solar schedule, which is not supported."""
 
     def __init__(self, *_: Any, **__: Any) -> None:
-        """Refuse."""
+        """Raise Unsupported."""
         raise Unsupported(f"solar() schedules can't be kept: {REFUSED_CALLS['celery.schedules.solar']}")
 
 
 def maybe_schedule(when: Any, *_: Any, **__: Any) -> Any:
-    """A schedule of seconds, a timedelta or a schedule.
+    """Convert seconds or a timedelta to a schedule, and return a schedule unchanged.
 
     Raises:
-        InvalidSchedule: Raised when it is anything else.
-        Unsupported: Raised when it is of a class that decides by code when it is due.
+        InvalidSchedule: The value has another type.
+        Unsupported: The schedule's class has its own `is_due`.
     """
     if isinstance(when, (int, float, timedelta)) and not isinstance(when, bool):
         return schedule(when)
@@ -172,7 +170,7 @@ def maybe_schedule(when: Any, *_: Any, **__: Any) -> Any:
 
 
 def _line(field: _Field, given: Any) -> str:
-    """One field of a cron line: a text that begins with `*` follows the clock, and stays as it is."""
+    """Format one field of a cron expression. A step such as `*/5` follows the clock, and is kept as written."""
     values = _values(field, given)
     if len(values) == field.high - field.low + 1:
         return "*"
@@ -189,7 +187,7 @@ def _values(field: _Field, given: Any) -> set[int]:
     else:
         found = {value for one in given for value in _values(field, one)}
     if field.name == "day_of_week":
-        found = {0 if value == 7 else value for value in found}  # noqa: PLR2004 - Sunday, for some
+        found = {0 if value == 7 else value for value in found}  # noqa: PLR2004 - 7 is also Sunday
     if not found or min(found) < field.low or max(found) > field.high:
         raise InvalidSchedule(f"crontab({field.name}=...) takes {field.low} to {field.high}, not {given!r}")
     return found

@@ -1,7 +1,4 @@
-"""Celery's settings: which have an effect here, which need none, and which can't be kept.
-
-The table is what `app.conf` reads by, and what `callboard celery check` tells.
-"""
+"""Celery's settings and their support levels. `app.conf` and `callboard celery check` both use this table."""
 
 from __future__ import annotations
 
@@ -24,11 +21,11 @@ Treatment = Literal["works", "differs", "moot", "refused"]
 
 
 class Setting(NamedTuple):
-    """One setting, or all that begin alike where the name ends with `_*`.
+    """One setting or, if the name ends with `_*`, all settings with that prefix.
 
     Attributes:
-        treatment: it has its effect; another one; none, for callboard needs it not; or it can't be kept.
-        note: what is different, or what to do.
+        treatment: "works", "differs", "moot" (not needed) or "refused" (unsupported).
+        note: The difference, or the remedy.
     """
 
     name: str
@@ -46,7 +43,7 @@ _SERVICES: Final = ("arangodb", "azureblockblob", "cache", "cassandra", "cosmosd
 _UNLISTED: Final = frozenset({"result_backend_thread_safe"})
 """Settings of Celery's manual that have no default in its `conf`."""
 _FAMILIES: Final = frozenset({"beat", "broker", "celerybeat", "celeryd", "result", "task", "worker"})
-"""How names begin that were meant for Celery, also where it has no such setting."""
+"""Prefixes that mark a name as meant for Celery, even if it has no such setting."""
 
 SETTINGS: Final = {setting.name: setting for setting in (
     *(Setting(name, "works") for name in (
@@ -98,7 +95,7 @@ SETTINGS: Final = {setting.name: setting for setting in (
     Setting("control_*", "moot", "callboard has commands of its own (callboard --help)"),
     *(Setting(f"{service}_*", "moot", _STORE) for service in _SERVICES),
 )}
-_BEFORE: Final = {  # Celery 3's names that no rule leads to
+_BEFORE: Final = {  # Celery 3 names that the prefix rules do not cover
     "celery_eager_propagates_exceptions": "task_eager_propagates",
     "celery_task_result_expires": "result_expires",
     "celery_max_cached_results": "result_cache_max",
@@ -111,7 +108,7 @@ _BEFORE: Final = {  # Celery 3's names that no rule leads to
     "celery_result_db_tablenames": "database_table_names",
 }
 _PREFIXES: Final = (("celerybeat_", ("beat_",)), ("celeryd_", ("worker_", "")), ("celery_", ("", "task_", "worker_")))
-"""How names began then, and how they may begin now."""
+"""Celery 3's prefixes, each with its possible current prefixes."""
 _SERIALIZERS: Final = frozenset({"task_serializer", "result_serializer", "event_serializer"})
 _OF_CONNECTIONS: Final = frozenset({
     "visibility_timeout", "max_retries", "interval_start", "interval_step", "interval_max", "errback",
@@ -119,14 +116,14 @@ _OF_CONNECTIONS: Final = frozenset({
     "retry_on_timeout", "health_check_interval", "confirm_publish", "polling_interval", "wait_time_seconds",
     "fanout_prefix", "fanout_patterns", "retry_policy", "client_properties", "confirm_timeout",
     "master_name", "sentinel_kwargs", "min_other_sentinels", "global_keyprefix", "region", "result_chord_ordered"})
-"""Options of brokers that say how to talk to one, and change nothing for tasks: they are passed over."""
+"""Broker connection options. They do not affect tasks, and are ignored."""
 _REFUSED: Final = frozenset({"pickle", "application/x-python-serialize"})
 _SECRET: Final = re.compile(r"api|token|key|secret|pass|signature|database|auth", re.IGNORECASE)
 _LOGIN: Final = re.compile(r"//[^;\s]*@")
 
 
 def setting_of(name: str) -> Setting | None:
-    """What is known of a setting by its name of today; None: it is the project's own."""
+    """Look up a setting by its current name. Return None for the project's own settings."""
     parts = name.split("_")
     if name in DEFAULTS or name in _UNLISTED or parts[0] in _SERVICES:
         names = (name, *("_".join(parts[:size]) + "_*" for size in range(len(parts) - 1, 0, -1)))
@@ -138,7 +135,7 @@ def setting_of(name: str) -> Setting | None:
 
 
 def name_now(name: str, namespace: str | None = None) -> str:
-    """A setting's name of today: `CELERYBEAT_SCHEDULE` is `beat_schedule`."""
+    """Return a setting's current name: `CELERYBEAT_SCHEDULE` becomes `beat_schedule`."""
     lower = name.lower()
     short = lower.removeprefix(f"{namespace.lower().rstrip('_')}_") if namespace else lower
     return short if short in DEFAULTS else _of_before(lower) or short
@@ -150,18 +147,18 @@ def _of_before(lower: str) -> str | None:
 
 
 def is_setting(name: str, namespace: str | None) -> bool:
-    """Whether a name of a settings module is one of Celery's."""
+    """Return True if a name in a settings module is a Celery setting."""
     if not name.isupper() and namespace:
         return False
     if namespace:
         return name.startswith(f"{namespace.rstrip('_')}_")
-    if name.startswith("CELERY_"):  # also a package's: a node names what it does not read
+    if name.startswith("CELERY_"):  # including other packages': a node warns of those it does not read
         return True
     return setting_of(name_now(name)) is not None and (name.islower() or name.startswith(("CELERY", "BROKER_")))
 
 
 def problem_of(name: str, value: object) -> str:
-    """Why this value of a setting can't be kept; empty: it can."""
+    """Return the reason why this value of a setting is unsupported, or "" if it is supported."""
     if name in _SERIALIZERS and isinstance(value, str) and value.lower() in _REFUSED:
         return f"{name}={value!r} can't be kept, for data from a store is never unpickled: send plain data, with 'json'"
     if name == "task_queues" and isinstance(value, (list, tuple, set)) and any(
@@ -177,7 +174,7 @@ def problem_of(name: str, value: object) -> str:
 
 
 def notice_of(name: str, value: object) -> str:
-    """What is different with this value of a setting that is taken; empty: nothing."""
+    """Describe how an accepted value behaves differently from Celery, or return ""."""
     if name == "result_backend" and isinstance(value, str) and value.startswith("django-db"):
         return f"result_backend={value!r}: django-celery-results gets no rows, for {_STORE}"
     if name in _SERIALIZERS and isinstance(value, str) and value not in ("json", "application/json"):
@@ -189,26 +186,26 @@ def notice_of(name: str, value: object) -> str:
 
 
 class Settings(MutableMapping[str, Any]):
-    """`app.conf`: by attribute or key, under today's or older names; read when it is first asked.
+    """`app.conf`: settings by attribute or key, under current or old names, loaded on first access.
 
     Args:
-        load: gives what the app was configured with.
-        first_asked: called once, before the first answer.
+        load: Returns the app's configured settings.
+        first_asked: Called once, before the first value is returned.
     """
 
     def __init__(self, load: Callable[[], Mapping[str, Any]] | None = None,
                  first_asked: Callable[[], object] | None = None) -> None:
-        """Nothing is read yet."""
+        """Create the mapping without loading settings."""
         vars(self).update(_load=load, _first_asked=first_asked, _own={}, _loaded={}, _others=None, _defaults={},
                           _loading=set())
 
     def load_from(self, load: Callable[[], Mapping[str, Any]] | None,
                   others: Callable[[str], Any] | None = None) -> None:
-        """Read this when a setting is next asked for; what was set one by one goes first.
+        """Set the source to load at the next access. Directly assigned settings override it.
 
         Args:
-            load: gives Celery's settings.
-            others: gives one of the project's own; raises KeyError where there is none.
+            load: Returns Celery's settings.
+            others: Returns one of the project's own settings, or raises KeyError.
         """
         vars(self).update(_load=load, _others=others)
 
@@ -220,7 +217,7 @@ class Settings(MutableMapping[str, Any]):
         load = state["_load"]
         if load is None or threading.get_ident() in state["_loading"]:  # the settings' module may ask for one
             return
-        state["_loading"].add(threading.get_ident())  # no lock, for it imports: another thread reads them too
+        state["_loading"].add(threading.get_ident())  # no lock around an import: other threads load too
         try:
             state["_loaded"] = {name: _checked(name, value) for name, value in load().items()}
             if state["_load"] is load:
@@ -276,12 +273,12 @@ class Settings(MutableMapping[str, Any]):
         del self[name]
 
     def add_defaults(self, settings: Mapping[str, Any]) -> None:
-        """Have these hold where the project sets nothing."""
+        """Add defaults for settings that the project does not set."""
         vars(self)["_defaults"].update({name_now(name): _checked(name_now(name), value)
                                         for name, value in settings.items()})
 
     def set_by_project(self) -> dict[str, Any]:
-        """What is not a default of Celery's."""
+        """Return the settings that the project has set, without Celery's defaults."""
         self._read()
         state = vars(self)
         added = {name: value for name, value in state["_defaults"].items() if value != DEFAULTS.get(name)}
@@ -291,25 +288,25 @@ class Settings(MutableMapping[str, Any]):
 
     @property
     def changes(self) -> dict[str, Any]:
-        """What was set one by one."""
+        """The directly assigned settings."""
         own: dict[str, Any] = vars(self)["_own"]
         return own
 
     def value_set_for(self, key: str) -> bool:
-        """Whether the project sets it."""
+        """Return True if the project sets this setting."""
         return name_now(key) in self.set_by_project()
 
     def first(self, *keys: str) -> Any:
-        """The first value that is not None."""
+        """Return the first of these settings' values that is not None."""
         return next((value for key in keys if (value := self.get(key)) is not None), None)
 
     def table(self, with_defaults: bool = False, censored: bool = True) -> dict[str, Any]:  # noqa: FBT001, FBT002 - as users call it
-        """The project's settings, or all; `censored`: without what looks like a secret."""
+        """Return the project's settings, or all with `with_defaults`. `censored` masks likely secrets."""
         found = dict(self) if with_defaults else self.set_by_project()
         return {name: _censored(name, value) for name, value in found.items()} if censored else found
 
     def humanize(self, with_defaults: bool = False, censored: bool = True) -> str:  # noqa: FBT001, FBT002 - as users call it
-        """The same as text, a line for each."""
+        """Format `table` as text, one setting per line."""
         return "\n".join(f"{name}: {value!r}" for name, value in self.table(with_defaults, censored).items())
 
 

@@ -1,6 +1,6 @@
-"""Celery's signals, as far as a node, its jobs and its pushes have a like of them.
+"""Celery's signals. Those with a counterpart in nodes, jobs or pushes are sent.
 
-The others can be connected to, as a module must load, and say once that they are never sent.
+The others accept receivers, so that modules still load, and warn that they are never sent.
 """
 
 from __future__ import annotations
@@ -20,21 +20,30 @@ if TYPE_CHECKING:
 
     Receiver = Callable[..., Any]
 
+__all__ = [
+    "Signal", "after_setup_logger", "after_setup_task_logger", "after_task_publish", "beat_embedded_init", "beat_init",
+    "before_task_publish", "celeryd_after_setup", "celeryd_init", "eventlet_pool_apply", "eventlet_pool_postshutdown",
+    "eventlet_pool_preshutdown", "eventlet_pool_started", "heartbeat_sent", "import_modules", "setup_logging",
+    "task_failure", "task_internal_error", "task_postrun", "task_prerun", "task_received", "task_rejected",
+    "task_retry", "task_revoked", "task_sent", "task_success", "task_unknown", "user_preload_options",
+    "worker_before_create_process", "worker_init", "worker_process_init", "worker_process_shutdown", "worker_ready",
+    "worker_shutdown", "worker_shutting_down",
+]
+
 _LOG: Final = logging.getLogger("callboard.celery")
 
 
 class Signal:
-    """Functions that are called when something happens.
+    """A signal with its receivers.
 
     Attributes:
-        name: as Celery has it.
-        unsent: why nothing here sends it; empty: something does.
-        passed_on: where the package `celery` is loaded too, its signal of this name is sent with it: packages that
-            trace tasks connect there.
+        name: Celery's name for it.
+        unsent: The reason why it is never sent. Empty if it is sent.
+        passed_on: Also send the real Celery's signal of this name, if that is loaded: tracing packages connect there.
     """
 
     def __init__(self, name: str = "", unsent: str = "", *, passed_on: bool = False) -> None:
-        """Nobody is connected."""
+        """Create a signal without receivers."""
         self.name = name
         self.unsent = unsent
         self.passed_on = passed_on
@@ -43,23 +52,23 @@ class Signal:
 
     @property
     def receivers(self) -> list[Receiver]:
-        """All that are connected."""
+        """The connected receivers."""
         return [receiver for find, _ in self._receivers.values() if (receiver := find()) is not None]
 
     def connect(self, receiver: Receiver | None = None, sender: object = None, weak: bool = True,  # noqa: FBT001, FBT002 - as users call it
                 dispatch_uid: object = None, **_: Any) -> Any:
-        """Call a function with what is told by keyword: `@signal.connect`, or `signal.connect(function)`.
+        """Connect a receiver: `@signal.connect`, or `signal.connect(function)`.
 
         Args:
-            receiver: the function.
-            sender: only for this task, app or name.
-            weak: forget a function that nobody else holds.
-            dispatch_uid: connect what has this mark once.
+            receiver: A function that takes the signal's data as keyword arguments.
+            sender: Call it only for this task, app or name.
+            weak: Hold it by a weak reference (the default).
+            dispatch_uid: A key that prevents duplicate connections.
         """
         def connect(function: Receiver) -> Receiver:
             if self.unsent:
                 warnings.warn(f"the signal {self.name} is never sent: {self.unsent}", NotKept, stacklevel=3)
-            key = (dispatch_uid or _identity(function), id(sender))  # a task is not made before it is needed
+            key = (dispatch_uid or _identity(function), id(sender))  # by id, so that a lazy task stays lazy
             self._receivers[key] = (_reference(function) if weak else lambda: function, sender)
             return function
 
@@ -67,16 +76,16 @@ class Signal:
 
     def disconnect(self, receiver: Receiver | None = None, sender: object = None, dispatch_uid: object = None,
                    **_: Any) -> bool:
-        """Call it no more; whether it was connected."""
+        """Disconnect a receiver, and return True if it was connected."""
         key = (dispatch_uid or _identity(receiver), id(sender))
         return self._receivers.pop(key, None) is not None
 
     def has_listeners(self, sender: object = None) -> bool:
-        """Whether anybody would be called."""
+        """Return True if any receiver would be called for this sender."""
         return bool(self._for(sender))
 
     def send(self, sender: object, **named: Any) -> list[tuple[Receiver, Any]]:
-        """Call them all; what each returned, or raised: that is logged, and stops nobody."""
+        """Call all receivers, and return each with its result or exception. Exceptions are logged, not raised."""
         responses = self._call(self._for(sender), sender, named)
         theirs = getattr(sys.modules.get("celery.signals"), self.name, None) if self.passed_on else None
         if theirs is not None and theirs is not self:  # tests put this package in Celery's place
@@ -84,7 +93,7 @@ class Signal:
         return responses
 
     def send_once(self, sender: object, **named: Any) -> None:
-        """Call those that this has not called yet, also where one of them leads here again."""
+        """Call the receivers that this method has not called before. Safe to re-enter from a receiver."""
         for receiver in self._for(sender):
             if receiver not in self._told:
                 self._told.append(receiver)
@@ -118,7 +127,7 @@ class Signal:
 
 
 def _as_celerys(named: dict[str, Any]) -> dict[str, Any]:
-    """Receivers of Celery's own signals know `einfo` by its class, which is billiard's."""
+    """Convert `einfo` to billiard's class, which receivers of the real Celery's signals check for."""
     billiard, info = sys.modules.get("billiard.einfo"), named.get("einfo")
     if billiard is None or info is None or info.tb is None:
         return named
@@ -134,7 +143,7 @@ def _reference(function: Receiver) -> Callable[[], Receiver | None]:
         return weakref.WeakMethod(function)
     try:
         return weakref.ref(function)
-    except TypeError:  # it can't be held so
+    except TypeError:  # it does not support weak references
         return lambda: function
 
 

@@ -1,4 +1,4 @@
-"""Where an app's settings come from: a module, a class, a dict, or the path of one that the project's code names."""
+"""The sources of an app's settings: a module, a class, a dict, or an import path from the project's code."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from callboard.celery.settings import is_setting, name_now
 
 
 def source_of(obj: Any, *, silent: bool) -> Any:
-    """What has the settings. Raises ImproperlyConfigured where it can't be imported, unless `silent`."""
+    """Return the settings object, importing it if needed. Raises ImproperlyConfigured on failure, unless `silent`."""
     if not isinstance(obj, str):
         return obj
     try:
@@ -23,7 +23,7 @@ def source_of(obj: Any, *, silent: bool) -> Any:
 
 
 def _imported(path: str) -> Any:
-    """Of `proj.settings`, `django.conf:settings` or `proj.settings.Production`."""
+    """Import a path such as `proj.settings`, `django.conf:settings` or `proj.settings.Production`."""
     module, _, attribute = path.partition(":")
     try:
         found = import_module(module)
@@ -36,7 +36,7 @@ def _imported(path: str) -> Any:
 
 
 def read(source: Any, name: str) -> Any:
-    """One setting by the name that it has there. Raises KeyError."""
+    """Read one setting by its name in the source. Raises KeyError."""
     if isinstance(source, Mapping):
         return cast("Mapping[str, Any]", source)[name]
     try:
@@ -46,7 +46,7 @@ def read(source: Any, name: str) -> Any:
 
 
 def settings_of(source: Any, namespace: str | None) -> dict[str, Any]:
-    """Celery's settings by today's names."""
+    """Return the source's Celery settings under their current names."""
     names = list(cast("Mapping[str, Any]", source)) if isinstance(source, Mapping) else dir(source)
     return {name_now(name, namespace): read(source, name) for name in names
             if not name.startswith("_") and is_setting(name, namespace)}

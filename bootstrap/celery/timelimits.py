@@ -1,6 +1,6 @@
-"""A task's two time limits while it runs: the soft one is raised in it, and after the hard one it has failed.
+"""A running task's time limits: the soft one raises an exception in it, and the hard one fails it.
 
-The hard one is the job's timeout, for which the node kills. It is raised from here only where the push did not know it.
+The hard limit is the job's timeout, at which the node kills it. It is raised here only if the push did not know it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class TimeLimitExceeded(errors.TimeLimitExceeded):
-    """What a task has failed of after its `time_limit`, which is its argument."""
+    """The error of a task that exceeded its `time_limit`. Its argument is the limit."""
 
     def __init__(self, limit_s: float) -> None:
         """Keep the limit."""
@@ -33,10 +33,10 @@ class TimeLimitExceeded(errors.TimeLimitExceeded):
 
 @contextmanager
 def limited(context: JobContext, hard_s: float | None, soft_s: float | None) -> Generator[None]:
-    """Around a task's code. Raises TimeLimitExceeded in place of whatever that did once its hard limit had passed."""
+    """Apply the limits to a task's code. Past the hard limit, TimeLimitExceeded replaces any outcome."""
     due: list[tuple[float, type[BaseException]]] = []
     if soft_s and not (hard_s and hard_s < soft_s):
-        # Where both are one, the task is to hear of the soft one.
+        # If both limits are equal, the task must still get the soft one first.
         due.append((min(soft_s, 0.95 * hard_s) if hard_s else soft_s, SoftTimeLimitExceeded))
     deadline_s = context.deadline_boot_s
     if hard_s and hard_s < context.timeout_s:

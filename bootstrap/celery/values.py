@@ -1,8 +1,8 @@
-"""Arguments and results on their way through the store: as Celery's JSON takes them, and gives them back.
+"""Serialisation of arguments and results, compatible with Celery's JSON.
 
-What JSON knows stays as it is, a tuple becomes a list, and keys become strings. A few types more are sent as a dict of
-`__type__` and `__value__`; the table below is all that such a dict can name. A row of a Django model is sent as its
-model's name and its key: who gets it reads the row again.
+JSON's own types stay as they are, tuples become lists, and keys become strings. A few more types are sent as a dict of
+`__type__` and `__value__`, which can name only those in the table below. A Django model instance is sent as its model's
+name and primary key, and the receiver reloads it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _MARK: Final = frozenset({"__type__", "__value__"})
-_NAMES: Final[dict[type, str]] = {  # datetime before date, which it is, too
+_NAMES: Final[dict[type, str]] = {  # datetime before its base class, date
     datetime: "datetime", date: "date", time: "time", Decimal: "decimal", uuid.UUID: "uuid",
 }
 _ROW: Final = "django-row"
@@ -44,10 +44,10 @@ _DECODERS: Final[dict[str, Callable[[str], Any]]] = {
 
 
 def plain(value: Any) -> Any:
-    """The value as plain data.
+    """Convert a value to plain data.
 
     Raises:
-        EncodeError: Raised when Celery's JSON could not send it either.
+        EncodeError: The value's type is not supported, nor by Celery's JSON.
     """
     if type(value) is int and not -(1 << 63) <= value < 1 << 64:  # beyond what a store's format has
         return {"__type__": "int", "__value__": hex(value)}
@@ -77,9 +77,9 @@ def _others(value: Any) -> Any:
 
 
 def _of_django(value: Any) -> Any:
-    """A row of a model, or a text that is translated when it is used."""
+    """Convert a Django model instance or a lazy translation string."""
     model: Any = getattr(sys.modules.get("django.db.models"), "Model", None)
-    if model is not None and isinstance(value, model):  # also behind a stand-in, as request.user is
+    if model is not None and isinstance(value, model):  # also behind a lazy proxy, such as request.user
         if value.pk is None:
             raise EncodeError(f"{quoted(value)} has no key yet, by which a node could read it: save it first")
         return {"__type__": _ROW, "__value__": f"{value._meta.label_lower}:{value.pk}"}  # noqa: SLF001 - Django documents it
@@ -90,7 +90,7 @@ def _of_django(value: Any) -> Any:
 
 
 def _key(key: object) -> str:
-    """As JSON writes it."""
+    """Convert a dict key to a string, as JSON does."""
     if isinstance(key, Enum) and isinstance(key, (str, int)):
         key = key.value
     if isinstance(key, str):
@@ -103,7 +103,7 @@ def _key(key: object) -> str:
 
 
 def plain_or(value: Any, instead: Callable[[Any], Any]) -> Any:
-    """The same of what must not fail a task: `instead` gives what stands for a value that can't be sent."""
+    """Convert a value as `plain` does, or return `instead(value)` if that fails. For data that must not fail a task."""
     try:
         return plain(value)
     except (EncodeError, RecursionError):
@@ -111,7 +111,7 @@ def plain_or(value: Any, instead: Callable[[Any], Any]) -> Any:
 
 
 def original(value: Any) -> Any:
-    """What `plain` was given, but for what JSON can't say. A value that can't be read stays as it came."""
+    """Reverse `plain`, as far as JSON allows. A value that can't be decoded is returned unchanged."""
     if isinstance(value, list):
         return [original(one) for one in value]
     if not isinstance(value, dict):

@@ -1,4 +1,4 @@
-"""Who may wait for a result: no task that was pushed. An eager one neither, so that tests show what a node does."""
+"""The guard against waiting for a result inside a pushed task. It covers eager mode, so that tests match nodes."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ def _waiting(*, allowed: bool) -> Generator[None]:
 
 
 def allow_join_result() -> AbstractContextManager[None]:
-    """Let a task wait for others meanwhile; if they need its slot, none of them ends."""
+    """Allow a task to wait for results within the block. This deadlocks if the awaited tasks need its slot."""
     return _waiting(allowed=True)
 
 
 def as_if_pushed() -> AbstractContextManager[None]:
-    """Around the eager run of a task that would have been pushed."""
+    """Forbid waiting during the eager run of a task that would otherwise have been pushed."""
     return _waiting(allowed=False)
 
 
 def check_may_wait(*, disabled: bool) -> None:
-    """Raises RuntimeError within a task; `disabled` is `get`'s `disable_sync_subtasks`."""
+    """Raise RuntimeError within a task. `disabled` is `get`'s `disable_sync_subtasks`."""
     allowed = _may_wait.get()
     if allowed is None:
         request = running_request()

@@ -1,4 +1,4 @@
-"""What an app's settings say of its node: `callboard.runtime.celeryapps` asks, in a process of its own."""
+"""Node settings derived from an app's settings. `callboard.runtime.celeryapps` reads them in a subprocess."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from callboard.core.errors import Unavailable
 
 
 def wishes(*, make_tables: bool) -> dict[str, dict[str, str]]:
-    """Load the apps as a node does; what `of_app` and `of_django` say then."""
+    """Load the apps as a node does, and return the results of `of_app` and `of_django`."""
     load_apps()
     return {"app": of_app(apps.current.conf), "django": of_django(make_tables=make_tables)}
 
 
 def of_app(conf: Any) -> dict[str, str]:
-    """A node's settings by their names, as far as those of the app say something else than their defaults."""
+    """Return the node settings, by name, that follow from the app's non-default settings."""
     queues = served(conf.task_default_queue, conf.task_queues)
     slots = conf.worker_concurrency if str(conf.worker_concurrency).isdecimal() else None
     found: dict[str, str] = {}
@@ -34,12 +34,12 @@ def of_app(conf: Any) -> dict[str, str]:
 
 
 def of_django(*, make_tables: bool) -> dict[str, str]:
-    """The variables that `manage.py callboard node` would add; none where the project has no `callboard.django`."""
+    """Return the variables that `manage.py callboard node` would add. Empty without `callboard.django`."""
     django = sys.modules.get("django.apps")
     if django is None or not django.apps.ready or not django.apps.is_installed("callboard.django"):
         return {}
     if make_tables:
-        with suppress(Unavailable):  # the node is about to find that itself, and ends with the code for it
+        with suppress(Unavailable):  # the node will hit the same error, and exit with its code
             import_module("callboard.django.apps").make_tables()
     found: dict[str, str] = import_module("callboard.django.conf").variables(os.environ)
     return {name: value for name, value in found.items() if name != "CALLBOARD_APP"}

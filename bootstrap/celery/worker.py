@@ -1,4 +1,4 @@
-"""What a node does for an app, where a worker would: its modules, beat entries and signals."""
+"""Node hooks that do a Celery worker's setup: task modules, beat entries and signals."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ reports.listen()
 
 
 class _Worker:
-    """What receivers of a worker's signals are given as its instance."""
+    """The worker instance that receivers of worker signals get."""
 
     def __init__(self, app: Any) -> None:
         self.app = app
@@ -34,7 +34,7 @@ class _Worker:
 
 
 def load_apps() -> None:
-    """Import what the apps name, make their tasks, and a job of each beat entry. Harmless when repeated."""
+    """Import the apps' modules, create their tasks, and define a job for each beat entry. Idempotent."""
     set_up_django()
     for app in apps.all():
         app.load_modules()
@@ -44,7 +44,7 @@ def load_apps() -> None:
 
 
 def set_up_django() -> None:
-    """As Celery does where the app says which settings Django has."""
+    """Set up Django if DJANGO_SETTINGS_MODULE is set, as Celery does."""
     if os.environ.get("DJANGO_SETTINGS_MODULE") and _has_django():
         import_module("django").setup()
 
@@ -59,7 +59,7 @@ def _has_django() -> bool:
 
 @on_node_start
 def begin_node() -> None:
-    """Load the apps before any child exists, and say so as a worker does."""
+    """Load the apps before any worker process exists, and send the worker's startup signals."""
     load_apps()
     app = apps.current
     worker = _Worker(app)
@@ -89,7 +89,7 @@ def _set_up_logs() -> None:
 
 @on_child_start
 def begin_child() -> None:
-    """A child that is a fresh process has to load the apps itself."""
+    """Send a worker process's startup signals. One that was spawned, not forked, loads the apps first."""
     if not all(app.finalized for app in apps.all()):
         load_apps()
     for app in apps.all():
@@ -99,6 +99,6 @@ def begin_child() -> None:
 
 @on_child_stop
 def end_child() -> None:
-    """Tell who listens."""
+    """Send `worker_process_shutdown` and flush Sentry."""
     signals.worker_process_shutdown.send(None, pid=os.getpid(), exitcode=0)
     sentry.flush()

@@ -14,10 +14,10 @@ from callboard.core.scheduling.cron import zone
 
 
 def zone_name(conf: Any) -> str:
-    """`timezone`, else Django's TIME_ZONE, else UTC; with `enable_utc=False` the machine's zone in place of UTC.
+    """Return `timezone`, else Django's TIME_ZONE, else UTC or, with `enable_utc=False`, the machine's zone.
 
     Raises:
-        ImproperlyConfigured: Raised when it is the machine's, and that has no name.
+        ImproperlyConfigured: The machine's zone is needed, and its name can't be found.
     """
     if conf.timezone:
         return str(conf.timezone)

@@ -54,7 +54,7 @@ def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
     fence = client.store.fence()
     before = {"cluster_id": fence.cluster_id, "backend": fence.backend}
     now = {"cluster_id": cluster_id, "backend": name}
-    same = bool(fence.epoch) and before == now  # the order still lets in terms of a backend that was set back
+    same = bool(fence.epoch) and before == now  # still sent: it admits terms of a backend that was reset
     if not yes and not same:
         known = f"{before['backend']} {before['cluster_id']}" if fence.epoch else "nobody yet"
         click.confirm(f"The store obeys {known}. Let it obey {name} {cluster_id} at {mask_url(url)} from now on?",

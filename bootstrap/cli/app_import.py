@@ -12,14 +12,10 @@ from callboard.core.errorrecord import shorten_traceback
 from callboard.core.errors import AppImportFailed
 
 TRACE_CHARS: Final = 4_000
-"""The most of a traceback that is shown."""
+"""The maximum length of a traceback that is shown."""
 
 def import_jobs(app: tuple[str, ...]) -> None:
-    """Import the modules that define the jobs; what they print goes to standard error.
-
-    Raises:
-        AppImportFailed: Raised when one can't be imported.
-    """
+    """Import the modules that define the jobs, with their output sent to standard error. Raises AppImportFailed."""
     with redirect_stdout(sys.stderr):
         try:
             import_app(app, ())

@@ -1,4 +1,4 @@
-"""`callboard celery`: for those who come from Celery."""
+"""`callboard celery`: tools for migrating from Celery."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def _say_all(found: Sequence[Finding]) -> None:
 
 
 def _say_each(found: Iterable[Finding]) -> None:
-    """What is the same in several places is said once."""
+    """Print findings, grouping identical ones from different places."""
     places: dict[tuple[str, str], list[str]] = {}
     for one in found:
         places.setdefault((one.what, one.note), []).append(f"{one.path}:{one.line}")

@@ -38,7 +38,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
 
 
 def to_dict(store: JobStore, job: JobRecord) -> dict[str, Any]:
-    """Return the same for JSON, with all waits and children."""
+    """Return a job's parent and all its waits and children as plain data for JSON."""
     asleep = sleeper_of(store, job)
     waits = [{"what": one.what.name.lower(), "name": one.name, "id": one.box, "since_ms": one.since_ms,
               "until_ms": one.until_ms} for one in (asleep.waits if asleep else ())]

@@ -1,4 +1,4 @@
-"""What `callboard run` and `callboard replay` share: a job here, within its app's hooks, under a debugger."""
+"""Shared parts of `callboard run` and `callboard replay`: running a job locally, with hooks and a debugger."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ F = TypeVar("F", bound="Callable[..., Any]")
 
 
 def debug_options(function: F) -> F:
-    """--pdb and --trace."""
+    """Add the options --pdb and --trace."""
     function = click.option("--trace", is_flag=True, help="Open the debugger at the job's first line.")(function)
     return click.option("--pdb", "debug", is_flag=True, help="Open the debugger where the job raised.")(function)
 
 
 def app_of(config: Config, command: str) -> tuple[str, ...]:
-    """The modules that define the jobs. Raises UsageError where none is named."""
+    """Return the modules that define the jobs. Raises UsageError if none is configured."""
     app: tuple[str, ...] = config.get("app") or ()
     if not app:
         raise UsageError(f"{command} needs the module that defines the job: --app MODULE")
@@ -54,7 +54,7 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 
 @contextmanager
 def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Generator[None]:
-    """Begin and end as a node and its child do. With `as_json` only the JSON goes to standard output."""
+    """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
     from callboard.backends.executors.lifehooks import start_child, start_node, stop_child  # noqa: PLC0415 - as in load
     from callboard.backends.executors.stopsign import NodeSign  # noqa: PLC0415 - as in load
     from callboard.core.running.stopsign import put_up  # noqa: PLC0415 - as in load
@@ -63,7 +63,7 @@ def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Ge
     with ExitStack() as stack:
         if as_json:
             stack.enter_context(redirect_stdout(sys.stderr))
-        put_up(NodeSign())  # which never says that the node stops: a job that waits for it waits
+        put_up(NodeSign())  # never signals a shutdown: a job that waits for one keeps waiting
         start_node(wait_for)
         start_child(wait_for, limit_s=None)
         stack.callback(stop_child, wait_for, lambda error: hint(str(error)))
@@ -74,7 +74,7 @@ def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Ge
 
 @contextmanager
 def _stopping_in(definition: JobDefinition) -> Generator[None]:
-    """Have the debugger open at the first line of the job's own code. Raises UsageError where there is none to see."""
+    """Set a breakpoint at the first line of the job's code. Raises UsageError if its source is unavailable."""
     import pdb  # noqa: PLC0415, T100 - that is what was asked for
 
     target = definition.target.handle if definition.is_class else definition.target
@@ -95,7 +95,7 @@ def _stopping_in(definition: JobDefinition) -> Generator[None]:
 
 
 def say_raised(error: BaseException, *, debug: bool) -> int:
-    """Show where the job raised, and open the debugger there if asked; the exit code."""
+    """Print the job's traceback, open the debugger if asked, and return the exit code."""
     from callboard.backends.executors.runjob import describe  # noqa: PLC0415 - as in load
 
     if isinstance(error, BdbQuit):

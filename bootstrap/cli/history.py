@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from callboard.core.watching.history import Entry, History
 
 _VALUE_MAX: Final = 200
-"""Characters on a line; --json has all of it."""
+"""The maximum characters of a value that are shown. --json gives the whole value."""
 
 
 def say_history(history: History, job: JobRecord) -> None:
-    """A line for each; nothing of a job that has none."""
+    """Print a line for each history entry, if there are any."""
     if history.entries or history.left_out:
         say()
     for entry in history.entries:
@@ -33,7 +33,7 @@ def say_history(history: History, job: JobRecord) -> None:
 
 
 def to_dict(history: History) -> dict[str, Any]:
-    """The same for JSON."""
+    """Convert a history to plain data for JSON."""
     return {"history": [_entry_dict(entry) for entry in history.entries], "left_out": list(history.left_out)}
 
 

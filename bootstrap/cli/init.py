@@ -1,4 +1,4 @@
-"""`callboard init`: the first files of an application, which run as they are."""
+"""`callboard init`: scaffolding for a runnable application."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
 
 
 class _Files:
-    """Writes what is not there."""
+    """A file writer that never overwrites."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -76,7 +76,7 @@ class _Files:
         self.kept: list[str] = []
 
     def write(self, name: str, text: Callable[[], str], mode: int = 0o666, needs: str = "") -> None:
-        """A new file; `needs`: what has to stand in the one that is there, if there is one."""
+        """Create a file. If it exists, leave it, and report if it lacks the text `needs`."""
         path = self._folder / name
         try:
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
@@ -89,12 +89,12 @@ class _Files:
         hint(printable(f"wrote {name}"))
 
     def keep(self, name: str, why: str = "it is there already") -> None:
-        """Say that it stays."""
+        """Report that an existing file was left alone."""
         self.kept.append(name)
         hint(printable(f"left {name} alone: {why}"))
 
     def write_wheel(self) -> None:
-        """The callboard that runs here."""
+        """Write a wheel of the running callboard."""
         from callboard.cli.ownwheel import NAME, write_wheel  # noqa: PLC0415 - for containers alone
 
         wheels = self._folder / "wheels"
@@ -110,7 +110,7 @@ class _Files:
 
 
 def _has(path: Path, text: str) -> bool:
-    """Whether this stands in somebody's file; not where that can't be read, as of a link that leads nowhere."""
+    """Return True if the file contains the text. An unreadable file, such as a broken link, does not."""
     try:
         return not text or text in path.read_text(encoding="utf-8", errors="replace")
     except OSError:
@@ -137,18 +137,18 @@ def _for_systemd(folder: Path) -> str:
 
 
 def _program() -> str:
-    """What runs callboard here, as a line of a unit has it: with its own quotes, specifiers and variables escaped."""
+    """Return the command that runs this callboard, with systemd's quotes, specifiers and variables escaped."""
     quoted = sys.executable.replace("\\", "\\\\").replace('"', '\\"').replace("%", "%%").replace("$", "$$")
     return f'"{quoted}" -m callboard' if " " in quoted or "\\" in quoted else f"{quoted} -m callboard"
 
 
 def _reads(folder: Path) -> list[str]:
-    """Where the folder, Python and callboard really are: uv and pyenv keep Pythons in a home, and link to them."""
+    """Return the real paths of the folder, Python and callboard: uv and pyenv link to Pythons in a home folder."""
     return [str(Path(place).resolve()) for place in (folder, sys.executable, sys.prefix, sys.base_prefix, __file__)]
 
 
 def _quoted(path: str) -> str:
-    """As one word for this system's shell."""
+    """Quote a path for this system's shell."""
     return subprocess.list2cmdline([path]) if WINDOWS else shlex.quote(path)
 
 

@@ -82,7 +82,7 @@ def _say_keys(period: Period) -> None:
 
 
 def _plain(period: Period, types: list[JobType]) -> dict[str, Any]:
-    """Where a name is null, it stands for all that are not told apart."""
+    """Convert the report to plain data for JSON. A null name stands for all that are not tracked separately."""
     return {
         "span": period.scale.name, "since": instant(period.first * MINUTE_MS),
         "until": instant((period.last + 1) * MINUTE_MS), "minutes": period.total.minutes,

@@ -1,4 +1,4 @@
-"""Limits by key on the command line."""
+"""Concurrency limits and rate limits on the command line."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 def limit_key(client: Client, *, key: str | None, running: int | None, rate: int | None, per: float | None, off: bool,
               as_json: bool) -> None:
-    """Set a key's numbers, take them away, or show them; without a key those of all."""
+    """Set, remove or show a key's limits. Without a key, show those of all keys."""
     given = running is not None or rate is not None
     if key is None and (given or per is not None or off):
         raise click.UsageError("name a queue, or a key with --key")

@@ -1,4 +1,4 @@
-"""A wheel of the callboard that runs here, whichever way it was installed: for an image that is to have the same."""
+"""A wheel built from the running callboard, however it was installed, so that an image gets the same code."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ def write_wheel(path: Path) -> None:
 
 
 def _add(archive: zipfile.ZipFile, name: str, data: bytes) -> None:
-    """Everybody may read it, also who unpacks it by hand."""
+    """Add a file with a world-readable mode, which matters if the wheel is unpacked by hand."""
     entry = zipfile.ZipInfo(name)
     entry.external_attr = 0o100644 << 16
     archive.writestr(entry, data, zipfile.ZIP_DEFLATED)
 
 
 def _files() -> Iterator[tuple[str, bytes]]:
-    """Name and content of each."""
+    """Yield the name and content of each file in the wheel."""
     for path in sorted(_PACKAGE.rglob("*")):
         if path.is_file() and "__pycache__" not in path.parts:
             yield f"callboard/{path.relative_to(_PACKAGE).as_posix()}", path.read_bytes()

@@ -1,4 +1,4 @@
-"""`callboard replay`: a job of the store once more, in the foreground, with nothing written back."""
+"""`callboard replay`: running a stored job in the foreground, with nothing written back."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
     config = Config(flags)
     app = app_of(config, f"callboard replay {job_id}")
     left = Left(lambda line: hint(printable(line)))
-    log = logging.getLogger("callboard.scheduler")  # it would tell of entries that are not written
+    log = logging.getLogger("callboard.scheduler")  # it would log entries that are not really written
     click.get_current_context().call_on_close(partial(log.setLevel, log.level))
     log.setLevel(logging.ERROR)
     with put_between(lambda store: unwritten(store, left)):
@@ -75,7 +75,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 
 
 def _row(store: JobStore, job_id: str) -> JobRecord:
-    """The job, with arguments that may be run. Raises NotFound, and CodecError where they can't be read."""
+    """Read a job and verify its arguments. Raises NotFound, or CodecError if they can't be read."""
     from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
     from callboard.core.notes import debounce  # noqa: PLC0415 - as in replay
     from callboard.core.storing.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
@@ -94,7 +94,7 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
         raise NotFound(f"the arguments of job {job_id} are not kept any more: it has ended, and the store needed the "
                        "memory", job_id)
     opened = getattr(store, "body_to_run", None)
-    if opened is not None:  # there is a payload key: what was not sealed with it must not run
+    if opened is not None:  # with a payload key, a job that was not encrypted with it must not run
         row = row._replace(body=opened(row))
     try:
         read_body(row.body)
@@ -106,7 +106,7 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
 
 
 def _say_where(row: JobRecord) -> None:
-    """What the store has of it meanwhile: the work may be done twice."""
+    """Warn if the job is still running or waiting in the store: its work may be done twice."""
     from callboard.core.lifecycle import LIVE  # noqa: PLC0415 - as in replay
     from callboard.core.records import JobState  # noqa: PLC0415 - as in replay
 
@@ -117,7 +117,7 @@ def _say_where(row: JobRecord) -> None:
 
 
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
-    """What the job returned, or raised, or what it would wait for."""
+    """Run the job. Return its result, its exception, and a description of what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.runjob import Runs  # noqa: PLC0415 - as in replay
     from callboard.backends.executors.stepmemory import store_of_jobs  # noqa: PLC0415 - as in replay
@@ -132,19 +132,19 @@ def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException 
         share = "" if fields["fraction"] is None else f"{fields['fraction']:.0%} "
         hint(printable(f"progress: {share}{fields['message']}"))
 
-    limit_s = definition.options.timeout_s or QueueDefaults().timeout_s  # told to the job, and not kept
+    limit_s = definition.options.timeout_s or QueueDefaults().timeout_s  # visible to the job, but not enforced
     ending, error = execute(Runs(no_note, progress), _taken(row), SystemClock().boot_s(), limit_s)
     if ending.kind is EndKind.ASLEEP and error is not None:
         return None, None, str(parts_of(error)[0])
     try:
         return None if ending.result is None else decode_result(whole(store_of_jobs(), ending.result)), error, ""
-    except ResultLost as lost:  # it is no plain data: the job completes without one
+    except ResultLost as lost:  # not plain data: the job completes without a result
         hint(f"note: {lost.message}")
         return None, error, ""
 
 
 def _taken(row: JobRecord) -> TakenJob:
-    """As its last attempt had it; its first, where it had none."""
+    """Rebuild the job as its last attempt received it, or as its first would."""
     from callboard.core.records import JobState, Step, TakenJob, Token  # noqa: PLC0415 - as in replay
 
     attempt = row.attempts + 1 if row.state is JobState.RUNNING else max(1, row.attempts)

@@ -1,4 +1,4 @@
-"""`callboard rerun`: a step of a workflow once more."""
+"""`callboard rerun`: running a workflow step again."""
 
 from __future__ import annotations
 

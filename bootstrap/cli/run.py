@@ -55,7 +55,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
 
 
 def _tell(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
-    """What became of it; the exit code."""
+    """Print the run's outcome and return the exit code."""
     from callboard.jobviews import shown_result  # noqa: PLC0415 - only where it is used
 
     result = shown_result(job)

@@ -15,7 +15,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.text.printable import printable
 
 ANSWERED = 4
-"""The exit code where the job had its answer already."""
+"""The exit code if the event was already sent, or its wait has timed out."""
 
 
 @click.command("send", epilog=f"{EXIT_CODES} {ANSWERED}: it had its answer already.")
@@ -48,7 +48,7 @@ def send(job_id: str, name: str, value: str, *, as_json: bool, **flags: Any) -> 
 
 
 def _value(text: str) -> Any:
-    """Raises InvalidArgument."""
+    """Parse an event's value as JSON. Raises InvalidArgument."""
     try:
         return json.loads(text, parse_constant=_no_number)
     except (ValueError, RecursionError) as error:

@@ -72,7 +72,7 @@ WantedBy=multi-user.target
 """)
 
 _HOMES: Final = ("/home/", "/root/", "/run/user/")
-"""What systemd hides by ProtectHome."""
+"""The folders that systemd's ProtectHome hides."""
 
 _CONTAINER: Final = Template("""\
 # A node in a container, which runs as any user and with a read-only root. Build it in your application's folder:
@@ -154,19 +154,19 @@ _INSTALL: Final = "\nRUN pip install --no-cache-dir --requirement requirements.t
 
 
 def settings(module: str) -> str:
-    """callboard.toml."""
+    """Return the text of callboard.toml."""
     return _SETTINGS.substitute(module=module)
 
 
 def unit(user: str, folder: str, program: str, options: Sequence[str] = (), reads: Sequence[str] = ()) -> str:
-    """callboard.service.
+    """Return the text of callboard.service.
 
     Args:
-        user: who runs the node.
-        folder: its working directory, absolute.
-        program: what starts callboard, each word as systemd reads it.
-        options: of the node, beside those of its folder's settings.
-        reads: other places that the node needs, absolute; in somebody's home, it must see that.
+        user: The user that runs the node.
+        folder: Its absolute working directory.
+        program: The command that starts callboard, quoted for systemd.
+        options: Flags for the node, beyond its folder's settings.
+        reads: Other absolute paths that the node needs. One in a home folder turns ProtectHome off.
     """
     at_home = any(f"{place}/".startswith(_HOMES) for place in (folder, *reads))
     return _UNIT.substitute(user=user, folder=folder.replace("%", "%%"), program=program,
@@ -174,22 +174,22 @@ def unit(user: str, folder: str, program: str, options: Sequence[str] = (), read
 
 
 def container(options: Sequence[str] = (), *, wheels: bool) -> str:
-    """Containerfile.
+    """Return the text of the Containerfile.
 
     Args:
-        options: as for `unit`.
-        wheels: callboard itself comes from the folder of that name.
+        options: As for `unit`.
+        wheels: Install callboard from the folder `wheels`.
     """
     return _CONTAINER.substitute(options="".join(f'"{word}", ' for word in options),
                                  requirements=(_BY_WHEEL if wheels else _BY_ADDRESS) + _INSTALL)
 
 
 def example_unit() -> str:
-    """examples/deployment/callboard.service."""
+    """Return the text of examples/deployment/callboard.service."""
     return unit("callboard", "/srv/myapp", "/srv/myapp/venv/bin/callboard",
                 ["--app", "myapp.jobs", "--queue", "emails:10", "--queue", "default:4"])
 
 
 def example_container() -> str:
-    """examples/deployment/Containerfile."""
+    """Return the text of examples/deployment/Containerfile."""
     return container(["--app", "myapp.jobs", "--queue", "default:4"], wheels=False)

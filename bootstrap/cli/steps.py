@@ -18,7 +18,7 @@ JOBS_SHOWN = 20
 
 
 class Step(NamedTuple):
-    """A step that has a list of jobs: its id, `FLOW~step`, is no job's."""
+    """A step with a list of jobs. Its id, `FLOW~step`, is not a job id."""
 
     id: str
     flow: str
@@ -27,7 +27,7 @@ class Step(NamedTuple):
 
 
 def steps_of(store: JobStore, row: JobRecord) -> dict[str, StepView]:
-    """The steps of a workflow; none of another job, or where the workflow goes away just now."""
+    """Return a workflow's steps. Empty for a plain job, or for a workflow that has just been deleted."""
     from callboard import flowviews  # noqa: PLC0415 - as in options.client_of
     from callboard.core.errors import NotFound  # noqa: PLC0415 - as above
 
@@ -38,7 +38,7 @@ def steps_of(store: JobStore, row: JobRecord) -> dict[str, StepView]:
 
 
 def step_of(store: JobStore, step_id: str) -> Step | None:
-    """The step of this id, if it has a list of jobs."""
+    """Return the step with this id, if it has a list of jobs."""
     from callboard.core.storing.ids import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
     from callboard.core.workflows.flows import plan_of  # noqa: PLC0415 - as in options.client_of
 
@@ -52,13 +52,13 @@ def step_of(store: JobStore, step_id: str) -> Step | None:
 
 
 def to_dict(view: StepView) -> dict[str, Any]:
-    """A step for JSON."""
+    """Convert a step to plain data for JSON."""
     return {"name": view.name, "state": view.state, "after": list(view.after), "always": view.always,
             "jobs": view.jobs, "done": view.done, "failed": view.failed}
 
 
 def say_steps(found: dict[str, StepView]) -> None:
-    """A line for each step."""
+    """Print a table of steps."""
     say()
     table(("STEP", "STATE", "DONE", "FAILED", "WAITS FOR"),
           [(view.name, view.state, f"{view.done:,} of {view.jobs:,}", view.failed, ", ".join(view.after))
@@ -67,7 +67,7 @@ def say_steps(found: dict[str, StepView]) -> None:
 
 
 def say_step(found: Step, *, as_json: bool) -> None:
-    """What `callboard job` says of a step's id: its jobs, those first that need somebody."""
+    """Print a step's jobs for `callboard job`, failed ones first."""
     from callboard.core.workflows.flowplan import At  # noqa: PLC0415 - as in options.client_of
     from callboard.core.workflows.flowwhy import told_step  # noqa: PLC0415 - as above
 

@@ -1,4 +1,4 @@
-"""Tables that fit the terminal: what finds no room is cut, stands under its row, or is left out, in this order."""
+"""Tables that fit the terminal. Columns are truncated, moved under their row, or dropped, in this order."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ _NOTHING: Final = frozenset({"", "0", "-"})
 
 
 def room() -> int:
-    """Columns of the terminal, or what COLUMNS says; 80 where the output is no terminal."""
+    """Return the terminal's width, or COLUMNS if set. Without a terminal it is 80."""
     return max(_LEAST_ROOM, shutil.get_terminal_size().columns)
 
 
 def fitted(head: Sequence[str], rows: Iterable[Sequence[object]], columns: int, *, right: Sequence[str] = (),
            cut: Mapping[str, int] | None = None, below: Sequence[str] = (),
            spare: Sequence[str] = ()) -> tuple[list[str], list[str]]:
-    """The lines of a table that is at most so wide: its heading, and its rows.
+    """Lay out a table within a width, and return the lines of its heading and of its rows.
 
     Args:
-        head: the columns' names.
-        rows: a cell for each of them.
-        columns: how wide it may be. It is wider where columns that are neither cut, moved nor spared need that.
-        right: columns of numbers.
-        cut: columns that may be cut, and to how many characters.
-        below: columns that stand on a line under their row where there is no room beside it.
-        spare: columns that are left out where there is no room: first those that say nothing, then the last ones.
+        head: The column names.
+        rows: The rows, with a cell for each column.
+        columns: The maximum width. Columns that can't be truncated, moved or dropped may exceed it.
+        right: Columns to align right.
+        cut: Columns that may be truncated, with their minimum widths.
+        below: Columns that may move to a line under their row.
+        spare: Columns that may be dropped: empty ones first, then from the last.
     """
     layout = _Layout(head, [[_text(value) for value in row] for row in rows], columns)
     least = cut or {}
@@ -50,10 +50,10 @@ def fitted(head: Sequence[str], rows: Iterable[Sequence[object]], columns: int, 
 
 
 class _Layout:
-    """Which columns stand beside each other, and how wide."""
+    """The placement and widths of a table's columns."""
 
     def __init__(self, head: Sequence[str], rows: list[list[str]], columns: int) -> None:
-        """Everything beside each other, as wide as it is."""
+        """Start with all columns on one line, at full width."""
         self._columns = columns
         self._cells = {name: [name, *(row[at] for row in rows)] for at, name in enumerate(head)}
         self._widths = {name: max(map(width_of, cells)) for name, cells in self._cells.items()}
@@ -61,11 +61,11 @@ class _Layout:
 
     @property
     def excess(self) -> int:
-        """By how much it is too wide."""
+        """The number of characters by which the table is too wide."""
         return sum(self._widths.values()) + len(GAP) * (len(self._widths) - 1) - self._columns
 
     def is_empty(self, name: str) -> bool:
-        """No row says anything there."""
+        """Return True if the column has only blanks, zeros and dashes."""
         return _NOTHING.issuperset(self._cells[name][1:])
 
     def leave_out(self, names: Iterable[str]) -> None:
@@ -75,7 +75,7 @@ class _Layout:
                 self._widths.pop(name, None)
 
     def shrink(self, least: Mapping[str, int], *, whole: bool = False) -> None:
-        """Cut these columns, the widest first, down to the given widths at most; `whole`: if it fits then, or not."""
+        """Narrow columns towards their minimum widths, widest first. With `whole`, only if the table then fits."""
         spare = {name: self._widths[name] - width for name, width in least.items() if name in self._widths}
         if whole and sum(more for more in spare.values() if more > 0) < self.excess:
             return
@@ -89,7 +89,7 @@ class _Layout:
         self._under = {name: self._widths.pop(name) for name in names if name in self._widths}
 
     def lines(self, right: Sequence[str]) -> tuple[list[str], list[str]]:
-        """The heading, and the rows."""
+        """Return the lines of the heading and of the rows."""
         each: list[list[str]] = []
         for at in range(len(next(iter(self._cells.values())))):
             below = shortened(GAP + self._line(self._under, at, right), self._columns)
@@ -106,14 +106,14 @@ class _Layout:
 
 
 def width_of(text: str) -> int:
-    """The columns that a text takes on a terminal."""
+    """Return a text's width in terminal columns."""
     if text.isascii():
         return len(text)
     return sum(0 if unicodedata.combining(char) else 1 + (unicodedata.east_asian_width(char) in "WF") for char in text)
 
 
 def shortened(text: str, columns: int) -> str:
-    """A text cut to this width, with a mark where it was."""
+    """Truncate a text to a width, with an ellipsis."""
     if width_of(text) <= columns:
         return text
     text = text[:columns]
@@ -123,7 +123,7 @@ def shortened(text: str, columns: int) -> str:
 
 
 def joined(parts: Sequence[str], columns: int) -> str:
-    """Parts with a gap between them, on as many lines as that takes."""
+    """Join parts with gaps, on as many lines as needed."""
     lines = [""]
     for part in parts:
         longer = f"{lines[-1]}{GAP}{part}".strip()
@@ -132,9 +132,9 @@ def joined(parts: Sequence[str], columns: int) -> str:
 
 
 def wrapped(text: str, columns: int, indent: int) -> str:
-    """Lines broken between words, those behind the first indented.
+    """Wrap a text between words, with a hanging indent.
 
-    A word is never broken, for it may be an address; a long one is indented less.
+    A word is never broken, since it may be an address. A long one is indented less.
     """
     lines: list[str] = []
     for word in text.split(" "):

@@ -1,4 +1,4 @@
-"""`callboard top` as it lives: it reads in a thread of its own, and gives orders by keys."""
+"""The interactive part of `callboard top`: a polling thread, and key bindings for admin commands."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ _STYLE: Final = Style.from_dict({
 
 
 class Top:
-    """The screen. What it shows is read again every `every_s` seconds, and after each order."""
+    """The full-screen application. It refreshes every `every_s` seconds and after each command."""
 
     def __init__(self, client: Client, every_s: float, **terminal: Any) -> None:
-        """`terminal`: input and output for prompt_toolkit, if not this process's."""
+        """Build the screen. `terminal` overrides prompt_toolkit's input and output."""
         self._client = client
         self._every_s = every_s
         self._kept = Kept()
@@ -50,7 +50,7 @@ class Top:
             Layout(Window(control, wrap_lines=False)), _STYLE, key_bindings=self._keys(), full_screen=True, **terminal)
 
     def run(self) -> None:
-        """Show it until somebody quits. Raises StoreUnavailable when the first look fails."""
+        """Run until the user quits. Raises StoreUnavailable if the first read fails."""
         self._look()
         reader = threading.Thread(target=self._read, name="callboard-top", daemon=True)
         reader.start()
@@ -66,9 +66,9 @@ class Top:
             self._wake.clear()
             try:
                 self._look()
-            except QueueError as error:  # it may come back; until then the last numbers stand
+            except QueueError as error:  # keep the last figures until the store is back
                 self._said = error.message
-            with suppress(RuntimeError):  # the screen is only just coming or going, and has no loop
+            with suppress(RuntimeError):  # no event loop while the screen starts or exits
                 self._app.invalidate()
 
     def _look(self) -> None:
@@ -144,7 +144,7 @@ class Top:
         self._order(order)
 
     def _retry(self, queue: QueueView) -> None:
-        """Those that the question speaks of, and not what fails meanwhile."""
+        """Ask to retry the failed jobs shown. Jobs that fail after that are not included."""
         if not queue.failed:
             self._said = f"no job of {queue.queue} is on the failed list"
             return
@@ -158,7 +158,7 @@ class Top:
         self._said = f"Retry {queue.failed:,} failed jobs of {queue.queue}? y/n"
 
     def _order(self, give: Callable[[], str]) -> None:
-        """Beside the screen: an order may wait for the store."""
+        """Run an admin command on another thread, since it may block on the store."""
         def carry_out() -> None:
             try:
                 self._said = give()

@@ -1,4 +1,4 @@
-"""What `callboard top` draws: the board in text, as pairs of a style and a text."""
+"""Rendering for `callboard top`: the dashboard as styled text."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _LEAST: Final = 5
 
 
 class Place(NamedTuple):
-    """The terminal's size, and the queue that is chosen."""
+    """The terminal's size and the selected queue."""
 
     columns: int
     rows: int
@@ -39,12 +39,12 @@ class Place(NamedTuple):
 
 
 def names_of(snapshot: Snapshot) -> list[str]:
-    """The queues in the order of the screen."""
+    """Return the queue names in display order."""
     return [queue.queue for queue in snapshot.status.queues]
 
 
 def screen(snapshot: Snapshot, place: Place, said: str) -> Text:
-    """The whole screen; `said` is what became of the last order, or a question."""
+    """Render the whole screen. `said` is the last command's outcome, or a question."""
     first = printable(sentence(snapshot, lambda minutes: _at(snapshot, minutes)))
     head: Text = [("class:head", f"{_cut(first, place.columns)}\n"),
                   ("class:dim", f"{_cut(under(snapshot.status), place.columns)}\n")]
@@ -63,7 +63,7 @@ def screen(snapshot: Snapshot, place: Place, said: str) -> Text:
 
 
 def _notes(snapshot: Snapshot, room: int) -> list[str]:
-    """What needs a person; the last line says how much more does."""
+    """Return the problems that need attention. If not all fit, the last line counts the rest."""
     wants = stuck_of(snapshot)
     urgent = [f"{group.number} {group.cause.name} failed: {group.cause.kind}" for group in snapshot.failed.urgent]
     total = len(urgent) + len(wants)
@@ -73,7 +73,7 @@ def _notes(snapshot: Snapshot, room: int) -> list[str]:
 
 
 def _window(snapshot: Snapshot, chosen: str, room: int) -> Sequence[QueueView]:
-    """As many queues as there is room for, the chosen one among them."""
+    """Return the queues that fit on the screen, including the selected one."""
     queues = snapshot.status.queues
     at = next((number for number, queue in enumerate(queues) if queue.queue == chosen), 0)
     start = min(max(0, at - room // 2), max(0, len(queues) - room))
@@ -108,14 +108,14 @@ def _chart_width(columns: int) -> int:
 
 
 def _chart(values: Sequence[int], columns: int) -> str:
-    """The last minutes, the newest at the right."""
+    """Draw a sparkline of the last minutes, the newest on the right."""
     shown = values[-_chart_width(columns):] if _chart_width(columns) else []
     most = max([*shown, 1])
     return "".join(_BLOCKS[-(-value * (len(_BLOCKS) - 1) // most)] for value in shown)
 
 
 def _at(snapshot: Snapshot, minutes: float | None) -> str:
-    """That many minutes from now, by this machine's clock face."""
+    """Format the local time that is `minutes` from now."""
     if minutes is None:
         return ""
     return datetime.fromtimestamp((snapshot.now_ms + minutes * MINUTE_MS) / 1000).astimezone().strftime("%H:%M")

@@ -1,4 +1,4 @@
-"""Addresses of stores and cluster backends: how they are read, checked, made whole, and shown without their secrets."""
+"""Parsing, validation, normalisation and masking of store and cluster backend addresses."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ SERVICES: Final[dict[str, Service]] = {
     "consul": "consul", "consuls": "consul",
     "zookeeper": "zookeeper", "zookeepers": "zookeeper",
 }
-"""By an address's scheme."""
+"""The service for each URL scheme."""
 _WITHOUT_JOBS: Final = ("etcd", "consul", "zookeeper")
 STORE_SCHEMES: Final = tuple(scheme for scheme, service in SERVICES.items() if service not in _WITHOUT_JOBS)
-"""Each store's own address is one of a cluster, too."""
+"""The schemes of stores. Each is also valid for a cluster backend."""
 SQL_SERVICES: Final = ("sqlite", "postgresql", "mariadb")
 NODE_STORE: Final = "CALLBOARD_NODE_STORE"
-"""In the environment of a node's children: the address of its store."""
+"""The environment variable that gives worker processes their node's store address."""
 
 TABLE: Final = "jobs"
-"""What `?table=` in a SQL store's address and QUEUE_DATABASE_TABLE are unless they are given: tables callboard_*."""
+"""The default of `?table=` and QUEUE_DATABASE_TABLE. It selects the tables callboard_*."""
 _TABLE: Final = re.compile(r"[a-z_][a-z0-9_]{0,30}")
 _HOST: Final = r"(?:\[[^\]]*\]|[^:,\[\]]*)(?::[0-9]*)?"
 _HOSTS: Final = re.compile(f"{_HOST}(?:,{_HOST})*")
@@ -56,16 +56,16 @@ _SHOWN: Final = frozenset({
     "ssl_max_protocol_version", "gssencmode", "krbsrvname", "gsslib", "gssdelegation", "replication",
     "target_session_attrs", "load_balance_hosts",
 })
-"""Options of addresses that are shown as they are. Any other may be a password's, misspelt."""
+"""Query options that are not masked. Any other could be a misspelt password option."""
 _SECRETS: Final = ("password", "passwd", "sslpassword", "token", "secret")
 _SECRET: Final = re.compile("pass|pw|token|secret|auth")
 _OPTION: Final = re.compile(r"(?<=[?&])([^=&]*)=([^&]+)")
 _WITH_LONE_USER: Final = ("postgresql", "mariadb", "sqlite", "memory")
-"""Elsewhere a password must follow, so what stands alone before the @ is one."""
+"""Services that accept a user without a password. For the others, a lone value before the @ is a secret."""
 
 
 def mask_url(url: str) -> str:
-    """Return the address without its password or token, for logs and messages; also one that nobody can read."""
+    """Return the address without its password or token, for logs and messages. Malformed addresses are masked too."""
     return _masked(url, lambda option: option not in _SHOWN)
 
 
@@ -86,7 +86,7 @@ def _masked(url: str, hides: Callable[[str], bool]) -> str:
     user, colon, _ = secret.partition(":")
     service = SERVICES.get(scheme, "consul")
     lone = not colon and (service not in _WITH_LONE_USER or any(mark in user for mark in _ENDS_LOGIN))
-    if secret and (service == "consul" or lone):  # or who knows
+    if secret and (service == "consul" or lone):  # unknown schemes count as Consul
         place = f"***@{place}"
     elif secret:
         place = f"{user}{':***' if colon else ''}@{place}"
@@ -94,7 +94,7 @@ def _masked(url: str, hides: Callable[[str], bool]) -> str:
 
 
 def _mask_unreadable(url: str) -> str:
-    """What is no address may have its secret anywhere, as a driver's own DSN does."""
+    """Mask a string that is not a URL. Like a driver's DSN, it may hold a secret anywhere."""
     scheme = url.partition(":")[0]
     if scheme in ("sqlite", "memory") or _PLACE.fullmatch(url):
         return url
@@ -102,11 +102,11 @@ def _mask_unreadable(url: str) -> str:
 
 
 def _before_host(rest: str) -> tuple[str, str]:
-    """What stands before the host, and the rest; also where a password has a /, ? or # that should be %2F, %3F, %23."""
+    """Split off the login before the host, even if its password has an unescaped /, ? or #."""
     if rest.startswith("/"):  # a file
         return "", rest
     head, seen = rest.partition("?")[0], rest
-    if "@" in head or _HOSTS.fullmatch(head.partition("/")[0]):  # then an option that there is may have one, too
+    if "@" in head or _HOSTS.fullmatch(head.partition("/")[0]):  # a known option's value may also contain an @
         seen = _OPTION.sub(
             lambda found: found[0].replace("@", " ") if found[1] in _SHOWN or _is_secret(found[1]) else found[0], rest)
     end = seen.rfind("@")
@@ -114,12 +114,12 @@ def _before_host(rest: str) -> tuple[str, str]:
 
 
 def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
-    """Return which service a store's or a cluster's address is of, once the address was checked.
+    """Validate a store's or cluster backend's address, and return its service.
 
     Raises:
-        UnknownOption: Raised when it is none of ours.
-        InvalidArgument: Raised when its user or password has what ends them: drivers would take the rest for a
-            host or a database, and tell it.
+        UnknownOption: The scheme is not supported.
+        InvalidArgument: The password is masked, or the login has an unescaped delimiter. Drivers would take the rest
+            for a host or database name, and reveal it in errors.
     """
     scheme, slashes, rest = url.partition("://")
     scheme = scheme if slashes else ""
@@ -144,20 +144,19 @@ def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
 
 
 def check_memory(store: str, cluster: str) -> None:
-    """A cluster in memory forgets its terms at each restart, and a store that lasts refuses the next ones.
+    """Raise InvalidArgument if the store or the cluster is in memory and the other has a different address.
 
-    Raises:
-        InvalidArgument: Raised when one of the two is in memory, and the other is not the same.
+    A memory cluster forgets its terms at each restart, and a persistent store would refuse the new ones.
     """
     if store != cluster and any(url.startswith("memory:") for url in (store, cluster)):
         raise InvalidArgument("a memory store and a memory cluster go together only, by one address: memory://NAME")
 
 
 def sqlite_path(url: str) -> str:
-    """Return the file of sqlite:///relative.db or sqlite:////absolute.db, made absolute.
+    """Return the absolute path of sqlite:///relative.db or sqlite:////absolute.db.
 
     Raises:
-        UnknownOption: Raised when the address names no file.
+        UnknownOption: The address names no file.
     """
     address, mark, query = split_table(url)[0].partition("?")
     path = address.removeprefix("sqlite://").removeprefix("/")
@@ -178,10 +177,10 @@ def _refuse_option(query: str, system: str, known: tuple[str, ...]) -> NoReturn:
 
 
 def split_table(url: str) -> tuple[str, str]:
-    """Return the address without its `table` parameter, and the table's name, which replaces `callboard` in all names.
+    """Return the address without its `table` parameter, and that value, which replaces `callboard` in table names.
 
     Raises:
-        UnknownOption: Raised when it is given twice or is no plain name.
+        UnknownOption: The parameter is repeated, or is not a plain name.
     """
     address, _, query = url.partition("?")
     parts = query.split("&")
@@ -196,16 +195,16 @@ def split_table(url: str) -> tuple[str, str]:
 
 
 def split_prefix(url: str) -> tuple[str, str]:
-    """Return the address for its driver, and what the tables' names begin with. Raises as `split_table`."""
+    """Return the address for the driver, and the table prefix. Raises as `split_table`."""
     address, table = split_table(url)
     return address, "callboard_" if table == TABLE else f"{table}_"
 
 
 def with_table(url: str, table: str) -> str:
-    """Return the address of the same database's store in other tables.
+    """Return the address with another table prefix.
 
     Raises:
-        UnknownOption: Raised when the store has no tables, or that is no name for them.
+        UnknownOption: The store is not on SQL, or the prefix is invalid.
     """
     if table == TABLE:
         return url
@@ -217,25 +216,21 @@ def with_table(url: str, table: str) -> str:
 
 
 def place_option(cluster: str) -> str:
-    """The option of a cluster's address that gives a store a place of its own; empty for this process's memory.
-
-    Raises:
-        UnknownOption: Raised when the address is none of ours.
-    """
+    """Return the name of the option that namespaces a cluster address, or "" for memory. Raises UnknownOption."""
     service = service_of(cluster, "cluster")
     return "" if service == "memory" else "table" if service in SQL_SERVICES else "name"
 
 
 def meant_address(text: str) -> str:
-    """Return the address that somebody typed, or that a job found in its environment without its password."""
+    """Clean up a typed address, and restore a password that was masked in a job's environment."""
     return whole_address(bare_address(text))
 
 
 def canonical_url(url: str) -> str:
-    """Return the address as it was meant, with its file made absolute, so that it can be given to another process.
+    """Normalise an address and make its file path absolute, so that another process can use it.
 
     Raises:
-        UnknownOption: Raised when it is none of ours, or has an option that is not known.
+        UnknownOption: The scheme or an option is not supported.
     """
     url = meant_address(url)
     service = service_of(url, "store")

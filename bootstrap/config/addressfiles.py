@@ -1,4 +1,4 @@
-"""Files that hold addresses with their passwords: found when an address is opened, read again once that is refused."""
+"""Password rotation: an address that came from a file is read again when its login is refused."""
 
 from __future__ import annotations
 
@@ -24,33 +24,33 @@ _SETTINGS: Final = ("store", "cluster")
 
 
 def remember_file_of(address: str) -> None:
-    """Where a file holds this address, have it read again once its login is refused.
+    """Register the file that holds this address, if any, to be reread when the login is refused.
 
-    It may be one that a variable names, as in CALLBOARD_STORE_FILE, or that the settings name; or the settings' own.
+    That is the settings file, or a file named by it or by a variable such as CALLBOARD_STORE_FILE.
     """
     if "@" not in address:
         return
     for path, read in _files():
         try:
             is_it = is_same_login(read(), address)
-        except UsageError:  # it is no reason to open nothing: who reads its settings there says what is wrong
+        except UsageError:  # not fatal here: the code that loads these settings reports it
             continue
         if is_it:
             came_from(address, str(path), read)
             return
-    # A job has the login that its node began with: the node's file may hold a newer one by now.
+    # A job inherits the login that its node started with. The node's file may hold a newer one by now.
     if (of_node := _named_by(NODE_STORE)) and is_same_login(variable(NODE_STORE), address):
         came_from(address, str(of_node), partial(_address_in, of_node, _settings_in(of_node)[0]))
 
 
 def _named_by(name: str) -> Path | None:
-    """The file that stands for this variable."""
+    """Return the path in the variable `NAME_FILE`, if set."""
     file = bare(os.environ.get(f"{name}_FILE", ""))
     return Path(file).absolute() if file else None
 
 
 def _settings_in(path: Path) -> tuple[str, ...]:
-    """Those that may hold an address, the store's first; an empty name for a file that is one address."""
+    """Return the file's address settings, the store's first. An empty name means that the file is one address."""
     return _SETTINGS if path.name in _SETTINGS_FILES else ("",)
 
 
@@ -69,7 +69,7 @@ def _files() -> Iterator[tuple[Path, Callable[[], str]]]:
 
 
 def _address_in(path: Path, setting: str) -> str:
-    """As it is there now. Raises UsageError."""
+    """Read the current address from the file. Raises UsageError."""
     if setting:
         return bare_address(_setting(path, setting))
     from callboard.config.files import read_secret  # noqa: PLC0415 - loaded when used

@@ -1,4 +1,4 @@
-"""The version of a node's app: what somebody said, else the git commit that its files are at."""
+"""The version of a node's app: the configured one, else its git commit."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ _READ_MAX_BYTES: Final = 16 << 20
 
 
 def app_version(given: str, app: Sequence[str]) -> str:
-    """Empty where none is known. Raises InvalidArgument for a text that can't be one."""
+    """Return the app's version, or "" if unknown. Raises InvalidArgument if the configured one is invalid."""
     if said := given or bare(os.environ.get(VARIABLE, "")):
         return text(said, "app_version", VERSION_MAX)
     return commit_of(_folder_of(app[0])) if app else ""
 
 
 def _folder_of(name: str) -> Path:
-    """Where a script or a module is, without importing it; the working directory where that is not plain."""
+    """Find a script's or module's folder without importing it. Fall back to the working directory."""
     if name.endswith(".py"):
         return Path(name).parent
     spec = PathFinder.find_spec(name.partition(".")[0], ["", *sys.path])
@@ -40,9 +40,9 @@ def _folder_of(name: str) -> Path:
 
 
 def commit_of(folder: Path) -> str:
-    """The first digits of the commit that a folder's work tree is at; empty where there is none that can be read.
+    """Return the short commit hash of a folder's work tree, or "" if there is none or it can't be read.
 
-    From git's files: few containers have the program, and it refuses the trees of other users.
+    This reads git's files: few containers have the program, and it refuses the trees of other users.
     """
     with suppress(OSError, ValueError):
         folder = folder.resolve()
@@ -58,13 +58,13 @@ def _head(git: Path) -> str:
     if not head.startswith("ref: "):
         return head
     branch = head.removeprefix("ref: ")
-    shared = git / _read(git / "commondir")  # of a further work tree
+    shared = git / _read(git / "commondir")  # for a linked work tree
     packed = (line.partition(" ") for line in _read(shared / "packed-refs").splitlines())
     return _read(shared / branch) or next((commit for commit, _, name in packed if name == branch), "")
 
 
 def _read(file: Path) -> str:
-    """Empty where there is no such file."""
+    """Return a file's text, or "" if it does not exist."""
     if not file.is_file():
         return ""
     with file.open("rb") as stream:

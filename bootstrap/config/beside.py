@@ -1,4 +1,4 @@
-"""What nodes that are started in this folder go by, for programs that name no store themselves."""
+"""Default addresses for programs that name no store: those that nodes started in this folder use."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ _ADDRESSES: Final = frozenset({"store", "store_file", "cluster", "cluster_file"}
 
 
 def default_store() -> str:
-    """The store's address: the environment's, else that of the settings' file in the working directory, else SQLite's.
+    """Return the store address from the environment, else from the settings file, else the SQLite default.
 
     Raises:
-        UsageError: Raised when one of them can't be read.
+        UsageError: The variable or the file can't be read.
     """
     if found := address_of_environment(STORE_ADDRESS) or _of_folder(Path.cwd())[0]:
         return found
@@ -32,13 +32,13 @@ def default_store() -> str:
 
 
 def named_cluster(store: str) -> str:
-    """The cluster's address: the environment's, else that of the settings' file if it names this store; or empty.
+    """Return the cluster address from the environment, else from the settings file if that names this store, or "".
 
     Args:
-        store: its address, by `canonical_url`.
+        store: The store's address, from `canonical_url`.
 
     Raises:
-        UsageError: Raised when one of them can't be read.
+        UsageError: The variable or the file can't be read.
     """
     if found := address_of_environment(CLUSTER_ADDRESS):
         return found
@@ -47,10 +47,9 @@ def named_cluster(store: str) -> str:
 
 
 def checked_addresses(store: str, cluster: str | None) -> tuple[str, str | None]:
-    """Those of a store and its cluster, if that is not its own database; what was not named, as nodes here have it.
+    """Validate a store and a cluster address, filling in this folder's defaults. Raises UsageError.
 
-    Raises:
-        UsageError: Raised when one is none of ours, or can't be read.
+    The cluster is None if it is the store's own database.
     """
     if isinstance(store, Unnamed):
         store = canonical_url(default_store())
@@ -64,11 +63,11 @@ def checked_addresses(store: str, cluster: str | None) -> tuple[str, str | None]
 
 
 def cluster_beside(store: str, given: str | None) -> str:
-    """The address of a store's cluster: the given one, else that of the nodes in this folder, else the store itself.
+    """Return a store's cluster address: the given one, else this folder's default, else the store itself.
 
     Raises:
-        UnknownOption: Raised when it is no cluster's address.
-        InvalidArgument: Raised when one of the two lives in this process's memory, and the other elsewhere.
+        UnknownOption: The address is not that of a cluster backend.
+        InvalidArgument: Only one of the two is in this process's memory.
     """
     in_memory = service_of(store, "store") == "memory"
     found = meant_address(given or "") or ("" if in_memory else named_cluster(store)) or store
@@ -79,7 +78,7 @@ def cluster_beside(store: str, given: str | None) -> str:
 
 @cache
 def _of_folder(folder: Path) -> tuple[str, str]:
-    """Store and cluster, empty where they are not named; once a process, for it is asked at each push."""
+    """Return the store and cluster in a folder's settings, or empty strings. Cached, since each push asks."""
     from callboard.config.files import read_settings  # noqa: PLC0415 - a program mostly names its store
     from callboard.config.sources import SETTINGS, Config  # noqa: PLC0415 - as above
 

@@ -16,12 +16,12 @@ PORT_MAX = 65_535
 
 
 def redis_address(environ: Mapping[str, str]) -> str:
-    """The Redis server that QUEUE_REDIS_HOST, _PORT, _PASSWORD and _DB name; localhost, 6379, none and 0 unless set.
+    """Build an address from QUEUE_REDIS_HOST, _PORT, _PASSWORD and _DB (by default localhost, 6379, none and 0).
 
-    A host that begins with `/` is a Unix socket. For TLS or a user's name, use an address (`rediss://...`) instead.
+    A host that begins with `/` is a Unix socket. For TLS or a user name, use an address (`rediss://...`) instead.
 
     Raises:
-        InvalidArgument: Raised when port or database are no such number; says which.
+        InvalidArgument: The port or the database is not a valid number.
     """
     host = bare(environ.get("QUEUE_REDIS_HOST", "")) or "localhost"
     port = _number(environ, "QUEUE_REDIS_PORT", 6379, 1, PORT_MAX)

@@ -1,4 +1,4 @@
-"""A client's way to nodes whose sockets it can't reach: questions and answers by the cluster backend's broadcast."""
+"""Requests and replies over the cluster backend's broadcast, for nodes whose sockets are unreachable."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from callboard.core.storing.seals import Sealing
 
 EVENTS_EVERY_S: Final = 1.0
-"""How often a node is asked for new events: two broadcasts a second for each node that is followed from afar."""
+"""The poll interval for a remote node's events. Following one costs two broadcasts a second."""
 TRIES: Final = 3
 
 
@@ -51,7 +51,7 @@ class _Asked:
         self.answers: dict[str, Message] = {}
 
     def add(self, envelope: Envelope) -> None:
-        """One part of an answer; the message once all are there. Bounded: a node has 17 parts at most."""
+        """Add one part of a reply, and decode the reply once it is complete. A reply has at most 17 parts."""
         parts = self.parts.setdefault(envelope.sender, {})
         parts[envelope.part] = envelope.body
         if len(parts) < envelope.parts:
@@ -63,13 +63,13 @@ class _Asked:
 
 
 class BroadcastClient:
-    """One client's. Opened when it is first needed; safe between threads, and begins anew in a forked child."""
+    """One client's broadcast channel. It connects on first use, is thread-safe, and resets after a fork."""
 
     def __init__(self, url: str, keys: ClusterKeys, store: str = "") -> None:
-        """`url` is the cluster backend's address, `store` that of the store whose nodes are meant."""
+        """Keep the addresses of the cluster backend (`url`) and of the store whose nodes are addressed."""
         self._url = url
         self.apart = url != store
-        """Nodes of other stores may hear what is said, too."""
+        """True if the backend is separate from the store, so nodes of other stores may get the messages too."""
         self._keys = keys
         self._clock = SystemClock()
         self._parents: list[ClusterBackend] = []
@@ -86,18 +86,18 @@ class BroadcastClient:
         self._gate: Gate | None = None
 
     def after_fork(self) -> None:
-        """In the child: the thread that hears answers is the parent's, and so is the name that they are sent to."""
+        """Reset in a forked child: the listener thread and the reply address belong to the parent."""
         if self._backend is not None:
-            self._parents.append(self._backend)  # collected, it would end connections that the parent uses
+            self._parents.append(self._backend)  # garbage collection would close the parent's connections
         self._begin()
 
     def ask(self, boot_id: str, message: Message, timeout_s: float = ASK_S) -> Message:
-        """Ask one node, and wait for its answer.
+        """Send a request to one node and return its reply.
 
         Raises:
-            Unavailable: Raised when the backend can't be reached, or no answer came in time.
-            QueueError: Raised when the node refused it; of the class that it names.
-            PayloadTooLarge: Raised when the request exceeds what a broadcast carries (62 KiB); nothing was sent.
+            Unavailable: The backend can't be reached, or no reply came in time.
+            QueueError: The node refused the request. The subclass is the one that it names.
+            PayloadTooLarge: The request exceeds a broadcast's limit of 62 KiB. Nothing was sent.
         """
         answer = self._ask((boot_id,), boot_id, message, timeout_s).get(boot_id)
         if answer is None:
@@ -108,21 +108,21 @@ class BroadcastClient:
         return answer
 
     def ask_each(self, boot_ids: Sequence[str], message: Message, timeout_s: float) -> dict[str, Message]:
-        """Ask several nodes at once, by one broadcast; what those said that answered in time. Raises Unavailable."""
+        """Ask several nodes with one broadcast, and return the replies that came in time. Raises Unavailable."""
         return self._ask(boot_ids, "", message, timeout_s)
 
     def nudge(self, given: OrderGiven | None = None, witness: str = "") -> None:
-        """Have all nodes look at the store, and that of this boot id log what was ordered. Raises Unavailable."""
+        """Make all nodes poll the store, and the node with boot id `witness` log the command. Raises Unavailable."""
         self._send(Kind.TELL, encode_message(Nudge(given, witness)))
 
     def is_leaderless(self, cluster_id: str) -> bool:
-        """Whether nobody leads in this cluster; False where the backend holds another one. Raises Unavailable."""
+        """Return True if the backend holds this cluster and it has no leader. Raises Unavailable."""
         with self._sending:
             backend, _ = self._open()
             return backend.cluster_id == cluster_id and backend.leader() is None
 
     def leader(self) -> tuple[Term, NodeInfo | None] | None:
-        """Who leads in this cluster, for whatever store: the term, and its node, if listed. Raises Unavailable."""
+        """Return the backend's current term, for any store, and its node if registered. Raises Unavailable."""
         with self._sending:
             backend, _ = self._open()
             term = backend.leader()
@@ -130,7 +130,7 @@ class BroadcastClient:
                 term, next((info for info in backend.nodes() if info.boot_id == term.owner), None))
 
     def close(self) -> None:
-        """Close the backend, unless it lives in this process and is others' too. Harmless when repeated."""
+        """Close the backend, except the memory backend, which is shared. Idempotent."""
         with self._sending:
             backend, self._backend = self._backend, None
         if backend is not None and service_of(self._url, "cluster") != "memory":
@@ -160,7 +160,7 @@ class BroadcastClient:
             backend.broadcast(sender.seal(kind, body, self._clock.wall_s(), **about))
 
     def _open(self) -> tuple[ClusterBackend, Sender]:
-        """Under the lock of those that send."""
+        """Open the backend if needed. Call with `_sending` held."""
         if self._backend is None or self._sender is None:
             backend = open_cluster(self._url, self._clock)
             self._gate = Gate(backend.cluster_id, self._keys)
@@ -174,7 +174,7 @@ class BroadcastClient:
         return self._backend, self._sender
 
     def _heard(self, data: bytes) -> None:
-        """From the backend's thread; what is refused here is nobody's loss, and the request's time runs out."""
+        """Handle a broadcast, on the backend's thread. Invalid replies are dropped, and their request times out."""
         try:
             sealed = unseal(data)
         except CodecError:
@@ -192,17 +192,17 @@ class BroadcastClient:
 
 
 class BroadcastEvents:
-    """A node's events by the page; used as a `SocketClient` is for them."""
+    """A source of a node's events, polled page by page. It has the same interface for them as `SocketClient`."""
 
     def __init__(self, client: BroadcastClient, boot_id: str, sealing: Sealing | None = None) -> None:
-        """Nothing is asked yet. `sealing` opens what jobs have said, where the nodes have a payload key."""
+        """Prepare the source. `sealing` decrypts job output if the nodes have a payload key."""
         self._sealing = sealing
         self._client = client
         self._boot_id = boot_id
         self._closed = threading.Event()
 
     def follow(self, wanted: FollowEvents) -> Iterator[EventLine | KeptSent]:
-        """Events as they come, until it is closed. Raises Unavailable, QueueError."""
+        """Yield events until the source is closed. Raises Unavailable, QueueError."""
         after, parts = -1, wanted.parted
         while not self._closed.is_set():
             page = self._page(AskEvents(wanted, after, () if self._sealing is None else self._sealing.opens))
@@ -215,7 +215,7 @@ class BroadcastEvents:
                 return
 
     def close(self) -> None:
-        """Ask no more. Harmless when repeated."""
+        """Stop polling. Idempotent."""
         self._closed.set()
 
     def _page(self, asked: AskEvents) -> EventPage:

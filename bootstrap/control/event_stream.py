@@ -22,37 +22,37 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionView
 
 LOOK_AGAIN_S: Final = 2.0
-"""How often a stream that follows looks for nodes that joined."""
+"""The interval at which a followed stream checks for new nodes."""
 KEPT_S: Final = 2.0
-"""How long the first events wait for those that a slow node kept; what comes later is shown when it comes."""
+"""The time that output is held back for a slow node's retained events. Later ones are shown as they arrive."""
 ANSWER_S: Final = 3.0
-"""How long the nodes may take to send what they kept, if that is all that is asked for."""
+"""Timeout for the nodes' retained events when not following."""
 LINES_MAX: Final = 10_000
-"""Events that wait here for who reads the stream; then the nodes' own bounds hold."""
+"""The maximum events buffered for the reader. Beyond that, the nodes' own limits apply."""
 
 
 Missing = Callable[[str, str], None]
-"""Told of a node whose events are missing: its name, and why."""
+"""A callback for a node whose events are missing. It gets the node's name and the reason."""
 
 
 class Source(Protocol):
     """One node's events: by its socket, or by broadcast."""
 
     def follow(self, wanted: FollowEvents) -> Iterator[EventLine | KeptSent]:
-        """Events as they come, KeptSent behind the kept ones if wanted. Raises QueueError when the node goes."""
+        """Yield events, with KeptSent after the retained ones if requested. Raises QueueError if the node is lost."""
         ...
 
     def close(self) -> None:
-        """End it, from any thread. Harmless when repeated."""
+        """Close the source, from any thread. Idempotent."""
         ...
 
 
 def kept(sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callable[[SessionView], Source],
          missing: Missing) -> list[dict[str, Any]]:
-    """The last events that the nodes kept, by time. All are asked at once, and have the same time to answer.
+    """Return the nodes' latest retained events in time order. All nodes are asked in parallel, with one deadline.
 
     Raises:
-        QueueError: Raised when not one of them answered; the first one's.
+        QueueError: No node answered. This is the first node's error.
     """
     sources: list[Source] = []
 
@@ -65,7 +65,7 @@ def kept(sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callabl
     asked = {pool.submit(read, view): view.info.node for view in sessions}
     answered, _ = wait(asked, ANSWER_S)
     pool.shutdown(wait=False)
-    for source in sources:  # the threads of those that did not answer end with them
+    for source in sources:  # also ends the threads that still wait for a reply
         source.close()
     errors = {node: _error_of(one) if one in answered else Unavailable(f"it did not answer within {ANSWER_S:g} s")
               for one, node in asked.items()}
@@ -78,7 +78,7 @@ def kept(sessions: Sequence[SessionView], wanted: FollowEvents, connect: Callabl
 
 
 def _error_of(answer: Future[list[dict[str, Any]]]) -> QueueError | None:
-    """Why a node told nothing, such as that it has just ended. Raises what is no error of ours."""
+    """Return a request's QueueError, as from a node that just exited, or None. Other exceptions propagate."""
     try:
         answer.result()
     except QueueError as error:
@@ -87,12 +87,12 @@ def _error_of(answer: Future[list[dict[str, Any]]]) -> QueueError | None:
 
 
 def _by_time(lines: list[dict[str, Any]], last: int) -> list[dict[str, Any]]:
-    """At most so many of them, the newest."""
+    """Return the newest `last` events in time order."""
     return sorted(lines, key=lambda line: str(line.get("time", "")))[-last:] if last > 0 else []
 
 
 def lines_of(came: EventLine | KeptSent, node: str) -> list[dict[str, Any]]:
-    """An event as a dict, and before it one that says how many were lost; nothing for KeptSent."""
+    """Decode an event, preceded by a warning event if some were dropped. KeptSent gives an empty list."""
     if isinstance(came, KeptSent):
         return []
     try:
@@ -107,24 +107,24 @@ def lines_of(came: EventLine | KeptSent, node: str) -> list[dict[str, Any]]:
 
 
 class Following:
-    """Follows every node that it can find, until it is closed. A thread a node, ended by closing its connection."""
+    """A live event stream from all nodes. Each node has a thread, which ends when its connection is closed."""
 
     def __init__(self, find: Callable[[], Sequence[SessionView]], wanted: FollowEvents,
                  connect: Callable[[SessionView], Source], missing: Missing) -> None:
-        """`find` gives the live nodes, it is called again and again; `connect` a way to one of them."""
+        """Prepare the stream. `find` is polled for live nodes, and `connect` opens a source for one."""
         self._find = find
         self._connect = connect
         self._missing = missing
         self._wanted = wanted
         self._lines: queue.Queue[tuple[str, dict[str, Any] | None]] = queue.Queue(LINES_MAX)
-        """A node's boot id with an event of its; with None, when all that it kept has come."""
+        """Pairs of boot id and event. None marks the end of a node's retained events."""
         self._clients: dict[str, Source] = {}
         self._names: dict[str, str] = {}
         self._threads: list[threading.Thread] = []
         self._closed = False
 
     def __iter__(self) -> Iterator[dict[str, Any]]:
-        """What the nodes kept, by time; then events as they come."""
+        """Yield the retained events in time order, then live ones."""
         try:
             self._look()
             yield from self._first()
@@ -141,7 +141,7 @@ class Following:
                 yield self._lines.get(timeout=min(left_s, WAIT_MAX_S or left_s))
 
     def _first(self) -> list[dict[str, Any]]:
-        """What the nodes kept, no more than is wanted, and what happened while it came."""
+        """Return the requested number of retained events, and the live ones that arrived meanwhile."""
         lines: list[dict[str, Any]] = []
         since: list[dict[str, Any]] = []
         waited = dict(self._names)
@@ -157,14 +157,14 @@ class Following:
         return [*_by_time(lines, self._wanted.last), *_by_time(since, len(since))]
 
     def close(self) -> None:
-        """Close every connection and wait for the threads. Harmless when repeated."""
+        """Close every connection and join the threads. Idempotent."""
         self._closed = True
         for client in list(self._clients.values()):
             client.close()
         while self._threads:
             thread = self._threads.pop()
             while thread.is_alive():
-                with suppress(queue.Empty):  # it may wait for room
+                with suppress(queue.Empty):  # the thread may be blocked on a full queue
                     self._lines.get_nowait()
                 thread.join(0.05)
 
@@ -172,7 +172,7 @@ class Following:
         self._threads = [thread for thread in self._threads if thread.is_alive()]
         try:
             found = self._find()
-        except Unavailable:  # the store is away: those that are followed go on
+        except Unavailable:  # the store is unavailable: keep following the known nodes
             return
         for view in found:
             boot_id = view.info.boot_id
@@ -180,7 +180,7 @@ class Following:
                 continue
             try:
                 client = self._connect(view)
-            except QueueError:  # starting or ending: looked at again
+            except QueueError:  # starting or stopping: tried again at the next poll
                 continue
             self._clients[boot_id], self._names[boot_id] = client, view.info.node
             thread = threading.Thread(target=self._read, args=(boot_id, view.info.node, client), daemon=True,
@@ -195,7 +195,7 @@ class Following:
                     self._put(boot_id, line)
                 if isinstance(came, KeptSent):
                     self._put(boot_id, None)
-        except QueueError:  # the node went away, or close() closed the connection
+        except QueueError:  # the node was lost, or close() closed the connection
             pass
         self._put(boot_id, None)
         client.close()

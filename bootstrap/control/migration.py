@@ -1,4 +1,4 @@
-"""What `callboard migrate` does, by addresses. Nothing else loads the readers of older formats."""
+"""The implementation of `callboard migrate`. No other module loads the readers of older formats."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
 
 class Migrated(NamedTuple):
-    """What became of one address.
+    """The outcome of migrating one address.
 
     Attributes:
-        shown: without its password.
-        has_tables: it is on SQL.
-        changed: it was old, or got its tables.
-        report: where this run has carried it over.
+        shown: The address without its password.
+        has_tables: True on SQL.
+        changed: True if it had an old format, or its tables were created.
+        report: The report, if this run migrated its data.
     """
 
     shown: str
@@ -36,17 +36,17 @@ class Migrated(NamedTuple):
 
 
 def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None], bar: Bar | None = None) -> list[Migrated]:
-    """Carry the store over, and its cluster's database if that is another one; or make their tables.
+    """Migrate the store and any separate cluster database, or create their tables.
 
     Args:
-        store: its address.
-        cluster: its address. etcd, Consul and ZooKeeper have nothing to carry over.
-        tell: gets lines that say how far it is.
-        bar: shows that instead, while jobs are copied.
+        store: The store's address.
+        cluster: The cluster backend's address. etcd, Consul and ZooKeeper have nothing to migrate.
+        tell: Receives progress lines.
+        bar: A progress bar to use instead while jobs are copied.
 
     Raises:
-        Conflict: Raised when a node is at work; nothing was changed.
-        StoreError: Raised when a right is missing; the message says what to do.
+        Conflict: A node is running. Nothing was changed.
+        StoreError: A privilege is missing. The message gives the remedy.
     """
     urls = [store]
     if cluster and cluster != store and service_of(cluster, "cluster") in {*SQL_SERVICES, "redis"}:
@@ -59,13 +59,13 @@ def migrate_all(store: str, cluster: str | None, tell: Callable[[str], None], ba
     for url in urls:
         on_sql, stage = service_of(url, "store") != "redis", stages.get(url)
         if on_sql:
-            migrate_store(url)  # also where it has its tables: on PostgreSQL that sees to the sequences
+            migrate_store(url)  # even if the tables exist: on PostgreSQL this also updates the sequences
         done.append(Migrated(mask_url(url), on_sql, stage not in {Stage.EMPTY, Stage.CURRENT}, reports.get(url)))
     return done
 
 
 def administrators_sql(url: str) -> str:
-    """What is to be done to a SQL store's tables themselves; "" where that is nothing."""
+    """Return the SQL that the owner of a store's tables must run, or "" if there is none."""
     if first := migration_sql(url):
         return first
     with closing(_open_sql(url)) as old:
@@ -73,7 +73,7 @@ def administrators_sql(url: str) -> str:
 
 
 def _open(url: str) -> OldStore | None:
-    """None: it has no tables."""
+    """Open a store for migration, or return None if it has no tables."""
     remember_file_of(url)
     kind = service_of(url, "store")
     if kind == "redis":

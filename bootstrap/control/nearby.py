@@ -1,9 +1,9 @@
-"""Which nodes live, which of them a client reaches by their sockets, and which of those serve its store.
+"""Node discovery: the live nodes, those reachable by socket, and those that really serve the client's store.
 
-A copy of a store has its original's sessions, too. On the same machine they lead to the original's nodes, which must
-hear nothing that is meant for the copy. So a client has each node beat before it says anything else to it: only a node
-of this store moves a counter here. The same holds for nodes elsewhere, if the cluster backend is another service: the
-copy may name that of its original.
+A copy of a store contains the original's sessions. On the same machine they lead to the original's nodes, which must
+not receive commands meant for the copy. So a client first asks each node for a heartbeat: only a node of this store
+advances its counter here. Remote nodes are checked too if the cluster backend is a separate service, since the copy may
+be used with the original's.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionView
 
 BEAT_S: Final = 2.0
-"""How long a node may take for a beat."""
+"""Timeout for a requested heartbeat."""
 BEATS: Final = 2
-"""Before a node counts as another store's: behind some proxies, reads lag behind writes."""
+"""Heartbeats to try before a node counts as another store's: behind some proxies, reads lag behind writes."""
 LOOK_S: Final = 0.02
-"""Between two looks whether nodes elsewhere have beaten: nothing tells of that."""
+"""The poll interval for remote nodes' heartbeats, which send no notification."""
 ASKED_AT_ONCE: Final = 16
 _seen: WeakKeyDictionary[JobStore, dict[str, int | None]] = WeakKeyDictionary()
-"""By store and boot id: None for a node of this store; else the counter that stood still here while the node beat."""
+"""By store and boot id: None for a node of this store, else the counter that its heartbeat did not advance."""
 
 
 class Nearby(NamedTuple):
-    """What is known of the nodes that a store names, by their boot ids. Those in none are asked by broadcast.
+    """The boot ids of a store's nodes, classified. Nodes in none of the sets are reached by broadcast.
 
     Attributes:
-        ours: they serve it, and their sockets are in reach.
-        strangers: they serve another one: this is a copy of that, or that of this.
-        silent: they did not answer, or did not beat here, and are told nothing.
+        ours: Nodes that serve this store and have a reachable socket.
+        strangers: Nodes that serve another store. One of the two stores is a copy of the other.
+        silent: Nodes that did not answer, or whose heartbeat did not show here. Nothing is sent to them.
     """
 
     ours: frozenset[str]
@@ -52,7 +52,7 @@ class Nearby(NamedTuple):
     silent: frozenset[str]
 
     def reaches(self, view: SessionView) -> bool:
-        """Whether to tell this node something by its socket. Raises Unavailable where it should be told nothing."""
+        """Return True if the node is reached by socket. Raises Unavailable if nothing may be sent to it."""
         boot_id, about = view.info.boot_id, f"node {view.info.node}"
         if boot_id in self.strangers:
             raise Unavailable(f"{about} serves another store, of which this one is a copy, or the other way round")
@@ -62,17 +62,17 @@ class Nearby(NamedTuple):
 
 
 def living(store: JobStore) -> tuple[SessionView, ...]:
-    """Open sessions, but for those of nodes of this machine that are dead: with no leader, nobody has ended them yet.
+    """Return the open sessions, except those of dead local nodes, which stay open while there is no leader.
 
     Raises:
-        StoreUnavailable: Raised when the store can't be reached.
+        StoreUnavailable: The store can't be reached.
     """
     has_ended = Processes().has_ended
     return tuple(view for view in store.sessions() if not has_ended(view.info.boot_id))
 
 
 def live_nodes(store: JobStore, broadcasts: BroadcastClient) -> tuple[list[SessionView], Nearby]:
-    """Live nodes: those whose sockets can be reached before others, the leader's first; and what is known of them.
+    """Return the live nodes (reachable by socket before others, the leader first) and their classification.
 
     Arguments and errors as for `nearby`.
     """
@@ -86,25 +86,25 @@ def live_nodes(store: JobStore, broadcasts: BroadcastClient) -> tuple[list[Sessi
 
 
 def is_near(view: SessionView) -> bool:
-    """On this machine, and of this user."""
+    """Return True if the node runs on this machine as this user."""
     return view.info.host == socket.gethostname()[:255] and bool(view.info.socket) and is_ours(view.info.socket)
 
 
 def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient) -> Nearby:
-    """Whom of these nodes a client can tell something, and how. Each is asked once while the store is open.
+    """Classify nodes by whether and how a client can reach them. Each is probed once while the store is open.
 
     Args:
-        store: whose nodes they should be.
-        views: as read from it just now.
-        broadcasts: the way to nodes elsewhere.
+        store: The store that they should serve.
+        views: Sessions just read from that store.
+        broadcasts: The channel to remote nodes.
 
     Raises:
-        StoreUnavailable: Raised when the store can't be reached.
+        StoreUnavailable: The store can't be reached.
     """
     seen, silent = _seen.setdefault(store, {}), set[str]()
     for view in views:
         if seen.get(view.info.boot_id, view.counter) != view.counter:
-            seen[view.info.boot_id] = None  # it has moved after all
+            seen[view.info.boot_id] = None  # the counter has advanced after all
     near = [view for view in views if is_near(view)]
     here = {view.info.boot_id for view in near}
     asked = [view for view in near if view.info.boot_id not in seen]
@@ -120,13 +120,13 @@ def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastC
 
 def _beat_far(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient, seen: dict[str, int | None],
               silent: set[str]) -> None:
-    """Have all nodes of the cluster beat, and note which of these do so here."""
+    """Broadcast a heartbeat request, and record which of these nodes' counters advance in this store."""
     left = {view.info.boot_id: view.counter for view in views}
     end_s = time.monotonic() + BEAT_S
     try:
         if left:
             broadcasts.nudge()
-    except QueueError:  # nobody there can be asked anything
+    except QueueError:  # no remote node can be reached
         end_s = 0.0
     while left and time.monotonic() < end_s:
         time.sleep(LOOK_S)
@@ -139,7 +139,7 @@ def _beat_far(store: JobStore, views: Sequence[SessionView], broadcasts: Broadca
 
 def _beat(store: JobStore, views: Sequence[SessionView], seen: dict[str, int | None],
           silent: set[str]) -> list[SessionView]:
-    """Have these nodes beat, and note what is seen of it, or who is silent; those whose counters stand still."""
+    """Request heartbeats by socket, update `seen` and `silent`, and return the nodes whose counters did not move."""
     if not views:
         return []
     with ThreadPoolExecutor(min(len(views), ASKED_AT_ONCE), "callboard-beat") as pool:

@@ -15,7 +15,7 @@ _LOG: Final = logging.getLogger("callboard.orders")
 
 
 def send_event(queue: Queue, job_id: str, name: str, value: object, by: str = "") -> bool:
-    """As `Queue.send`, and the log says who has sent it."""
+    """Send an event as `Queue.send` does, and log the sender."""
     sent = queue.send(job_id, name, value)
     if sent:
         _LOG.info("event sent: %r to job %s, by %s", name, flow_of(job_id), by or this_user())

@@ -1,4 +1,4 @@
-"""A whole store at a standstill, and going again: for a copy that is to be looked at before anything of it runs."""
+"""Pausing and resuming a whole store, for example to inspect a copy before any of its jobs run."""
 
 from __future__ import annotations
 
@@ -9,12 +9,7 @@ if TYPE_CHECKING:
 
 
 class Stopped(NamedTuple):
-    """What was paused or resumed.
-
-    Attributes:
-        queues: their names.
-        entries: names of cron entries.
-    """
+    """The names of the queues and cron entries that were paused or resumed."""
 
     queues: tuple[str, ...]
     entries: tuple[str, ...]
@@ -23,7 +18,7 @@ class Stopped(NamedTuple):
 def pause_all(client: Client) -> Stopped:
     """Pause every queue that the store knows, then every cron entry. Raises StoreUnavailable."""
     found = _all(client)
-    for queue in found.queues:  # first: what an entry pushes until its turn waits there
+    for queue in found.queues:  # queues first, so that an entry that still fires starts nothing
         client.pause(queue)
     for name in found.entries:
         client.pause_entry(name)
@@ -45,7 +40,7 @@ def resume_all(client: Client) -> Stopped:
 
 
 def _all(client: Client) -> Stopped:
-    """Also queues in which there was no job yet, but that nodes serve or cron entries push to."""
+    """Return all entries and queues, including unused queues that nodes serve or entries push to."""
     store = client.store
     rows = [row for row in store.schedules() if not row.unreadable]
     queues = {row.queue for row in store.counts()} | {row.job.queue for row in rows}

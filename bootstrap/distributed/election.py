@@ -1,4 +1,4 @@
-"""An election among programs: `core/cluster/election.py` carried out over a lock of a cluster backend."""
+"""Leader election among programs: `core/cluster/election.py` driven over a cluster backend's lock."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ if TYPE_CHECKING:
     from callboard.core.ports import Clock, ClusterBackend
 
 BEATS: Final = 12
-"""How often within a ttl the loop looks whether the callback has returned: a renewal may rest on it."""
+"""Checks per ttl of whether the callback has returned. A renewal may be waiting for that."""
 IDLE_S: Final = 1.0
-"""The loop looks at the clock at least this often."""
+"""The longest interval between two clock reads of the loop."""
 STOP_S: Final = 10.0
-"""How long a resignation is waited for at the end; after that the lock ends by its ttl."""
+"""Timeout for the resignation at shutdown. After it, the lock is left to expire."""
 
 
 class LockTerms:
-    """Terms made of a lock: its fencing number is the term's, its holder's secret the handle.
+    """Leader terms built on a lock: its fencing token numbers the term, and its holder's secret is the handle.
 
-    The nodes' own leadership is another thing: a program that led them would stop all assigning.
+    This is separate from the nodes' election: a program that won that one would stop all assigning.
     """
 
     def __init__(self, backend: ClusterBackend, key: str) -> None:
@@ -52,16 +52,16 @@ class LockTerms:
         self._key = key
 
     def campaign(self, owner: str, ttl_s: float) -> Term | None:
-        """Become leader, or None while another leads. Raises ClusterUnavailable."""
+        """Return a new term, or None while another program leads. Raises ClusterUnavailable."""
         token = self._backend.acquire_lock(self._key, secrets.token_hex(16), ttl_s)
         return None if token is None else Term(token.number, owner, token.ttl_s, token.holder)
 
     def renew(self, term: Term, ttl_s: float) -> bool:
-        """Keep exactly this term; False when it is over. Raises ClusterUnavailable."""
+        """Renew this term, or return False if it is over. Raises ClusterUnavailable."""
         token = self._backend.acquire_lock(self._key, term.handle, ttl_s)
         if token is None or token.number == term.number:
             return token is not None
-        self._backend.release_lock(token)  # the term had ended, and the lock was free: that would be another term
+        self._backend.release_lock(token)  # the term had expired, so this acquired a new one
         return False
 
     def resign(self, term: Term) -> None:
@@ -70,14 +70,14 @@ class LockTerms:
 
 
 class Candidacy:
-    """One program's part in an election: a loop around the core, and threads for campaigns, renewals and callbacks.
+    """One program's part in an election: an event loop, and threads for campaigns, renewals and callbacks.
 
-    A callback that has not returned is a leader that does not move: nothing is renewed meanwhile.
+    While a callback runs, the leader counts as stalled and its term is not renewed.
     """
 
     def __init__(self, terms: LockTerms, owner: str, ttl_s: float, callback: Callable[[Term | None], None],
                  clock: Clock) -> None:
-        """Nothing runs yet. Raises InvalidArgument when ttl_s is out of range."""
+        """Prepare the candidacy without campaigning. Raises InvalidArgument if ttl_s is out of range."""
         self._terms = terms
         self._callback = callback
         self._clock = clock
@@ -98,7 +98,7 @@ class Candidacy:
         self._loop.start()
 
     def stop(self) -> None:
-        """Resign, and wait until that is done and the callback knows."""
+        """Resign, and wait until that is done and the callback has been notified."""
         self._events.put(el.StopRequested())
         if threading.current_thread() is not self._loop:
             self._loop.join(STOP_S)
@@ -106,12 +106,12 @@ class Candidacy:
             io.close(STOP_S)
 
     def trust_left_s(self) -> float:
-        """Seconds for which this program may still act as leader without another renewal; 0 when it does not lead."""
+        """Return the seconds for which this program may act as leader without a renewal, or 0 if not leading."""
         with self._lock:
             return max(0.0, self._trusted_until_s - self._clock.boot_s())
 
     def _io_thread_died(self, error: BaseException) -> None:
-        """A backend that raised what no backend may raise: show it, and lead no longer."""
+        """Print an unexpected error from the backend, and leave the election."""
         traceback.print_exception(error)
         self._events.put(el.StopRequested())
 
@@ -131,7 +131,7 @@ class Candidacy:
         if wake_s is None:
             return beat_s
         left_s = wake_s - self._clock.boot_s()
-        if left_s <= 0.0:  # the Tick that follows is the one
+        if left_s <= 0.0:  # the next tick serves as the wake-up
             self._wake_s = None
         return min(beat_s, max(0.0, left_s))
 
@@ -161,7 +161,7 @@ class Candidacy:
             case el.WakeAt(at_s):
                 self._wake_s = at_s
             case Resigned():
-                pass  # the loop ends by the role
+                pass  # the loop exits on the role STOPPED
             case _:
                 assert_never(action)
 
@@ -170,13 +170,13 @@ class Candidacy:
             self._trusted_until_s = until_s
 
     def _answer(self, request: Campaign | Renew | Resign, act: Callable[[], Term | bool | None]) -> None:
-        """On a thread of the backend's."""
+        """Call the backend and queue its reply. Runs on an I/O thread."""
         try:
             result: Term | bool | QueueError | None = act()
         except QueueError as error:
             result = error
             if isinstance(request, Resign):
-                traceback.print_exc()  # it ends by its ttl
+                traceback.print_exc()  # the term is left to expire
         self._events.put(el.answer_to(request, result))
 
     # Callbacks
@@ -187,7 +187,7 @@ class Candidacy:
         self._callbacks.run(partial(self._called, term))
 
     def _called(self, term: Term | None) -> None:
-        """On the callbacks' thread: a term that is over by now is not told, nor is its loss."""
+        """Run the callback, on its thread. If a term has already ended, report neither it nor its loss."""
         try:
             if term is not None and self.trust_left_s() > 0.0:
                 self._told = term
@@ -195,7 +195,7 @@ class Candidacy:
             elif term is None and self._told is not None:
                 self._told = None
                 self._callback(None)
-        except Exception:  # noqa: BLE001 - the program's error is shown, and whoever could not begin does not lead
+        except Exception:  # noqa: BLE001 - print the callback's error; a leader that failed to start resigns
             traceback.print_exc()
             if term is not None:
                 self._events.put(TermLost(term, "the callback raised an error"))

@@ -19,14 +19,14 @@ _NOT_IN_PLACES: Final = frozenset("/?#@%\\ ,")
 
 @dataclass(frozen=True, slots=True)
 class RedisClusterConfig:
-    """A Redis server. For TLS or a Unix socket: `cluster_from_url("rediss://...")`.
+    """Settings of a `RedisCluster`. For TLS (`rediss://...`) or a Unix socket, use `cluster_from_url`.
 
     Attributes:
-        addr: HOST:PORT.
-        password: empty means none; never shown.
-        db: the database's number.
-        node_id: this program's name; host and process id unless given.
-        user: empty means the server's default user.
+        addr: The server's `HOST:PORT`. Defaults to "localhost:6379".
+        password: The password, if any. Never shown.
+        db: The database's number. Defaults to 0.
+        node_id: This program's name. Defaults to the host and process id.
+        user: The user name. Defaults to the server's default user.
     """
 
     addr: str = "localhost:6379"
@@ -38,7 +38,14 @@ class RedisClusterConfig:
 
 @dataclass(frozen=True, slots=True)
 class EtcdClusterConfig:
-    """Servers of etcd, HOST:PORT each, and who is to log in. For TLS: `cluster_from_url("etcds://...")`."""
+    """Settings of an `EtcdCluster`. For TLS, use `cluster_from_url("etcds://...")`.
+
+    Attributes:
+        endpoints: Each server's `HOST:PORT`. Defaults to "localhost:2379".
+        node_id: This program's name. Defaults to the host and process id.
+        user: The user name, if any.
+        password: The password, if any. Never shown.
+    """
 
     endpoints: Sequence[str] = ("localhost:2379",)
     node_id: str = ""
@@ -48,7 +55,13 @@ class EtcdClusterConfig:
 
 @dataclass(frozen=True, slots=True)
 class ConsulClusterConfig:
-    """A Consul agent, HOST:PORT, and a token if it asks for one. For TLS: `cluster_from_url("consuls://...")`."""
+    """Settings of a `ConsulCluster`. For TLS, use `cluster_from_url("consuls://...")`.
+
+    Attributes:
+        address: The agent's `HOST:PORT`. Defaults to "localhost:8500".
+        node_id: This program's name. Defaults to the host and process id.
+        token: The ACL token, if the agent needs one. Never shown.
+    """
 
     address: str = "localhost:8500"
     node_id: str = ""
@@ -57,7 +70,14 @@ class ConsulClusterConfig:
 
 @dataclass(frozen=True, slots=True)
 class ZooKeeperClusterConfig:
-    """Servers of ZooKeeper, HOST:PORT each, and who is to log in. For TLS: `cluster_from_url("zookeepers://...")`."""
+    """Settings of a `ZooKeeperCluster`. For TLS, use `cluster_from_url("zookeepers://...")`.
+
+    Attributes:
+        servers: Each server's `HOST:PORT`. Defaults to "localhost:2181".
+        node_id: This program's name. Defaults to the host and process id.
+        user: The user name, if any.
+        password: The password, if any. Never shown.
+    """
 
     servers: Sequence[str] = ("localhost:2181",)
     node_id: str = ""
@@ -66,51 +86,51 @@ class ZooKeeperClusterConfig:
 
 
 class RedisCluster(Cluster):
-    """The cluster on Redis."""
+    """A `Cluster` on Redis, made from a `RedisClusterConfig`."""
 
     def __init__(self, config: RedisClusterConfig) -> None:
-        """Nothing is opened yet. Raises UsageError."""
+        """Validate the settings without connecting. Raises UsageError."""
         db = whole(config.db, "db", 0, REDIS_DB_MAX)
         login = _login(config.user, config.password)
         super().__init__(f"redis://{login}{_places([config.addr], 'addr')}/{db}", config.node_id)
 
 
 class EtcdCluster(Cluster):
-    """The cluster on etcd."""
+    """A `Cluster` on etcd, made from an `EtcdClusterConfig`."""
 
     def __init__(self, config: EtcdClusterConfig) -> None:
-        """Nothing is opened yet. Raises UsageError."""
+        """Validate the settings without connecting. Raises UsageError."""
         login = _login(config.user, config.password)
         super().__init__(f"etcd://{login}{_places(config.endpoints, 'endpoints')}", config.node_id)
 
 
 class ConsulCluster(Cluster):
-    """The cluster on Consul."""
+    """A `Cluster` on Consul, made from a `ConsulClusterConfig`."""
 
     def __init__(self, config: ConsulClusterConfig) -> None:
-        """Nothing is opened yet. Raises UsageError."""
+        """Validate the settings without connecting. Raises UsageError."""
         token = f"{quote(config.token, safe='')}@" if config.token else ""
         super().__init__(f"consul://{token}{_places([config.address], 'address')}", config.node_id)
 
 
 class ZooKeeperCluster(Cluster):
-    """The cluster on ZooKeeper."""
+    """A `Cluster` on ZooKeeper, made from a `ZooKeeperClusterConfig`."""
 
     def __init__(self, config: ZooKeeperClusterConfig) -> None:
-        """Nothing is opened yet. Raises UsageError."""
+        """Validate the settings without connecting. Raises UsageError."""
         login = _login(config.user, config.password)
         super().__init__(f"zookeeper://{login}{_places(config.servers, 'servers')}", config.node_id)
 
 
 def _login(user: str, password: str) -> str:
-    """What stands before the host: a password may hold any character."""
+    """Return the URL's `user:password@` part, quoted because a password may hold any character."""
     if not (user or password):
         return ""
     return f"{quote(user, safe='')}:{quote(password, safe='')}@"
 
 
 def _places(places: Sequence[str], what: str) -> str:
-    """HOST:PORT of each server, checked; with commas between."""
+    """Validate each server's HOST:PORT, and join them with commas."""
     if isinstance(places, str) or not places:
         raise InvalidArgument(f"{what} must be a list of HOST:PORT, not {places!r}")
     for place in places:

@@ -15,7 +15,7 @@ _HOMES: Final = {"TaskBackend": "backend", "aenqueue_many": "bulk", "enqueue_man
 
 
 def __getattr__(name: str) -> Any:
-    """Load each when it is named: Django imports this package before its settings are complete."""
+    """Import public names on first use: Django imports this package before its settings are complete."""
     if name not in _HOMES:
         raise AttributeError(f"module 'callboard.django' has no attribute {name!r}")
     found = globals()[name] = getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)

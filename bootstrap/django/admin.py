@@ -1,4 +1,4 @@
-"""Jobs in the admin: a list to read, one job, and the board. Cron entries are registered here, too."""
+"""Jobs in the Django admin: a read-only list, a detail page and the dashboard. Also registers cron entries."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -34,10 +34,10 @@ admin.site.register(CronEntry, CronEntryAdmin)
 
 @admin.register(Job)
 class JobAdmin(StoreAdmin):
-    """Shows what the store has, whichever it is; orders are given on the board."""
+    """Read-only pages for the jobs of any store. Changes are made on the dashboard."""
 
     def get_urls(self) -> list[Any]:
-        """Those of the list, of a job, and of the board."""
+        """Return the URLs of the list, the detail page and the dashboard."""
         board = self.guarded(csrf_exempt(self.board_view), cacheable=True)
         return [
             path("", self.guarded(self.changelist_view), name="callboard_job_changelist"),
@@ -47,19 +47,19 @@ class JobAdmin(StoreAdmin):
         ]
 
     def has_add_permission(self, request: Any) -> bool:
-        """Programs push jobs."""
+        """Deny adding: only programs push jobs."""
         del request
         return False
 
     def has_change_permission(self, request: Any, obj: Any = None) -> bool:
-        """Who may change jobs does so on the board: here they are only shown."""
+        """Deny changes: users with that permission make them on the dashboard."""
         del request, obj
         return False
 
     has_delete_permission = has_change_permission
 
     def changelist_view(self, request: Any, extra_context: Any = None) -> Any:
-        """The newest jobs, by state, queue and name."""
+        """List the newest jobs, filtered by state, queue and name."""
         need(allowed=self.has_view_permission(request))
         asked: dict[str, Any] = {name: request.GET.get(name) or None for name in ("state", "queue", "name", "before")}
         records: list[JobRecord] = []
@@ -75,7 +75,7 @@ class JobAdmin(StoreAdmin):
 
     def change_view(self, request: Any, object_id: str, form_url: str = "",
                     extra_context: Any = None) -> Any:
-        """One job."""
+        """Show one job."""
         del form_url
         need(allowed=self.has_view_permission(request))
         try:
@@ -90,7 +90,7 @@ class JobAdmin(StoreAdmin):
         return self.answer(request, "one", job.name, job=job, arguments=arguments, **(extra_context or {}))
 
     def board_view(self, request: Any, _page: str = "") -> Any:
-        """The board, for who may view, change or delete jobs."""
+        """Serve the dashboard to users who may view, change or delete jobs."""
         from callboard.django.board import answer  # noqa: PLC0415 - an extra
 
         role = self.role_of(request.user)

@@ -1,4 +1,4 @@
-"""What the admin's pages of jobs and of cron entries share: who may do what, and the frame around a page."""
+"""Permissions and page layout shared by the admin pages for jobs and cron entries."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -28,40 +28,43 @@ if TYPE_CHECKING:
 
 _VERSION: Final[Any] = django.VERSION
 _ROLES: Final = (("delete", "delete"), ("change", "operate"), ("add", "operate"), ("view", "read"))
-"""Django's permissions, and what they are called on the board."""
+"""Django's permissions, each with its dashboard role."""
 
 
 class StoreAdmin(admin.ModelAdmin):
-    """Of what is in callboard's store, whichever that is, and in no table of Django's."""
+    """A base admin for objects that live in callboard's store instead of a Django table."""
 
     def role_of(self, user: Any) -> str | None:
-        """What somebody may do with these; None: nothing."""
+        """Return the user's role for this model, or None if they have no permission."""
         return next((role for permission, role in _ROLES if permission in self.opts.default_permissions
                      and user.has_perm(f"callboard.{permission}_{self.opts.model_name}")), None)
 
     def sees_arguments(self, user: Any) -> bool:
-        """As on the board, by the setting WEB_ARGUMENTS."""
+        """Return True if the user may see job arguments, by the setting WEB_ARGUMENTS as on the dashboard."""
         return ROLES[self.role_of(user) or "read"] >= ROLES[conf.given().get("web_arguments", "read")]
 
     def has_view_permission(self, request: Any, obj: Any = None) -> bool:
-        """Whoever has a permission for these may look."""
+        """Allow viewing to users with any permission on this model."""
         del obj
         return self.role_of(request.user) is not None
 
     def guarded(self, view: Callable[..., Any], *, cacheable: bool = False) -> Any:
-        """A view for staff, outside of ATOMIC_REQUESTS: on SQLite the store would wait for the request's own lock."""
+        """Restrict a view to staff, and exempt it from ATOMIC_REQUESTS.
+
+        On SQLite, the store would otherwise wait for the request's own lock.
+        """
         found = self.admin_site.admin_view(view, cacheable=cacheable)
         for alias in connections:
             found = transaction.non_atomic_requests(alias)(found)
         return found
 
     def url(self, page: str, *args: str) -> str:
-        """Of one of these pages."""
+        """Return the URL of one of this admin's pages."""
         return str(reverse(f"admin:callboard_{self.opts.model_name}_{page}", args=args,
                            current_app=self.admin_site.name))
 
     def answer(self, request: Any, template: str, title: str | None = None, **context: Any) -> Any:
-        """A page; without a title, the list."""
+        """Render a page with the admin's layout. No title means the list page."""
         site = request.current_app = self.admin_site.name
         names = capfirst(self.opts.verbose_name_plural)
         above = [(gettext("Home"), reverse("admin:index", current_app=site)),

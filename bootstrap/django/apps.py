@@ -1,4 +1,4 @@
-"""The app that stands in INSTALLED_APPS."""
+"""The app configuration for INSTALLED_APPS."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -25,14 +25,14 @@ registry.cron_zone_from(lambda: settings.TIME_ZONE or "UTC")
 
 
 class CallboardConfig(AppConfig):
-    """Makes `function.push` and `callboard.connect()` go by settings.py."""
+    """The Django app, which makes `function.push` and `callboard.connect()` follow settings.py."""
 
     name = "callboard.django"
     label = "callboard"
     verbose_name = gettext_lazy("Background jobs")
 
     def ready(self) -> None:
-        """Nothing is connected yet."""
+        """Register the checks, the default queue and the migration hook, without connecting."""
         import_module("callboard.django.checks")  # it registers them
         from callboard.django.conf import in_tests  # noqa: PLC0415 - needs the settings
         from callboard.django.queue import default_queue  # noqa: PLC0415 - as above
@@ -46,18 +46,18 @@ class CallboardConfig(AppConfig):
 
 
 def serve_celery_entries() -> None:
-    """Where the project has loaded `callboard.celery` by now, define the job that staff's entries call its tasks by."""
+    """Define the job through which admin-made cron entries call Celery tasks, if `callboard.celery` is loaded."""
     if "callboard.celery" in sys.modules:
         import_module("callboard.django.celeryentries")
 
 
 def make_tables(using: str | None = None, **_: Any) -> None:
-    """Make the store's tables where it is in one of Django's databases; after `manage.py migrate` if it is in that one.
+    """Create the store's tables if it is in a Django database. Also runs after `manage.py migrate` on that database.
 
-    A first push within a transaction could not, nor does a store take a SQLite file of others without being told.
+    A first push inside a transaction could not create them, and a store never adopts a foreign SQLite file by itself.
 
     Raises:
-        CommandError: Raised for a store of an older version: nodes have to be stopped for that, so it is not done here.
+        CommandError: The store has an older format. Upgrading needs all nodes stopped, so it is not done here.
     """
     from callboard.django import conf  # noqa: PLC0415 - as above
     from callboard.stores import migrate_store  # noqa: PLC0415 - as above

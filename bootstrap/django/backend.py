@@ -25,9 +25,11 @@ if TYPE_CHECKING:
 
 
 class TaskBackend(BaseTaskBackend):
-    """Each task is a job: nodes run it, and the board, the commands and the failed list show it.
+    """A backend for Django's Tasks that runs each task as a callboard job.
 
-    OPTIONS are callboard's for all tasks that don't say otherwise, such as `{"max_attempts": 5}`.
+    Name it in settings.py: `TASKS = {"default": {"BACKEND":
+    "callboard.django.TaskBackend"}}`. Its `OPTIONS` are default job options for all tasks, such as `{"max_attempts":
+    5}`. Tasks appear on the dashboard, in the commands and among the failed jobs like any other job.
     """
 
     task_class = Task
@@ -37,15 +39,30 @@ class TaskBackend(BaseTaskBackend):
     supports_priority = True
 
     def validate_task(self, task: Any) -> None:
-        """See Django's; nodes know the task from here on. Raises InvalidTask."""
+        """Validate a task as Django does, and register it as a job.
+
+        Args:
+            task: A Django task.
+
+        Raises:
+            InvalidTask: Django rejects the task, or one of its job options is invalid.
+        """
         super().validate_task(task)
         job_of(task)
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """Push the task's job: in the transaction that is open on the store's database, else after the commit.
+        """Enqueue a task. The push joins a transaction on the store's database, and waits for the commit of any other.
+
+        Args:
+            task: A Django task.
+            args: Positional arguments for its function.
+            kwargs: Keyword arguments for its function.
+
+        Returns:
+            Its `TaskResult` or, if another job holds the task's unique key, that job's.
 
         Raises:
-            TypeError: Raised when the function does not take these arguments, or they are no JSON.
+            TypeError: The arguments do not fit the function, or can't be serialised as JSON.
         """
         self.validate_task(task)
         result = self._result(task, args, kwargs, timezone.now())
@@ -57,7 +74,15 @@ class TaskBackend(BaseTaskBackend):
         return result
 
     def enqueue_many(self, task: Any, calls: Sequence[tuple[Sequence[Any], Mapping[str, Any]]]) -> list[Any]:
-        """As `enqueue` for each pair of args and kwargs, by one `push_many`: all are checked before one is written."""
+        """Enqueue many calls with one `push_many`. All are validated before any is written. Raises as `enqueue`.
+
+        Args:
+            task: A Django task.
+            calls: A pair of positional and keyword arguments for each call.
+
+        Returns:
+            A `TaskResult` for each call, in order.
+        """
         self.validate_task(task)
         now, kind = timezone.now(), job_of(task)
         results = [self._result(task, args, kwargs, now) for args, kwargs in calls]
@@ -73,7 +98,12 @@ class TaskBackend(BaseTaskBackend):
         return [known[found] for found in ids]
 
     def push_options(self, task: Any, enqueued_at: datetime | None) -> dict[str, Any]:
-        """Those of the push of the task's job; enqueued_at: None where a cron entry will push it."""
+        """Return the push options for a task's job. Internal.
+
+        Args:
+            task: A Django task.
+            enqueued_at: The time of the call, or None if a cron entry will push the job.
+        """
         headers = {BACKEND: self.alias} | ({} if enqueued_at is None else {ENQUEUED_AT: enqueued_at.isoformat()})
         options = {name: value for name, value in self.options.items() if getattr(task, name, None) is None}
         if task.priority:
@@ -84,7 +114,7 @@ class TaskBackend(BaseTaskBackend):
         return {**options, "queue": task.queue_name, "headers": headers}
 
     def _result(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], now: datetime) -> Any:
-        """That of a call which is about to be pushed. Raises TypeError."""
+        """Validate a call and build its initial TaskResult. Raises TypeError."""
         context = (None,) if task.takes_context else ()
         inspect.signature(task.func).bind(*context, *args, **kwargs)
         return TaskResult(
@@ -93,7 +123,14 @@ class TaskBackend(BaseTaskBackend):
             errors=[], worker_ids=[])
 
     def get_result(self, result_id: str) -> Any:
-        """What the store knows of it. Raises TaskResultDoesNotExist."""
+        """Read a task's current `TaskResult` from the store.
+
+        Args:
+            result_id: The result's id, which is the job's id.
+
+        Raises:
+            TaskResultDoesNotExist: No job has this id, or its task is not known here.
+        """
         store = callboard.driver().store
         record = find_job(store, str(result_id))
         known = None if record is None else known_job(record.name)
@@ -102,7 +139,7 @@ class TaskBackend(BaseTaskBackend):
         return result_from(store, record, known.task)
 
     def check(self, **kwargs: Any) -> list[Any]:
-        """What is wrong with OPTIONS."""
+        """Return Django's system check messages, including errors in `OPTIONS`."""
         from django.core import checks  # noqa: PLC0415 - for checks alone
 
         found = list(super().check(**kwargs))

@@ -1,4 +1,4 @@
-"""The board below the admin: its ASGI application, answered by a view, so that it works under WSGI, too."""
+"""The dashboard inside the admin: a view that calls its ASGI application, so that it also works under WSGI."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false
@@ -26,12 +26,12 @@ _PERSON: Final = "callboard.person"
 
 
 def answer(request: Any, root: str, role: str) -> HttpResponse:
-    """The board's answer to this request.
+    """Pass a request to the dashboard and return its response.
 
     Args:
-        request: Django's.
-        root: the path below which the board is, without a slash at its end.
-        role: what the user may do there.
+        request: The Django request.
+        root: The dashboard's base path, without a trailing slash.
+        role: The user's dashboard role.
     """
     headers = [(name.lower().encode("latin-1"), value.encode("latin-1")) for name, value in request.headers.items()]
     scope = {
@@ -44,7 +44,7 @@ def answer(request: Any, root: str, role: str) -> HttpResponse:
 
 
 def _hosts(request: Any) -> tuple[str, ...]:
-    """By which browsers call the site, as its settings have it: USE_X_FORWARDED_HOST and the like."""
+    """Return the site's public host names according to its settings, such as USE_X_FORWARDED_HOST."""
     origins: list[str] = settings.CSRF_TRUSTED_ORIGINS
     return (request.get_host(), *(urlsplit(origin).netloc for origin in origins))
 
@@ -54,7 +54,7 @@ async def _ask(scope: dict[str, Any], body: bytes) -> HttpResponse:
     told: list[dict[str, Any]] = []
 
     async def receive() -> dict[str, Any]:
-        if not given:  # a file is made only until its reader is said to have gone
+        if not given:  # block: reporting a disconnect would cut a download short
             await asyncio.Event().wait()
         return given.pop()
 
@@ -72,7 +72,7 @@ async def _ask(scope: dict[str, Any], body: bytes) -> HttpResponse:
 
 @cache
 def _board() -> Starlette:
-    """One for the process."""
+    """Build the dashboard application, once per process."""
     given = conf.given()
     return callboard.web.app(conf.store().url, given.get("cluster"), login=_login, cluster_key=given.get("cluster_key"),
                              arguments=given.get("web_arguments", "read"), masks=given.get("web_masks", ()),

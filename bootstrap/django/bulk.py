@@ -1,4 +1,4 @@
-"""Many calls of one of Django's tasks at once, for which Django has no word."""
+"""Bulk enqueueing of Django tasks, which Django's own API lacks."""
 
 from __future__ import annotations
 
@@ -14,19 +14,20 @@ if TYPE_CHECKING:
 
 
 def enqueue_many(task: Any, calls: Iterable[Sequence[Any] | Mapping[str, Any]]) -> list[Any]:
-    """Enqueue a task many times, in batches of 500 that are each written whole or not at all.
+    """Enqueue a task many times, in atomic batches of 500.
 
-    With a backend that is not callboard's, as in some projects' tests, they are enqueued one by one.
+    With another backend than callboard's, as in some projects' tests, the calls are enqueued one by one.
 
     Args:
-        task: one of Django's, also what its `using(...)` returns.
-        calls: for each call a tuple or list of its arguments, or a dict of them by name.
+        task: A Django task, or the result of its `using(...)`.
+        calls: For each call, a tuple or list of positional arguments, or a dict of keyword arguments.
 
     Returns:
-        A TaskResult for each, in their order.
+        A `TaskResult` for each call, in order.
 
     Raises:
-        TypeError: Raised when a call is neither, does not fit the function or is no JSON; none is enqueued then.
+        TypeError: A call has another type, does not fit the function, or can't be serialised as JSON. callboard's
+            backend then enqueues nothing.
     """
     pairs = [_pair(call) for call in calls]
     backend = task.get_backend()
@@ -36,7 +37,12 @@ def enqueue_many(task: Any, calls: Iterable[Sequence[Any] | Mapping[str, Any]]) 
 
 
 async def aenqueue_many(task: Any, calls: Iterable[Sequence[Any] | Mapping[str, Any]]) -> list[Any]:
-    """As `enqueue_many`, for asyncio."""
+    """Enqueue a task many times from asyncio code. Returns and raises as `enqueue_many`.
+
+    Args:
+        task: A Django task, or the result of its `using(...)`.
+        calls: The arguments of each call, as for `enqueue_many`.
+    """
     return await sync_to_async(enqueue_many)(task, calls)
 
 

@@ -1,4 +1,4 @@
-"""System checks: what `manage.py check`, `runserver` and `callboard node` say of the settings."""
+"""System checks of the settings, run by `manage.py check`, `runserver` and `callboard node`."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc,untyped-decorator"
 # pyright: reportMissingTypeStubs=false, reportUntypedFunctionDecorator=false
@@ -20,7 +20,7 @@ _BACKEND: Final = "callboard.django.TaskBackend"
 
 @checks.register("callboard")
 def check_settings(**_: Any) -> list[Any]:
-    """The settings can be read, and the store can be one."""
+    """Check that the settings are valid and name a usable store."""
     try:
         conf.given()
         store = conf.store()
@@ -31,7 +31,7 @@ def check_settings(**_: Any) -> list[Any]:
 
 @checks.register("callboard")
 def check_tasks(**_: Any) -> list[Any]:
-    """Somebody reads TASKS."""
+    """Check that Django's Tasks are installed if TASKS names callboard's backend."""
     named = [backend.get("BACKEND") for backend in getattr(settings, "TASKS", {}).values()]
     if _BACKEND in named:
         try:
@@ -42,7 +42,7 @@ def check_tasks(**_: Any) -> list[Any]:
 
 
 def _of_sqlite(store: conf.Store) -> list[Any]:
-    """A transaction that has read can't write any more once the node has written: Django's begin so by themselves."""
+    """Warn of SQLite's default deferred transactions: one that has read can't write after a node has written."""
     if store.alias is None or connections[store.alias].vendor != "sqlite":
         return []
     if connections[store.alias].settings_dict["OPTIONS"].get("transaction_mode"):

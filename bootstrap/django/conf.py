@@ -27,30 +27,30 @@ NODE_APP: Final = "callboard.django.node"
 _NAME: Final = "CALLBOARD"
 _KNOWN: Final = {name.upper(): setting for name, setting in SETTINGS.items()
                  if name not in ("store_file", "cluster_file", "cluster_key_file")}
-"""A settings.py reads a file by itself."""
+"""The known settings. The *_FILE ones are left out, since settings.py can read a file itself."""
 
 
 class Store(NamedTuple):
-    """Where jobs are kept.
+    """The project's store.
 
     Attributes:
-        url: its address.
-        alias: of the Django database that it is in, where the settings say so.
+        url: Its address.
+        alias: The alias of the Django database that holds it, if any.
     """
 
     url: str
     alias: str | None
 
     def __repr__(self) -> str:
-        """Without the address, which may have a password in it."""
+        """Omit the address, which may contain a password."""
         return f"<Store in {self.alias or 'an address'}>"
 
 
 def given() -> dict[str, Any]:
-    """What settings.py says, checked, by callboard's own names.
+    """Return the validated CALLBOARD settings, by their lower-case names.
 
     Raises:
-        UsageError: Raised when a setting has no such name, or can't have that value.
+        UsageError: A name is unknown, or a value is invalid.
     """
     found = getattr(settings, _NAME, {})
     if not isinstance(found, dict):
@@ -65,10 +65,10 @@ def given() -> dict[str, Any]:
 
 
 def store() -> Store:
-    """The environment's store, else that of settings.py: an address, or one of Django's databases by its alias.
+    """Return the store named by the environment, else by settings.py: an address or a database alias.
 
     Raises:
-        UsageError: Raised when it is none.
+        UsageError: The value is neither.
     """
     named = _named()
     if "://" in named:
@@ -81,7 +81,7 @@ def store() -> Store:
 
 
 def store_alias() -> str | None:
-    """The same's alias alone, also where that database is one that has no address, as SQLite's memory in tests."""
+    """Return the store's database alias, even for a database without an address, such as in-memory SQLite in tests."""
     named = _named()
     return _alias_of(canonical_url(named)) if "://" in named else named
 
@@ -103,12 +103,12 @@ def _is_in(alias: str, url: str) -> bool:
 
 
 def in_tests() -> bool:
-    """Whether Django's tests run here: their runner has put an outbox in place of the mail server."""
+    """Return True under Django's test runner, recognised by its mail outbox."""
     return hasattr(mail, "outbox")
 
 
 def variables(environ: Mapping[str, str]) -> dict[str, str]:
-    """The settings as variables for callboard's commands; those of the environment count more. Raises as `store`."""
+    """Return the settings as environment variables for commands. Those already set win. Raises as `store`."""
     values = {"queues": _queues_of_tasks(), **given(), "store": store().url}
     found = {SETTINGS[name].variable: _text(value) for name, value in values.items() if value is not None}
     app = SETTINGS["app"].variable
@@ -118,7 +118,7 @@ def variables(environ: Mapping[str, str]) -> dict[str, str]:
 
 
 def _queues_of_tasks() -> tuple[str, ...] | None:
-    """Those that Django's TASKS names share the slots of a node, unless settings.py says which it serves."""
+    """Return a node's default pool: one that is shared by the queues in TASKS. None if that names no others."""
     names = {"default": 1}
     for backend in getattr(settings, "TASKS", {}).values():
         names |= dict.fromkeys(backend.get("QUEUES", ()), 1)

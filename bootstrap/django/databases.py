@@ -1,4 +1,4 @@
-"""Django's databases as addresses of callboard's."""
+"""Conversion of Django's database settings to store addresses."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false
@@ -20,11 +20,7 @@ connections: Any = db.connections
 
 
 def address_of(alias: str) -> str:
-    """The address of the store in one of Django's databases.
-
-    Raises:
-        UsageError: Raised when that database can't have one.
-    """
+    """Return the store address for a Django database. Raises UsageError if it can't hold a store."""
     connection = connections[alias]
     address = _ADDRESSES.get(connection.vendor)
     if address is None:
@@ -34,7 +30,7 @@ def address_of(alias: str) -> str:
 
 
 def in_memory(connection: Any) -> bool:
-    """Whether it is SQLite's own memory, which no other connection can share."""
+    """Return True for an in-memory SQLite database, which no other connection can share."""
     return connection.vendor == "sqlite" and bool(connection.is_in_memory_db())
 
 
@@ -46,7 +42,7 @@ def _sqlite(connection: Any) -> str:
 
 
 def _postgresql(connection: Any) -> str:
-    """With what Django gives the driver, as far as it is for libpq."""
+    """Build an address from those of Django's connection parameters that libpq knows."""
     from psycopg.pq import Conninfo  # noqa: PLC0415 - an extra
 
     known = {one.keyword.decode() for one in Conninfo.get_defaults()}
@@ -70,7 +66,7 @@ def _mysql(connection: Any) -> str:
 
 
 def _url(scheme: str, given: Mapping[str, Any], database: str, password: str) -> str:
-    """Parts as an address; a host that is a folder or missing goes behind the question mark."""
+    """Assemble an address. A host that is a socket folder or a list goes into the query string."""
     left = {name: str(value) for name, value in given.items()}
     login = quote(left.pop("user", ""), safe="")
     if secret := left.pop(password, ""):
@@ -87,4 +83,4 @@ def _url(scheme: str, given: Mapping[str, Any], database: str, password: str) ->
 
 _ADDRESSES: Final[dict[str, Callable[[Any], str]]] = {
     "sqlite": _sqlite, "postgresql": _postgresql, "mysql": _mysql}
-"""By Django's name of the system."""
+"""Address builders by Django's vendor name."""

@@ -1,4 +1,4 @@
-"""Cron entries in the admin: staff adds, edits and deletes its own, and switches and runs those of the code, too."""
+"""Cron entries in the admin. Staff can edit its own entries, and can pause and run those defined in code too."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -42,12 +42,12 @@ _HEADS: Final = (gettext_lazy("name"), gettext_lazy("job"), gettext_lazy("Cron l
 
 
 class Shown(NamedTuple):
-    """An entry on a page.
+    """A cron entry prepared for display.
 
     Attributes:
-        own: staff made it.
-        trouble: why it does not do what it should; empty where nothing is known of that.
-        unmasked: the call with its secrets, which only the form may use; None if it has none.
+        own: True if it was made in the admin.
+        trouble: A known problem with the entry, or empty.
+        unmasked: The call with its secrets, for the form only. None if it has no secrets.
     """
 
     row: ScheduleRow
@@ -61,7 +61,7 @@ class Shown(NamedTuple):
 
 
 def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
-    """The store may have anything: another version wrote it, or it is sealed with a key that we lack."""
+    """Prepare a row for display, even if another version wrote it or it is encrypted with an unknown key."""
     call, words, next_ms, trouble = Call(row.job.name, [], {}, row.job.queue), "", None, row.unreadable
     if not trouble:
         try:
@@ -76,7 +76,7 @@ def _shown(row: ScheduleRow, jobs: Collection[str], now_ms: int) -> Shown:
 
 
 def _misfit(row: ScheduleRow, call: Call, jobs: Collection[str], *, secret: bool) -> str:
-    """What a deploy has done to the job of an entry that stayed."""
+    """Describe how an entry no longer matches its job's code after a deploy, or return ""."""
     if call.job not in jobs:
         return str(gettext("The project has no job %s any more.")) % call.job
     try:
@@ -91,7 +91,7 @@ def _at(ms: int | None) -> datetime | None:
 
 
 def _row(object_id: str) -> ScheduleRow:
-    """Raises NotFound."""
+    """Read the entry for an admin object id. Raises NotFound."""
     name = unquote(object_id)
     for row in callboard.driver().store.schedules([name]):
         return row
@@ -100,7 +100,7 @@ def _row(object_id: str) -> ScheduleRow:
 
 
 def _write(row: ScheduleRow, by: str) -> None:
-    """Put it over the one of its name. What is switched off never fires with its new line or job."""
+    """Create or replace an entry. A paused one is paused first, so that it never fires in its new form."""
     store = callboard.driver().store
     was = store.schedules([row.name])
     if row.paused:
@@ -113,10 +113,10 @@ def _write(row: ScheduleRow, by: str) -> None:
 
 
 class CronEntryAdmin(StoreAdmin):
-    """On the store's own entries: what is saved here, the leader fires."""
+    """The admin for the store's cron entries. The leader fires what is saved here."""
 
     def get_urls(self) -> list[Any]:
-        """By the names that the admin's own pages link to."""
+        """Return the URLs, under the names that the admin's own pages link to."""
         views = (("", self.changelist_view, "changelist"), ("add/", self.add_view, "add"),
                  ("act/", require_POST(self.act_view), "act"),
                  ("<path:object_id>/change/", self.change_view, "change"),
@@ -125,7 +125,7 @@ class CronEntryAdmin(StoreAdmin):
                 for route, view, name in views]
 
     def _telling(self, view: Callable[..., Any]) -> Callable[..., Any]:
-        """What the store refuses, or that it is away, stands above the list."""
+        """Wrap a view so that store errors and outages appear as a message above the list."""
         @wraps(view)
         def told(request: Any, **named: str) -> Any:
             try:
@@ -140,7 +140,7 @@ class CronEntryAdmin(StoreAdmin):
         return HttpResponseRedirect(self.url("changelist"))
 
     def changelist_view(self, request: Any, extra_context: Any = None) -> Any:
-        """All entries of the store."""
+        """List all entries of the store."""
         need(allowed=self.has_view_permission(request))
         entries: list[tuple[Shown, str]] = []
         try:
@@ -155,13 +155,13 @@ class CronEntryAdmin(StoreAdmin):
                            **(extra_context or {}))
 
     def _for(self, request: Any, shown: Shown) -> Shown:
-        """Without arguments, and without what may quote them, for who may not see those."""
+        """Hide arguments, and errors that may quote them, from users who may not see them."""
         if self.sees_arguments(request.user):
             return shown
         return shown._replace(call=shown.call._replace(args=[], kwargs={}), trouble=shown.trouble and gettext("Error"))
 
     def add_view(self, request: Any, form_url: str = "", extra_context: Any = None) -> Any:
-        """A new entry."""
+        """Add an entry."""
         del form_url
         need(allowed=self.has_add_permission(request))
         taken = {row.name for row in callboard.driver().store.schedules()}
@@ -173,7 +173,7 @@ class CronEntryAdmin(StoreAdmin):
         return self._form(request, gettext("Add %s") % self.opts.verbose_name, form, **(extra_context or {}))
 
     def change_view(self, request: Any, object_id: str, form_url: str = "", extra_context: Any = None) -> Any:
-        """One entry: staff's own in a form, for who may change it."""
+        """Show one entry: as a form if it was made in the admin and the user may change it."""
         del form_url
         need(allowed=self.has_view_permission(request))
         row, jobs = _row(object_id), callable_names()
@@ -194,7 +194,7 @@ class CronEntryAdmin(StoreAdmin):
 
     @staticmethod
     def _saved(request: Any, form: EntryForm) -> bool:
-        """What the store refuses stands above the form, so that nothing typed is lost."""
+        """Save a valid form, and return True on success. Store errors are shown on the form, so no input is lost."""
         if not form.is_valid():
             return False
         try:
@@ -208,7 +208,7 @@ class CronEntryAdmin(StoreAdmin):
                            fieldsets=AdminForm(form, [(None, {"fields": list(form.fields)})], {}), **context)
 
     def delete_view(self, request: Any, object_id: str, extra_context: Any = None) -> Any:
-        """Ask, then remove one of staff's own."""
+        """Ask for confirmation, then remove an entry that was made in the admin."""
         need(allowed=self.has_delete_permission(request))
         row = _row(object_id)
         if not is_staffs(row):
@@ -223,7 +223,7 @@ class CronEntryAdmin(StoreAdmin):
             "name": self.opts.verbose_name, "obj": row.name})
 
     def act_view(self, request: Any) -> Any:
-        """Run or switch the entries that were chosen."""
+        """Run, pause or resume the selected entries."""
         need(allowed=self.has_change_permission(request))
         action, names = request.POST.get("action"), request.POST.getlist("entry")
         if action not in _ACTIONS:

@@ -1,4 +1,4 @@
-"""What staff can have a cron entry call: the project's jobs, Django's tasks and Celery's; to a job, and back."""
+"""Conversion between stored jobs and the calls of admin-made cron entries: jobs, Django tasks and Celery tasks."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false
@@ -33,11 +33,11 @@ _CELERY_JOB: Final = "admin:celery"
 
 
 class Call(NamedTuple):
-    """What an entry does at each tick.
+    """The call that an entry makes at each tick.
 
     Attributes:
-        job: the name of a job or task.
-        queue: empty for its own.
+        job: The name of a job or task.
+        queue: The queue, or empty for the job's own.
     """
 
     job: str
@@ -47,7 +47,7 @@ class Call(NamedTuple):
 
 
 def callable_names() -> list[str]:
-    """The jobs and tasks of the project, once all that its nodes import is imported. Raises AppImportFailed."""
+    """Import all that the project's nodes import, and return its job and task names. Raises AppImportFailed."""
     autodiscover_modules("tasks")
     named = (*os.environ.get(SETTINGS["app"].variable, "").split(), *(conf.given().get("app") or ()))
     if missing := tuple(name for name in named if name != conf.NODE_APP and name not in sys.modules):
@@ -60,10 +60,10 @@ def callable_names() -> list[str]:
 
 
 def job_for(call: Call) -> NewJob:
-    """The job that an entry keeps.
+    """Build the job that an entry stores for a call.
 
     Raises:
-        UsageError: Raised when there is no such job, it can't be scheduled, or the arguments don't fit it.
+        UsageError: The job is unknown or can't be scheduled, or the arguments don't fit it.
     """
     definition = registry.get(call.job)
     if definition.options.unique is not None and definition.options.unique.debounce:
@@ -82,7 +82,7 @@ def job_for(call: Call) -> NewJob:
 
 
 def call_of(job: NewJob) -> Call:
-    """What `job_for` was given, and the like of any other entry's job. Raises CodecError."""
+    """Recover the call from any entry's job: the inverse of `job_for`. Raises CodecError."""
     if job.name == FLOW_NAME:
         return Call(job_name(job), [], {}, job.queue)
     found = read_body(job.body).arguments
@@ -96,7 +96,7 @@ def call_of(job: NewJob) -> Call:
 
 
 def _of_celery(app: Any, call: Call) -> NewJob:
-    """It waits in the task's queue: who serves that knows the task."""
+    """Build the job that calls a Celery task. It goes to the task's queue, whose nodes know the task."""
     from callboard.celery.routes import queue_of, routed  # noqa: PLC0415 - for projects that use it
 
     task = app.tasks[call.job]
@@ -124,7 +124,7 @@ def _celery_app() -> Any:
 
 
 def _django_task(name: str) -> Any:
-    """None where it is none; projects without Django's tasks may lack the package."""
+    """Return the Django task with this name, or None. Imports nothing: the project may lack the package."""
     taskjobs = sys.modules.get("callboard.django.taskjobs")
     known = None if taskjobs is None else taskjobs.known_job(name)
     return None if known is None else known.task

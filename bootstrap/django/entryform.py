@@ -1,4 +1,4 @@
-"""The form in which staff writes a cron entry, and the entry that comes of it."""
+"""The admin form for a cron entry."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -29,16 +29,16 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob
 
 PROGRAM: Final = "django-admin"
-"""Whose staff's entries are. No node has this name, so no start of one removes them."""
+"""The program that owns admin-made entries. No node has this name, so no node's start removes them."""
 PREFIX: Final = "admin:"
-"""Of their names, which have no @: so none is ever the name that callboard makes for a line in the code."""
+"""The prefix of their names. These contain no @, so they never collide with generated names."""
 _NAME_MAX: Final = 100
 _AREA: Final = {"rows": 2, "class": "vLargeTextField"}
 
 
 @contextmanager
 def _told() -> Generator[None]:
-    """What callboard refuses stands at the field."""
+    """Turn a UsageError into a form validation error."""
     try:
         yield
     except UsageError as error:
@@ -46,7 +46,7 @@ def _told() -> Generator[None]:
 
 
 class _Json(forms.JSONField):
-    """JSON of one kind; empty for nothing."""
+    """An optional JSON field restricted to one type."""
 
     def __init__(self, kind: type, example: str, label: Any) -> None:
         super().__init__(label=label, required=False, help_text=f"JSON: {example}", widget=forms.Textarea(_AREA))
@@ -62,7 +62,7 @@ class _Json(forms.JSONField):
         return found or self._kind()
 
     def bound_data(self, data: Any, initial: Any) -> Any:
-        """As it was typed."""
+        """Return the input exactly as it was typed."""
         del initial
         return InvalidJSONInput(data or "")
 
@@ -71,7 +71,7 @@ class _Json(forms.JSONField):
 
 
 class EntryForm(forms.Form):
-    """Once it is valid, `row` is the entry for the store."""
+    """A form for a cron entry. After validation, `row` is the entry to store."""
 
     required_css_class = "required"
     row: ScheduleRow
@@ -92,14 +92,14 @@ class EntryForm(forms.Form):
 
     def __init__(self, data: Any, jobs: Sequence[str], taken: Collection[str] = (),
                  initial: dict[str, Any] | None = None, unmasked: Call | None = None) -> None:
-        """A new entry's, or with `initial` that of one which keeps its name.
+        """Create the form for a new entry or, with `initial`, for an existing one whose name is fixed.
 
         Args:
-            data: what was posted; None: nothing yet.
-            jobs: what can be chosen.
-            taken: names that a new one can't have.
-            initial: see `initial_of`.
-            unmasked: the stored call, if `initial` shows some of its arguments as MASK.
+            data: The posted data, or None for an unbound form.
+            jobs: The job names to choose from.
+            taken: Names that a new entry can't have.
+            initial: See `initial_of`.
+            unmasked: The stored call, if `initial` shows some of its arguments as MASK.
         """
         super().__init__(data, initial=initial)
         self._taken, self._unmasked = taken, unmasked
@@ -107,7 +107,7 @@ class EntryForm(forms.Form):
         self.fields["name"].disabled = initial is not None
 
     def clean_name(self) -> str:
-        """With its prefix."""
+        """Add the prefix to the name, and check that it is free."""
         name = f"{PREFIX}{self.cleaned_data['name']}"
         if name in self._taken:
             raise forms.ValidationError(gettext("%(model_name)s with this %(field_label)s already exists.") % {
@@ -115,19 +115,19 @@ class EntryForm(forms.Form):
         return name
 
     def clean_cron(self) -> str:
-        """As the store keeps it."""
+        """Validate the cron expression and return its stored form."""
         with _told():
             return parse(self.cleaned_data["cron"], "UTC").line
 
     def clean_timezone(self) -> str:
-        """An IANA name."""
+        """Validate the IANA time zone."""
         name: str = self.cleaned_data["timezone"]
         with _told():
             zone(name)
         return name
 
     def clean_queue(self) -> str:
-        """A name, or nothing."""
+        """Validate the queue name, which may be empty."""
         name: str = self.cleaned_data["queue"]
         with _told():
             return name and name_of(name, "a queue's name")
@@ -161,7 +161,7 @@ class EntryForm(forms.Form):
 
 
 def misfit_message() -> str:
-    """Return the text that stands for an error which might quote a secret."""
+    """Return the text that replaces an error which might quote a secret."""
     return str(gettext("The arguments don't fit the job. To see why, type the masked values again and save."))
 
 
@@ -188,11 +188,11 @@ def _has_moved(typed: list[Any], shown: list[Any]) -> bool:
 
 
 def is_staffs(row: ScheduleRow) -> bool:
-    """Whether it was made here."""
+    """Return True if the entry was made in the admin."""
     return row.program == PROGRAM and row.name.startswith(PREFIX)
 
 
 def initial_of(row: ScheduleRow, call: Call) -> dict[str, Any]:
-    """What the form shows of an entry."""
+    """Return the form's initial values for an entry."""
     return {"name": row.name.removeprefix(PREFIX), "cron": row.cron, "timezone": row.timezone, "missed": row.missed,
             "enabled": not row.paused, **call._asdict()}

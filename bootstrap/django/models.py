@@ -12,21 +12,24 @@ from django.utils.translation import gettext_lazy
 
 
 class NoRows(models.Manager):
-    """What goes through all models, as `dumpdata` does, finds nothing here."""
+    """A manager without rows, so that tools that visit all models, such as `dumpdata`, find nothing."""
 
     def get_queryset(self) -> Any:
-        """An empty one."""
+        """Return an empty queryset."""
         return super().get_queryset().none()
 
 
 class Job(models.Model):
-    """Stands for jobs in the admin. Who may view, change or delete it may read, operate or delete on the board."""
+    """A placeholder for jobs in the admin.
+
+    Its view, change and delete permissions give the dashboard roles read, operate and delete.
+    """
 
     id = models.CharField(primary_key=True, max_length=200)
     objects = NoRows()
 
     class Meta:
-        """Jobs are in callboard's store, wherever that is."""
+        """An unmanaged model: jobs are in callboard's store."""
 
         managed = False
         base_manager_name = "objects"
@@ -39,13 +42,13 @@ class Job(models.Model):
 
 
 class CronEntry(models.Model):
-    """Stands for cron entries in the admin, and in its log of who did what."""
+    """A placeholder for cron entries in the admin and its action log."""
 
     id = models.CharField(primary_key=True, max_length=200)
     objects = NoRows()
 
     class Meta:
-        """They are in callboard's store, too."""
+        """An unmanaged model: entries are in callboard's store."""
 
         managed = False
         base_manager_name = "objects"

@@ -1,4 +1,4 @@
-"""What nodes import: Django, set up, and the tasks of each of its apps."""
+"""The module that nodes import: it sets up Django and imports each app's tasks."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false

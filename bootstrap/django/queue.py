@@ -28,17 +28,17 @@ if TYPE_CHECKING:
     from callboard.pushes.pushing import JobsTogether
 
 _AFTER_COMMIT: Final = object()
-"""Stands for a connection: the store is not in the database whose transaction is open."""
+"""A sentinel connection: defer the push, since the open transaction is not on the store's database."""
 
 
 class DjangoQueue(Queue):
-    """Joins the transaction that is open in the calling thread, where the store is in its database; else waits for it.
+    """A queue whose pushes join the thread's open transaction on the store's database, or else wait for its commit.
 
-    A push that waits returns its job's id at once, and what can be wrong with its arguments is raised then, too.
+    A deferred push still validates its arguments and returns the job's id at once.
     """
 
     def __init__(self, plain: Queue, transactions: Transactions | None = None, *, whole: bool = True) -> None:
-        """`plain`: the queue of the same store, as `callboard.connect` returns it."""
+        """Wrap `plain`, a queue from `callboard.connect`."""
         super().__init__(plain.store, plain.url, plain.name, whole=whole)
         self._forget, self._order = plain._forget, plain._order  # noqa: SLF001 - of its own base class
         self._transactions = transactions or Transactions(plain.store)
@@ -68,7 +68,7 @@ class DjangoQueue(Queue):
         return tuple(ids_in(jobs))
 
     async def apush(self, job: Job | BoundJob | JobsTogether, *, connection: object = None, **options: Any) -> str:
-        """See Queue; in a transaction of this task's, in the thread in which Django's own calls of it run."""
+        """See Queue. Within a transaction, push on the thread that runs this task's Django calls."""
         if connection is not None or not await _in_transaction():
             return await super().apush(job, connection=connection, **options)
         return await sync_to_async(self.push)(job, **options)
@@ -89,10 +89,10 @@ class DjangoQueue(Queue):
 
 
 async def _in_transaction() -> bool:
-    """Whether a push must go on in the thread of this task's transaction; so do hooks, which may use the database.
+    """Return True if a push must run on Django's thread: in a transaction, or with hooks, which may use the database.
 
-    Elsewhere it waits in threads of callboard's own: many tasks may share Django's one, and a store that hangs would
-    keep the database from all of them.
+    Other pushes use callboard's threads. Many tasks may share Django's one thread, and a hanging store would block
+    their database access.
     """
     return bool(hooks.around_push) or await sync_to_async(any_open)()
 
@@ -101,7 +101,7 @@ _made: dict[int, DjangoQueue] = {}
 
 
 def default_queue() -> Queue:
-    """The queue of the store that the settings name; in a job, of the store that it comes from. Raises as `connect`."""
+    """Return the queue of the configured store or, in a job, of that job's store. Raises as `connect`."""
     if conf.in_tests():
         return _of_tests()
     plain = connect(node_store() or _address())
@@ -114,11 +114,11 @@ def default_queue() -> Queue:
 
 @cache
 def _address() -> str:
-    """Settings don't change but in tests."""
+    """Return the store's address. Cached, since settings change only in tests."""
     return conf.store().url
 
 
 @cache
 def _of_tests() -> Queue:
-    """No test reaches a store that the settings name: its jobs wait in memory."""
+    """Return the memory queue for tests, which must never reach the configured store."""
     return testing.memory_queue()

@@ -18,6 +18,6 @@ BaseTaskBackend: Any = import_module(f"{_PACKAGE}.backends.base").BaseTaskBacken
 _exceptions: Any = import_module(f"{_PACKAGE}.exceptions")
 TaskResultDoesNotExist: Any = _exceptions.TaskResultDoesNotExist
 InvalidTask: Any = getattr(_exceptions, "InvalidTask", None) or _exceptions.InvalidTaskError
-"""By its name in django-tasks up to 0.12."""
+"""Named InvalidTaskError in django-tasks up to 0.12."""
 normalize_json: Any = import_module("django.utils.json" if _PACKAGE == "django.tasks" else "django_tasks.utils"
                                     ).normalize_json

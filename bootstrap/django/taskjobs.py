@@ -1,4 +1,4 @@
-"""A job for each function under Django's `@task`: it has the function's path as its name."""
+"""A job class for each function under Django's `@task`, named by the function's path."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -28,9 +28,9 @@ from callboard.django.taskresults import TaskResult, changed, enqueued_at, task_
 
 OPTIONS: Final = ("max_attempts", "timeout", "retry_after", "permanent", "unique", "at_most_once", "expires",
                   "result_ttl", "tags")
-"""Of callboard's, for what Django's tasks have no name of their own."""
+"""The job options that have no counterpart in Django's tasks."""
 RESULT_TTL_S: Final = 366 * 86_400.0
-"""A result stays as long as its job, which goes earlier: so no result ever lacks what the task returned."""
+"""Longer than jobs are retained, so that a TaskResult never lacks its return value."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -49,10 +49,10 @@ class Task(base.Task):
 
 
 class NotJson(TypeError):
-    """What a task returned is no JSON: it has done its work, and would only do it again."""
+    """The error for a return value that is not JSON. It is permanent: a retry would only repeat finished work."""
 
 
-NotJson.__module__, NotJson.__name__, NotJson.__qualname__ = "builtins", "TypeError", "TypeError"  # as Django's own say
+NotJson.__module__, NotJson.__name__, NotJson.__qualname__ = "builtins", "TypeError", "TypeError"  # as in Django
 
 
 def as_json(value: Any) -> Any:
@@ -69,7 +69,7 @@ class TaskJob(Job, abstract=True):
     options: ClassVar[dict[str, Any]] = {}
 
     def handle(self) -> Any:
-        """Call the function, and tell who listens to Django's signals."""
+        """Call the function and send Django's signals."""
         result = self._begin()
         signals.task_started.send_robust(sender=type(result.task.get_backend()), task_result=result)
         self._end(result, result.task.func(*self._arguments(result), **self.kwargs))
@@ -77,7 +77,7 @@ class TaskJob(Job, abstract=True):
         return result.return_value
 
     def failed(self, error: Exception) -> Any:
-        """Tell them, once the task has failed for good, also where its process was killed."""
+        """Send `task_finished` after a permanent failure, even if the task's process was killed."""
         context = self.context
         result = changed(task_of(self.task, context.queue, context.headers).get_backend().get_result(context.job_id),
                          status=base.TaskResultStatus.FAILED, finished_at=timezone.now())
@@ -85,11 +85,11 @@ class TaskJob(Job, abstract=True):
             error.add_note(traceback)
         try:
             raise error
-        except type(error):  # where Django's own logging looks for it
+        except type(error):  # Django's logging reads the current exception
             signals.task_finished.send_robust(sender=type(result.task.get_backend()), task_result=result)
 
     def _begin(self) -> Any:
-        """What is known of the task as it starts. The store is asked for earlier attempts alone."""
+        """Build the TaskResult of a starting task. The store is read only if there were earlier attempts."""
         context = self.context
         task = task_of(self.task, context.queue, context.headers)
         if context.attempt > 1 or context.losses:
@@ -114,7 +114,7 @@ class TaskJob(Job, abstract=True):
 
 
 class AsyncTaskJob(TaskJob, abstract=True):
-    """The same of a coroutine function."""
+    """One call of an async task."""
 
     async def handle(self) -> Any:
         """See TaskJob."""
@@ -134,7 +134,7 @@ _made: dict[str, type[TaskJob]] = {}
 
 
 def job_of(task: Any) -> type[TaskJob]:
-    """The job of a task's function, with the options that the task was defined with. Raises InvalidTask."""
+    """Return the job class for a task's function, with the options it was defined with. Raises InvalidTask."""
     options = {name: value for name in OPTIONS if (value := getattr(task, name, None)) is not None}
     known = _made.get(task.module_path)
     if known is not None and known.task.func is task.func and known.options == options:
@@ -157,7 +157,7 @@ def job_of(task: Any) -> type[TaskJob]:
 
 
 def known_job(name: str) -> type[TaskJob] | None:
-    """The job of a task by its name. Where nobody has imported it yet, the tasks of all apps are; nothing else is."""
+    """Return a task's job class by name. An unknown name imports each app's `tasks` module, and nothing else."""
     if name not in _made and registry.find(name) is None:
         autodiscover_modules("tasks")
     return _made.get(name)

@@ -1,4 +1,4 @@
-"""Django's TaskResult of a job, as the store has it."""
+"""Conversion of a stored job to Django's TaskResult."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped,misc"
 # pyright: reportMissingTypeStubs=false
@@ -34,48 +34,48 @@ _STATUS: Final = {
     JobState.RUNNING: base.TaskResultStatus.RUNNING, JobState.COMPLETED: base.TaskResultStatus.SUCCESSFUL,
     JobState.FAILED: base.TaskResultStatus.FAILED, JobState.CANCELLED: base.TaskResultStatus.FAILED,
 }
-"""What waits, for its next attempt too, is READY."""
+"""All other states are READY, including the wait for a retry."""
 _TO_HOOK: Final = (Event.FAIL_TO_HOOK.value, Event.LOSE_ONCE_TO_HOOK.value)
 _NO_ATTEMPT: Final = (Event.HAND_BACK.value, Event.WITHDRAW.value, Event.SHELVE.value, Event.DOUBT.value)
 _NO_ERROR: Final = (Event.SNOOZE.value, Event.CANCEL.value)
 _OURS: Final = "callboard.JobFailed"
-"""Stands for what ended a task without an exception of its own, such as the death of its process."""
+"""The class reported if a task ended without its own exception, for example when its process died."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskResult(base.TaskResult):
-    """It says so where what the task returned could not be kept: None would be a lie."""
+    """A TaskResult that raises if the return value could not be stored, instead of returning None."""
 
     @property
     def return_value(self) -> Any:
-        """See Django's. Raises ValueError."""
+        """The task's return value, as in Django. Raises ValueError."""
         if isinstance(self._return_value, ResultLost):
             raise ValueError(self._return_value.message)  # noqa: TRY004 - as Django's property does
         return base.TaskResult.return_value.fget(self)
 
 
 def changed(result: Any, **fields: Any) -> Any:
-    """The same result with other values: Django, too, changes these frozen objects so."""
+    """Update a frozen result in place, as Django itself does, and return it."""
     for name, value in fields.items():
         object.__setattr__(result, name, value)
     return result
 
 
 def task_of(task: Any, queue: str, headers: Mapping[str, str]) -> Any:
-    """The task as it was enqueued."""
+    """Return the task with the options it was enqueued with."""
     text = headers.get(RUN_AFTER)
     return replace(task, priority=int(headers.get(PRIORITY, 0)), queue_name=queue,  # using() keeps what is None
                    backend=headers.get(BACKEND, task.backend), run_after=text and datetime.fromisoformat(text))
 
 
 def enqueued_at(headers: Mapping[str, str], otherwise: datetime) -> datetime:
-    """When the program enqueued it, by its own clock."""
+    """Return the time of the enqueue, by the producer's clock."""
     given = headers.get(ENQUEUED_AT)
     return datetime.fromisoformat(given) if given else otherwise
 
 
 def result_from(store: JobStore, record: JobRecord, task: Any) -> TaskResult:
-    """The result of this job, which is one of this task."""
+    """Build the TaskResult for a job of this task."""
     body = read_body(record.body)
     headers = body.options.get("headers", {})
     begun = enqueued_at(headers, _at(record.pushed_ms))
@@ -103,7 +103,7 @@ class _Attempt:
 
 
 def _attempts(record: JobRecord) -> Iterator[_Attempt]:
-    """Runs of the function itself: not those of `failed()`, and none that was handed back unstarted."""
+    """Yield the runs of the function itself, leaving out `failed()` runs and those released before they started."""
     over = False
     for run in record.history:
         if run.end == Event.OPERATOR_RETRY.value:
@@ -139,7 +139,7 @@ def _error(data: bytes | None) -> Any:
 
 
 def class_path(error: ErrorRecord) -> str:
-    """The exception's class with its module: as the traceback names it, before what the exception says."""
+    """Return the exception's qualified class name, parsed from the traceback line that has its message."""
     said = re.escape(error.message.partition("\n")[0][:200])
     lines = re.findall(rf"^(?: *\| )?([\w.<>]+)(?:: {said}|$)", error.traceback, re.MULTILINE)
     named = [line for line in lines if line.rpartition(".")[2] == error.kind] or lines  # a time limit has another kind

@@ -1,4 +1,4 @@
-"""Which of Django's transactions a push is part of, and which it waits for."""
+"""Joining and waiting for Django's transactions when pushing."""
 # Django has no types:
 # mypy: disable-error-code="import-untyped"
 # pyright: reportMissingTypeStubs=false
@@ -24,16 +24,16 @@ class Transactions:
     """The transactions that are open in the calling thread, as one store sees them."""
 
     def __init__(self, store: JobStore) -> None:
-        """Nothing is asked before a push."""
+        """Keep the store. Databases are probed at the first push."""
         self._store = store
         self._joins: dict[tuple[str, str], bool] = {}
 
     def to_join(self) -> Any:
-        """The connection of Django's that is in a transaction on the store's own database; None: there is none."""
+        """Return the Django connection that is in a transaction on the store's database, or None."""
         return next((one for one in _open() if self._is_ours(one)), None)
 
     def _is_ours(self, connection: Any) -> bool:
-        """Asked once for each database: the store looks whether its own tables are behind the connection."""
+        """Return True if the connection leads to the store's tables. Probed once per database."""
         key = connection.alias, str(connection.settings_dict["NAME"])
         if key not in self._joins:
             push: Any = getattr(self._store, "push_within", None)
@@ -45,10 +45,9 @@ class Transactions:
 
 
 def after_commit(act: Callable[[], object]) -> None:
-    """Do this once all transactions of the calling thread have committed, at once without one; never after a rollback.
+    """Call `act` once all of the thread's transactions have committed, or at once if there are none.
 
-    Raises:
-        Whatever `act` does: out of the block whose end commits.
+    A rollback cancels the call. Exceptions from `act` propagate from the block that commits.
     """
     left = {one.alias for one in _open()}
     if not left:
@@ -64,12 +63,12 @@ def after_commit(act: Callable[[], object]) -> None:
 
 
 def any_open() -> bool:
-    """Whether the calling thread is in a transaction."""
+    """Return True if the calling thread is in a transaction."""
     return bool(_open())
 
 
 def of_a_push() -> list[Any]:
-    """Connections whose rollback undoes a push of now: the one on the store's database, else all in a transaction."""
+    """Return the connections whose rollback would undo a push made now: the store's, else all in a transaction."""
     found = _open()
     alias = conf.store_alias() if found else None
     return [one for one in found if one.alias == alias] or found

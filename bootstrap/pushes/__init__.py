@@ -1,1 +1,1 @@
-"""The way of jobs and cron entries from a program into the store."""
+"""The write path of jobs and cron entries, from a program to the store."""

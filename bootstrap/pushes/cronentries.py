@@ -1,4 +1,4 @@
-"""Cron entries on their way into a store: what is due by a line that goes is pushed first."""
+"""Writing cron entries. Ticks that are due under a replaced expression are pushed first."""
 
 from __future__ import annotations
 
@@ -18,17 +18,13 @@ if TYPE_CHECKING:
 
 def sync_entries(store: JobStore, program: str, rows: Sequence[ScheduleRow],
                  stored: Mapping[str, ScheduleRow]) -> tuple[str, ...]:
-    """Make these the program's entries, from now on; the names of those that went away.
+    """Replace a program's entries with `rows`, and return the names of those removed.
 
-    Args:
-        store: where.
-        program: whose they are.
-        rows: its entries.
-        stored: all that the store has.
+    `stored` has all entries now in the store, by name.
 
     Raises:
-        QueueFull: Raised when a tick that is due finds no room; nothing is changed.
-        StoreUnavailable: Raised when the store can't be reached; nothing is changed.
+        QueueFull: A tick is due and its queue is full. Nothing is changed.
+        StoreUnavailable: The store can't be reached. Nothing is changed.
     """
     now_ms = store.store_now_ms()
     new = [row._replace(program=program, last_tick_ms=now_ms) for row in rows]
@@ -38,13 +34,13 @@ def sync_entries(store: JobStore, program: str, rows: Sequence[ScheduleRow],
 
 
 def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[ScheduleRow]) -> None:
-    """Push what is due by lines that are about to go, in a leader's place: the ids are those that it would give."""
+    """Push the due ticks of expressions that are about to be replaced, with the ids that the leader would use."""
     new = {row.name: row for row in rows}
     jobs = {job_name(row.job) for row in rows}
     due: list[NewJob] = []
     for old in stored:
         after = new.get(old.name)
-        if after is None:  # its line was edited, and with it the name that we made, or it is gone from the code
+        if after is None:  # removed from the code, or its generated name changed with its expression
             due += overdue(old, rows[0].last_tick_ms) if job_name(old.job) in jobs else ()
         elif (old.cron, old.timezone) != (after.cron, after.timezone):
             due += overdue(old._replace(job=after.job, steps=after.steps), after.last_tick_ms)
@@ -55,6 +51,6 @@ def push_due(store: JobStore, rows: Sequence[ScheduleRow], stored: Iterable[Sche
 
 
 def rows_of(specs: Iterable[JobSpec]) -> list[ScheduleRow]:
-    """The entries that stand at an app's jobs."""
+    """Return the cron entries declared on an app's jobs."""
     return [ScheduleRow(*entry, job_of_spec(spec, {}, {"id": entry.name}), 0)
             for spec in specs for entry in spec.cron]

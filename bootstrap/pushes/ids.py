@@ -1,4 +1,4 @@
-"""New ids: sorted by the time they were made. Only those of one pack tell of each other (`core/storing/ids.py`)."""
+"""Time-ordered job ids. Only those within one job batch can be derived from each other (`core/storing/ids.py`)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _HEAD_BYTES = 8
 
 
 def new_job_id() -> str:
-    """32 hexadecimal digits: 12 of milliseconds since 1970, 20 random, the first of them never that of a pack."""
+    """Return 32 hex digits: 12 of milliseconds since 1970, then 20 random ones not starting with the batch marker."""
     digits = os.urandom(_RANDOM_BYTES).hex()
     while digits[0] == COUNTS:
         digits = os.urandom(_RANDOM_BYTES).hex()
@@ -20,7 +20,7 @@ def new_job_id() -> str:
 
 
 def new_job_ids(count: int) -> list[str]:
-    """So many ids of one moment, sorted: a database adds what is sorted at the end of its index, for half the work."""
+    """Return `count` ids with one timestamp, sorted: appending to an index halves the database's work."""
     moment, step = _moment(), 2 * _RANDOM_BYTES
     ids: list[str] = []
     while len(ids) < count:
@@ -30,10 +30,10 @@ def new_job_ids(count: int) -> list[str]:
 
 
 def new_pack_ids(count: int) -> list[str]:
-    """The ids of the first jobs of so many packs, each with 60 random bits of its own; sorted as well."""
+    """Return the sorted first ids of `count` job batches, each with its own 60 random bits."""
     moment = _moment()
     return sorted([f"{moment}{COUNTS}{os.urandom(_HEAD_BYTES).hex()[1:]}0000" for _ in range(count)])
 
 
 def _moment() -> str:
-    return (time.time_ns() // 1_000_000).to_bytes(6).hex()  # in half the time of a format
+    return (time.time_ns() // 1_000_000).to_bytes(6).hex()  # twice as fast as a format string

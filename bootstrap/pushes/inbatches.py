@@ -1,6 +1,6 @@
-"""The jobs of a push_many on their way to the store: made, checked, cut into packs, and written in batches.
+"""The write path of push_many: jobs are built, validated, grouped into packs, and written in batches.
 
-Those of a generator are never all in memory: it is read as the store takes them.
+A pack is several jobs in one stored row. A generator is read as the store takes its jobs, never all at once.
 """
 
 from __future__ import annotations
@@ -28,20 +28,22 @@ if TYPE_CHECKING:
     from callboard.pushes.pushing import JobTemplate
 
     Push = Callable[[Iterable[Sequence[NewJob]]], Iterable[Sequence[str]]]
-    """Writes one after the other, each all or none, and gives the ids of each when it is written."""
+    """A function that performs atomic writes in order, and yields the ids of each once it is written."""
 
 BATCH: Final = 500
-"""Jobs of push_many that are written whole or not at all: as so many rows, they are short for others who write.
+"""Jobs of push_many per atomic write. Even as separate rows, that many block other writers only briefly.
 
-A pack of so many jobs has room for what sealing adds to each (`PIECES_MAX_BYTES`).
+A pack of this size has room for each job's encryption overhead (`PIECES_MAX_BYTES`).
 """
 JOINED_MAX: Final = 4
-"""Batches in one write, where each is a single pack: then the write itself is what costs, not its jobs."""
+"""The maximum batches per write if each is a single pack: the cost is then per write, not per job."""
 AHEAD_MAX: Final = 10_000
-"""Jobs of a generator that are checked before the first of them is written: a shorter one is written whole or not at
-all if one of its jobs is none."""
+"""Jobs of a generator that are validated before the first write.
+
+An invalid job among them means that nothing is written.
+"""
 AHEAD_MAX_BYTES: Final = 16 << 20
-"""The same in arguments: with more, less is read ahead."""
+"""The limit on the size of the arguments that are read ahead."""
 _AHEAD_MIN: Final = 2  # one that is written, and one that the store prepares meanwhile
 
 
@@ -49,12 +51,12 @@ class Ids:
     """The ids that a program gives its jobs."""
 
     def __init__(self, given: Iterable[str] | None) -> None:
-        """None: it gives none."""
+        """Wrap the given ids, or None if there are none."""
         self._given = None if given is None else iter(given)
         self._taken = 0
 
     def take(self, count: int, *, last: bool) -> list[str] | None:
-        """Those of the next jobs, checked. Raises InvalidArgument, also when ids are left behind the last."""
+        """Return the next validated ids. Raises InvalidArgument, also if ids are left over after the last job."""
         if self._given is None:
             return None
         found = [id_of(job_id) for job_id in islice(self._given, count)]
@@ -67,9 +69,9 @@ class Ids:
 
 
 def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tuple[list[object], list[str] | None]]:
-    """Jobs and given ids of what `around_push` hooks see as one push, as they are told how many jobs it has.
+    """Yield jobs and ids in the groups that `around_push` hooks see as one push, since hooks get the job count.
 
-    That is everything, but of a generator AHEAD_MAX jobs at a time.
+    A collection is one group. A generator is split every AHEAD_MAX jobs.
     """
     most = len(jobs) + 1 if isinstance(jobs, Sized) else AHEAD_MAX
     coming, each = as_yielded(jobs), Ids(ids)
@@ -83,37 +85,37 @@ def as_pushes(jobs: Iterable[object], ids: Iterable[str] | None) -> Iterator[tup
 
 
 class _Checked(NamedTuple):
-    """A batch, but for the jobs themselves: half a million that wait would be looked through for garbage."""
+    """A validated batch without job objects: half a million pending ones would slow the garbage collector."""
 
     ids: list[str] | None
     templates: list[JobTemplate]
     bodies: list[bytes]
     packs: list[int]
-    """How many jobs each of its packs has."""
+    """The number of jobs in each of its packs."""
 
     @property
     def is_one_pack(self) -> bool:
-        """Whether it may be joined with its neighbours."""
+        """True if the batch is a single pack, so that it may share a write with its neighbours."""
         return len(self.packs) == 1 < len(self.bodies)
 
 
 class Batches:
-    """What is to be written, batch by batch.
+    """An iterator over the writes of one push_many.
 
     Attributes:
-        delays_s: of the jobs so far.
+        delays_s: The delays of the jobs read so far.
     """
 
     def __init__(self, jobs: Iterable[object], ids: Iterable[str] | None, bound: Callable[[object], BoundJob],
                  template: Callable[[JobDefinition], JobTemplate], since: Callable[[], int] | None = None) -> None:
-        """Begin to read.
+        """Start reading and validating the jobs.
 
         Args:
-            jobs: what was given; all of it is checked now, unless it is a generator.
-            ids: one for each; None: new ones.
-            bound: a job with its definition.
-            template: what makes the jobs of a definition.
-            since: the store's clock, if delays count from now on; None: from when each is written.
+            jobs: The jobs. All are validated now, unless this is a generator.
+            ids: One id per job, or None to generate them.
+            bound: Converts a job to a BoundJob.
+            template: Returns the template for a definition.
+            since: The store's clock, if delays count from now. With None, they count from each write.
         """
         self._jobs = as_yielded(jobs)
         self._whole = isinstance(jobs, Sized)
@@ -124,23 +126,23 @@ class Batches:
         self._began_ms = 0 if since is None else since()
         self._passed_s = 0.0
         self._templates: dict[int, tuple[JobTemplate, JobDefinition]] = {}
-        """By identity: a definition's hash is that of all its options. It is kept, as another may get its place."""
+        """Keyed by identity, as hashing a definition hashes all options. Holding it keeps its id from being reused."""
         self._packer = body_packer()
         self._ahead: deque[_Checked] = deque()
         self._ahead_bytes = 0
         self._more = True
         self._joined_max = 1
         self._unwritten: deque[list[_Checked]] = deque()
-        """What the store was given and has not written yet, write by write."""
+        """The writes passed to the store and not yet confirmed."""
         self.delays_s: set[float] = set()
         self._read_ahead()
 
     def write(self, push: Push, *, joined: bool) -> list[str]:
-        """Have all written; their ids. Raises as Queue.push, and what the generator raises.
+        """Write all jobs and return their ids. Raises as Queue.push, and whatever the generator raises.
 
         Args:
-            push: the way to the store.
-            joined: whether batches may share a write. Not in a caller's transaction, which a refusal may end.
+            push: The function that writes to the store.
+            joined: Let batches share a write. Not for a caller's transaction, which a refused write may abort.
         """
         self._joined_max = JOINED_MAX if joined else 1
         written: list[str] = []
@@ -151,7 +153,7 @@ class Batches:
         return written
 
     def _pushed(self, push: Push) -> Iterator[Sequence[str]]:
-        """A queue that has no room for joined batches may have it for each: they are tried one by one from there on."""
+        """Yield each write's ids. If joined batches overflow the queue, go on with single batches, which may fit."""
         try:
             yield from push(self)
         except QueueFull:
@@ -167,10 +169,10 @@ class Batches:
         yield from push(self)
 
     def _read_ahead(self) -> None:
-        """Read and check as many as may wait here.
+        """Read and validate jobs up to the read-ahead limits.
 
-        To be called between two batches: the program's generator is free to use the store, too. Raises as Queue.push,
-        and what the generator raises.
+        Call it between two batches, since the program's generator may use the store too. Raises as Queue.push, and
+        whatever the generator raises.
         """
         while self._more and (self._whole or len(self._ahead) < _AHEAD_MIN or (
                 len(self._ahead) < AHEAD_MAX // BATCH and self._ahead_bytes < AHEAD_MAX_BYTES)):
@@ -206,17 +208,16 @@ class Batches:
         return found[0]
 
     def __iter__(self) -> Iterator[Sequence[NewJob]]:
-        """Itself."""
         return self
 
     def __next__(self) -> Sequence[NewJob]:
-        """The jobs of the next write; a store may ask for them while it is busy with the one before."""
+        """Return the jobs of the next write. A store may ask while the previous write is in flight."""
         if not self._ahead:
             self._read_ahead()  # a store took more than one before the last was written
         if not self._ahead:
             raise StopIteration
         batches = [self._ahead.popleft()]
-        # One stays for a store that asks ahead: the generator is only read while the store is free.
+        # Leave one for a store that reads ahead: the generator may only run while the store is idle.
         while (len(batches) < self._joined_max and len(self._ahead) > int(self._more)
                and batches[0].is_one_pack and self._ahead[0].is_one_pack):
             batches.append(self._ahead.popleft())

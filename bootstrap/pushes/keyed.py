@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 
 
 class KeyedTemplate(JobTemplate):
-    """Stands for a template for each job."""
+    """A template that derives a separate template for each job."""
 
     def __init__(self, definition: JobDefinition, options: JobOptions, patterns: JobOptions, queue: str) -> None:
-        """`patterns`: those of the merged options that are to be filled."""
+        """Keep the merged options, and the `patterns` among them that arguments fill in."""
         super().__init__(definition.name, options, queue, has_failed_hook=definition.has_failed_hook,
                          annotations=definition.annotations)
         self._only_tags = replace(patterns, tags=None) == JobOptions()
@@ -37,24 +37,24 @@ class KeyedTemplate(JobTemplate):
 
     @cached_property
     def packable(self) -> bool:
-        """No job with a key shares a pack. Tags stand in each job's own body."""
+        """True if the jobs may share a stored batch. Keys prevent that; tags do not, as they are in each body."""
         return self._only_tags and packable(self.job("", b""))
 
     def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
-        """The `body` of each. Raises InvalidArgument."""
+        """Encode each job's body. Raises InvalidArgument."""
         return [self.body(job, packer) for job in jobs]
 
     def body(self, job: BoundJob, packer: Packer | None = None,
              also: Mapping[str, Any] = MappingProxyType({})) -> bytes:
-        """The body of one job, with its own keys in it. Raises InvalidArgument."""
+        """Encode one job's body with its own keys. Raises InvalidArgument."""
         return self._own(super().body(job, packer, also)).body(job, packer, also)
 
     def lone(self, job: BoundJob, job_id: str) -> NewJob:
-        """A job that is pushed by itself. Raises InvalidArgument."""
+        """Build the record for a single push. Raises InvalidArgument."""
         return self._own(super().body(job)).lone(job, job_id)
 
     def job(self, job_id: str, body: bytes) -> NewJob:
-        """A job for the store."""
+        """Build a job's record from its encoded body."""
         return super().job(job_id, body) if self._only_tags else self._own(body).job(job_id, body)
 
     def _own(self, body: bytes) -> JobTemplate:

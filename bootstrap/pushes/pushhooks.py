@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
 def within_hooks(definitions: Callable[[], Sequence[JobDefinition | JobSpec]], queue: str, options: Mapping[str, Any],
                  write: Callable[[Mapping[str, Any]], Sequence[str]]) -> Sequence[str]:
-    """Push; the jobs' ids.
+    """Run a push inside the `around_push` hooks, and return the job ids.
 
     Args:
-        definitions: of the jobs, one for each; asked only if there is a hook.
-        queue: where they go unless these or the options say otherwise.
-        options: of the push.
-        write: writes the jobs with these options, to which hooks may have added headers.
+        definitions: Returns each job's definition. Called only if there is a hook.
+        queue: The queue, unless the definitions or options name one.
+        options: The push's options.
+        write: Writes the jobs with the given options, to which hooks may have added headers.
     """
     if not hooks.around_push:
         return write(options)

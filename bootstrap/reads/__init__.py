@@ -1,1 +1,1 @@
-"""What programs and commands wait for or work out from the store: results, reasons, backlogs."""
+"""Store queries for programs and commands: results, wait reasons and backlogs."""

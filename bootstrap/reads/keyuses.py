@@ -1,4 +1,4 @@
-"""Keys and families as a person looks at them: who waits for each, who runs, and which jobs call it."""
+"""Usage of limit keys and key prefixes: their waiting jobs, running jobs and job names."""
 
 from __future__ import annotations
 
@@ -26,24 +26,24 @@ if TYPE_CHECKING:
     from callboard.reads.keywaits import KeyWaits
 
 VIEWS_MAX: Final = 50
-"""Keys and families that are listed."""
+"""The maximum keys and prefixes listed."""
 _CALLERS_READ: Final = 200
-"""Jobs that are read for their names, of all keys together; but some of each."""
+"""The number of jobs sampled for their names, over all keys. Each key gets at least a few."""
 _SOME: Final = 4
 _UNCOUNTED: Final = ("More jobs wait than is said here. So many are counted by the leader, and none of this version "
                      "has done so yet.")
 
 
 class KeyView(NamedTuple):
-    """A key, or a family.
+    """A key or a key prefix.
 
     Attributes:
-        limit: the numbers that hold for it, or for each of its keys; None: nobody gave any.
-        stop: its own or a family's, the one that ends last; its time may be over.
-        keys: how many of its keys are waited for.
-        worst: of a family the keys that most wait for, each with how many do.
-        holding: jobs that were let in; `running` of them are on a node.
-        callers: names of jobs, the commonest first, as far as a few of those that wait and run tell.
+        limit: The limit for it, or for each of its keys. None if none is set.
+        stop: Its own or a prefix's stop, whichever ends last. It may have expired.
+        keys: The number of its keys that jobs wait for.
+        worst: For a prefix, the keys with the most waiting jobs, and their counts.
+        holding: The number of admitted jobs. `running` of them are on a node.
+        callers: Job names from a sample of waiting and running jobs, the most common first.
     """
 
     name: str
@@ -59,7 +59,7 @@ class KeyView(NamedTuple):
 
     @property
     def family(self) -> bool:
-        """Whether it stands for all keys that begin alike."""
+        """True for a key prefix."""
         return self.name.endswith("*")
 
     @property
@@ -70,14 +70,14 @@ class KeyView(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class KeyUses:
-    """All keys at one time.
+    """A snapshot of all keys.
 
     Attributes:
-        keys: those that are listed, and all that have numbers or a stop.
-        views: what is stopped first, then by how many wait and run.
-        held: by key, the ids of the jobs that hold it.
-        states: of these jobs.
-        left_out: what is missing, and why, in sentences.
+        keys: The listed keys, and all that have a limit or a stop.
+        views: Stopped keys first, then by the number of waiting and running jobs.
+        held: The ids of the jobs that hold each key.
+        states: The states of those jobs.
+        left_out: Sentences that explain what is missing.
     """
 
     waits: KeyWaits
@@ -88,28 +88,28 @@ class KeyUses:
     left_out: tuple[str, ...]
 
     def view(self, name: str) -> KeyView:
-        """One that is listed; of another only its numbers and its stop."""
+        """Return a key's view. For an unlisted key, it has only the limit and the stop."""
         return next((one for one in self.views if one.name == name), None) or bare_view(name, self.keys)
 
     def behind(self, name: str) -> int:
-        """How many wait for a key, or for the keys of a family, however these are listed."""
+        """Count the jobs that wait for a key or for a prefix's keys, however those are listed."""
         return sum(one.waiting for one in self.views if KeyStop(name).covers(one.name))
 
 
 def bare_view(name: str, keys: Keys) -> KeyView:
-    """A key of which no job is known."""
+    """Return a key's view without job counts."""
     given = any(row.limit is not None and (row.key == name or (row.key.endswith("*") and name.startswith(row.key[:-1])))
                 for row in keys.rows.values())
     return KeyView(name, limit_of(keys.rows, name) if given else None, keys.stops.last(name))
 
 
 def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str] = ()) -> KeyUses:
-    """Read them: up to four calls beyond those of `key_waits`, for a bounded number of rows. Raises StoreUnavailable.
+    """Read key usage with up to four bounded store calls beyond those of `key_waits`. Raises StoreUnavailable.
 
     Args:
-        store: the cluster's.
-        waits: what `key_waits` has just said; else that is called, too.
-        also: names to list though nothing uses them now.
+        store: The store.
+        waits: A fresh result of `key_waits`, which is called otherwise.
+        also: Names to list even if unused.
     """
     waits = waits or key_waits(store)
     (notes,) = store.notes([InLine(HOLDS, limit=PAGE_MAX)]).notes
@@ -155,7 +155,7 @@ def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mappin
 
 
 def _callers(store: JobStore, seen: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
-    """Of each key's jobs the first few, and others from all along those that were seen."""
+    """Return job names per key, sampled from its first few jobs and evenly from the rest."""
     each = max(_SOME, _CALLERS_READ // max(1, sum(map(bool, seen.values()))) // 2)
     picked = {name: [*ids[:_SOME // 2], *ids[_SOME // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
     asked = list(dict.fromkeys(job_id for ids in picked.values() for job_id in ids))

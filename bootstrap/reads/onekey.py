@@ -1,4 +1,4 @@
-"""One key or family, closely: which jobs wait for it and hold it, by their names and queues."""
+"""Details of one key or key prefix: the jobs that wait for it or hold it, by name and queue."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
     from callboard.reads.keyuses import KeyUses, KeyView
 
 READ_MAX: Final = 200
-"""Of those that wait, and of those that hold it, so many are read."""
+"""The maximum waiting jobs that are read, and likewise holding jobs."""
 
 
 class Callers(NamedTuple):
-    """The jobs of one name in one queue, of those that were read.
+    """The sampled jobs of one name in one queue.
 
     Attributes:
-        first: the id of the one that has waited longest; empty: none waits.
+        first: The id of the job that has waited longest. Empty if none waits.
     """
 
     name: str
@@ -40,13 +40,13 @@ class Callers(NamedTuple):
 
 
 class OneKey(NamedTuple):
-    """A key, or a family.
+    """Details of a key or a key prefix.
 
     Attributes:
-        callers: those of whom most wait first.
-        at_least: more may wait than the view says.
-        apart: of a family, its keys and families that are listed by themselves.
-        tenants: whose jobs wait for it.
+        callers: Job types, those with the most waiting jobs first.
+        at_least: True if more jobs may wait than the view counts.
+        apart: For a prefix, its keys and longer prefixes that are listed separately.
+        tenants: The tenants whose jobs wait for it.
     """
 
     view: KeyView
@@ -58,14 +58,14 @@ class OneKey(NamedTuple):
 
 
 def one_key(store: JobStore, name: str) -> OneKey:
-    """Read it; it need not be in use. Raises StoreUnavailable."""
+    """Read a key's details, even if it is unused. Raises StoreUnavailable."""
     uses = key_uses(store, key_waits(store, own=name), [name])
     keys, covers = read_keys(store, [name], list(uses.keys.rows.values())), KeyStop(name).covers
     view = next((one for one in uses.views if one.name == name), None) or bare_view(name, keys)
     waiters = [one for line, front in uses.waits.fronts.items() if (key := key_of_line(line)) is not None
                and covers(key) for one in front]
     at_least = uses.waits.at_least
-    if not view.waiting and not view.family:  # it may be counted with its family
+    if not view.waiting and not view.family:  # it may be counted under its prefix
         waiters, view, at_least = _in_its_line(store, view, uses, waiters)
     first = sorted(waiters, key=lambda one: one.place)[:READ_MAX]
     holders = list(dict.fromkeys(job_id for key, ids in uses.held.items() if covers(key) for job_id in ids))[:READ_MAX]

@@ -1,6 +1,6 @@
-"""An hour, a day or a week of the history, as the store has it: for commands and pages.
+"""An hour, a day or a week of stored job statistics, for commands and pages.
 
-It costs four round trips at most, and a number of notes that does not depend on that of the jobs.
+A read costs at most four round trips, and a number of entries that does not depend on the number of jobs.
 """
 
 from __future__ import annotations
@@ -20,29 +20,29 @@ if TYPE_CHECKING:
     from callboard.core.watching.stretches import Stretch
 
 UNFOLDED_MAX: Final = 2_000
-"""Notes of single pools that are read of a period's last hour, and as many of the time before."""
+"""The maximum per-pool entries read for a period's last hour, and likewise for the time before."""
 _KEPT_MAX: Final = 6
 _BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. One of an older version does not; a new "
                   "one catches up.")
 
 
 class _Read(NamedTuple):
-    """Stretches by their first minutes, and how many notes can't be read."""
+    """Rollups by their first minute, and the number of unreadable entries."""
 
     stretches: dict[int, Stretch]
     unreadable: int
 
 
 class Periods:
-    """Reads for several threads. What is folded does not change, so it is read once for each fold."""
+    """A thread-safe reader that caches rollups, which change only when the leader rolls up again."""
 
     def __init__(self) -> None:
-        """Nothing was read yet."""
+        """Start with an empty cache."""
         self._lock = threading.Lock()
         self._kept: dict[tuple[int, tuple[InLine, ...]], _Read] = {}
 
     def read(self, store: NoteStore, scale: Scale, last: int | None = None) -> Period:
-        """The period that ends with this minute, or with the last one that is over. Raises StoreUnavailable."""
+        """Read the period that ends with minute `last`, or with the last complete one. Raises StoreUnavailable."""
         folded = read_folded(store)
         last = folded.now_minute - 1 if last is None else max(0, min(last, folded.now_minute - 1))
         ends = (last, last - scale.back_minutes)
@@ -68,7 +68,7 @@ class Periods:
 
 
 def _unfolded(store: NoteStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
-    """The minutes that the leader has not come to, and whether these are all. The last hour is asked for apart."""
+    """Return the minutes not yet rolled up, and whether they are complete. The last hour is queried separately."""
     asks = [InLine(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
             for begin, end in ((first, last - HOUR.steps), (max(first, last - HOUR.steps + 1), last)) if begin <= end]
     found = store.notes(asks).notes if asks else ()
@@ -77,5 +77,5 @@ def _unfolded(store: NoteStore, spans: list[tuple[int, int]]) -> tuple[_Read, bo
 
 
 def read_period(store: NoteStore, scale: Scale, last: int | None = None) -> Period:
-    """As `Periods.read`, for who reads once."""
+    """Read a period as `Periods.read` does, without a cache."""
     return Periods().read(store, scale, last)

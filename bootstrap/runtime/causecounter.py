@@ -1,4 +1,4 @@
-"""The leading node counts the causes of failures each minute, so that whoever looks need not read the failed list."""
+"""Counts of failure causes, updated each minute by the leader so that readers need not scan the failed jobs."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
     from callboard.core.records import QueueCounts
 
 _REST: Final = 3
-"""After each page it rests so many times as long as that took: the leader's own work goes first."""
+"""The pause after each page, as a multiple of that page's duration: the leader's own work comes first."""
 _CLOSE_S: Final = 2.0
 
 
 class CauseCounter:
-    """By a thread of its own, and only where the store's counts have moved. Nothing is decided by what it writes."""
+    """A background counter that runs only when the store's counts have changed. No decision depends on its output."""
 
     def __init__(self, store: JobStore, emit: Callable[..., None]) -> None:
-        """Nothing is read yet."""
+        """Keep the store without reading it."""
         self._store = store
         self._emit = emit
         self._seen: Sequence[QueueCounts] = ()
@@ -34,23 +34,23 @@ class CauseCounter:
         self._closed = threading.Event()
 
     def see(self, counts: Sequence[QueueCounts]) -> None:
-        """These are the store's counts. It does not wait."""
+        """Start a background count if the store's counts have changed. Does not block."""
         busy = self._thread is not None and self._thread.is_alive()
         if busy or counts == self._seen or not any(one.failed for one in (*counts, *self._seen)):
             return
         thread = threading.Thread(target=self.count, args=(counts,), name="callboard-causes", daemon=True)
         try:
             thread.start()
-        except RuntimeError as error:  # the system gives no further thread
+        except RuntimeError as error:  # the system is out of threads
             self._emit("node", "node.causes_lost", error=str(error))
         else:
             self._thread = thread
 
     def count(self, counts: Sequence[QueueCounts]) -> None:
-        """Bring the store's count up to date, by this thread."""
+        """Update the stored count, on the calling thread."""
         try:
             known = Counted()
-            with suppress(CodecError):  # of another program, or sealed with another key: it is replaced
+            with suppress(CodecError):  # written by another program or encrypted with another key: replaced
                 known = read_counted(self._store)
             found, began_s = known, time.perf_counter()
             for so_far in count_on(self._store, known, sum(one.failed for one in counts), self._store.store_now_ms()):
@@ -65,7 +65,7 @@ class CauseCounter:
             self._seen = counts
 
     def close(self) -> None:
-        """End it: before the store is closed."""
+        """Stop counting. Call before the store is closed."""
         self._closed.set()
         if self._thread is not None:
             self._thread.join(_CLOSE_S)

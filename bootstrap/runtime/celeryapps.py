@@ -1,7 +1,7 @@
-"""A node's settings for an app that was written for Celery: its queues, and with Django the project's store.
+"""Node settings derived from a Celery app: its queues and, with Django, the project's store.
 
-They are needed before the node imports the app, so a process of its own is asked. That costs an import, so only for
-apps whose source speaks of Celery.
+They are needed before the node imports the app, so a subprocess reads them. That costs an extra import, and is done
+only for apps whose source mentions Celery.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _STORE: Final = SETTINGS["store"]
 
 
 class Wishes(NamedTuple):
-    """What a project says of its nodes.
+    """The node settings that a project provides.
 
     Attributes:
-        app: settings by name, from Celery's; all other sources go first.
-        django: variables, from settings.py; they go before a settings' file, as with `manage.py callboard node`.
+        app: Settings derived from Celery's, by name. All other sources override them.
+        django: Variables from settings.py. They override a settings file, as with `manage.py callboard node`.
     """
 
     app: dict[str, str]
@@ -46,10 +46,10 @@ class Wishes(NamedTuple):
 
 
 def config_of(flags: Mapping[str, Any], warn: Callable[[str], None]) -> tuple[Config, bool]:
-    """A node's settings, and whether its app was asked for them. Django's become variables of this process.
+    """Return a node's settings, and whether its app was consulted. Django's are put into this process's environment.
 
     Raises:
-        UsageError: Raised when a setting is wrong, or the app can't be imported.
+        UsageError: A setting is invalid, or the app can't be imported.
     """
     config = Config(flags)
     app = config.get("app") or ()
@@ -65,7 +65,7 @@ def config_of(flags: Mapping[str, Any], warn: Callable[[str], None]) -> tuple[Co
 
 
 def disagreement(config: Config, of_django: str | None) -> str:
-    """What to say where a node is told another store than the one that the Django project pushes to; else empty."""
+    """Return a warning if the node's configured store differs from the Django project's, else ""."""
     if of_django is None or config.get("store") is None or canonical_url(config.store) == of_django:
         return ""
     source, told = config.source("store"), mask_url(config.store)
@@ -76,14 +76,14 @@ def disagreement(config: Config, of_django: str | None) -> str:
 
 
 def tell_if_overlooked(config: Config, specs: Iterable[JobSpec], warn: Callable[[str], None]) -> None:
-    """A node has started whose app was not asked: if it has tasks after all, say what that may mean."""
+    """Warn if a started node has Celery tasks although its app was not consulted for settings."""
     if any(spec.name == _OF_EACH_APP for spec in specs) and None in (config.get("queues"), config.get("store")):
         warn("none of the modules of --app has the Celery app, so this node does not go by its task_default_queue and "
              "task_queues, nor by Django's store: name that module too, as in --app proj.celery")
 
 
 def speaks_of_celery(modules: Iterable[str]) -> bool:
-    """Whether the word is in one of these modules or scripts, or in a package above one. Nothing is imported."""
+    """Return True if "celery" occurs in these modules or scripts, or in a parent package. Imports nothing."""
     for file in (file for name in modules for file in _files(name)):
         with suppress(OSError, ValueError):  # it is in another folder, or the import will say what is wrong
             if b"celery" in file.read_bytes().lower():
@@ -104,7 +104,7 @@ def _files(name: str) -> Iterator[Path]:
 
 
 def _installed_in(package: str) -> list[str]:
-    """The folder of a package that is not on the path, as one that is installed to be edited."""
+    """Return the parent folders of a package that may not be on sys.path, such as an editable install."""
     with suppress(ImportError, ValueError):
         if (spec := find_spec(package)) is not None:
             return [str(Path(folder).parent) for folder in spec.submodule_search_locations or ()]
@@ -117,7 +117,7 @@ def _ask(config: Config, *, make_tables: bool) -> Wishes:
     with subprocess.Popen(  # noqa: S603 - this interpreter, and the node's own app
             command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
         try:
-            line = process.stdout.readline() if process.stdout else b""  # what the app has started may keep the pipe
+            line = process.stdout.readline() if process.stdout else b""  # the app's subprocesses may hold the pipe
         finally:
             process.kill()
     found: dict[str, Any] = json.loads(line) if line else {"error": f"its process ended with {process.returncode}"}
@@ -127,7 +127,7 @@ def _ask(config: Config, *, make_tables: bool) -> Wishes:
 
 
 def answer(app: Sequence[str], make_tables: bool) -> NoReturn:  # noqa: FBT001 - from a command line
-    """In the process that is asked: one line of JSON. It ends at once then: threads of the app's would keep it."""
+    """Print the app's settings as one JSON line, in the subprocess. Then exit at once, despite the app's threads."""
     out = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)  # the node's own import shows what the app prints
     found: Mapping[str, object] = {"app": {}, "django": {}}
@@ -135,7 +135,7 @@ def answer(app: Sequence[str], make_tables: bool) -> NoReturn:  # noqa: FBT001 -
         import_app(app, ())
         if "callboard.celery" in sys.modules:
             found = import_module("callboard.celery.wishes").wishes(make_tables=make_tables)
-    except BaseException as error:  # noqa: BLE001 - of user code; the node tells it
+    except BaseException as error:  # noqa: BLE001 - from user code; the node reports it
         found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}"}
     out.write(f"{json.dumps(found)}\n")
     out.flush()

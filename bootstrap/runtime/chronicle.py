@@ -1,4 +1,4 @@
-"""What a node adds to the list of changes: the version of its app, and that it leads."""
+"""A node's entries in the list of changes: its app's version, and its leadership."""
 
 from __future__ import annotations
 
@@ -19,17 +19,17 @@ _CLOSE_S: Final = 2.0
 
 
 class Chronicle:
-    """Nothing is decided by what it writes: where that fails, an event says so, and the node goes on."""
+    """A best-effort recorder. No decision depends on it: a failed write is logged, and the node goes on."""
 
     def __init__(self, store: JobStore, info: NodeInfo, emit: Callable[..., None]) -> None:
-        """Nothing is written yet."""
+        """Keep the store without writing to it."""
         self._store = store
         self._info = info
         self._emit = emit
         self._threads: list[threading.Thread] = []
 
     def started(self, program: str, version: str) -> None:
-        """The app is imported, and no job has run yet."""
+        """Record the app's version. Called after its import, before any job runs."""
         try:
             live = {view.info.boot_id for view in self._store.sessions()}
             note_start(self._store, Started(self._info.boot_id, self._info.node, program, version), live)
@@ -37,11 +37,11 @@ class Chronicle:
             self._lost("deploy", error)
 
     def leads(self, epoch: int) -> None:
-        """A term has begun. Written by a thread of its own: the leader's first round does not wait for it."""
+        """Record a new term, on a separate thread so that the leader's first round does not wait."""
         thread = threading.Thread(target=self._note_leader, args=(epoch,), name="callboard-chronicle", daemon=True)
         try:
             thread.start()
-        except RuntimeError as error:  # the system gives no further thread
+        except RuntimeError as error:  # the system is out of threads
             self._lost("leader", error)
         else:
             self._threads = [*(one for one in self._threads if one.is_alive()), thread]
@@ -56,6 +56,6 @@ class Chronicle:
         self._emit("node", "node.change_lost", change=change, error=str(error))
 
     def close(self) -> None:
-        """Wait a moment for what is being written: before the store is closed."""
+        """Wait briefly for a pending write. Call before the store is closed."""
         for thread in self._threads[-1:]:
             thread.join(_CLOSE_S)

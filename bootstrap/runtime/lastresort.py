@@ -1,4 +1,7 @@
-"""What callboard and its libraries log in a node's process, where nobody has set up logging: events, as all lines."""
+"""A fallback handler that turns the log records of callboard and its libraries into node events.
+
+It applies in a node's process if the program has not configured logging.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ class _AsEvents(logging.Handler):
         self._log, self._before, self._pid = log, before, os.getpid()
 
     def emit(self, record: logging.LogRecord) -> None:
-        """A forked process has no thread that writes events, and a closed log takes none."""
+        """Emit a record as an event, except in a fork, which has no writer thread, or after the log is closed."""
         if record.name.partition(".")[0] in _OURS and os.getpid() == self._pid and self._log.writes:
             error = record.exc_info[1] if record.exc_info else None
             more = {} if error is None else {"traceback": "".join(traceback.format_exception(error))}
@@ -35,7 +38,7 @@ class _AsEvents(logging.Handler):
 
 @contextmanager
 def logged_as_events(log: EventLog) -> Generator[None]:
-    """Stand in for the handler with which Python writes bare sentences to standard error."""
+    """Replace Python's last-resort handler, which writes plain text to standard error."""
     before = logging.lastResort
     logging.lastResort = _AsEvents(log, before)
     try:

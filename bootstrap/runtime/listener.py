@@ -1,4 +1,4 @@
-"""A small HTTP server for orchestrators and monitoring: only reading, without sign-in, each path a method."""
+"""A small read-only HTTP server without authentication, for health probes and metrics."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
 
 REQUEST_S: Final = 5.0
-"""How long a client may take to send its request."""
+"""Timeout for a client's request."""
 AT_ONCE: Final = 16
-"""Requests that are answered side by side; more are refused."""
+"""The maximum concurrent requests. Further ones are refused."""
 _TEXT: Final = "text/plain; charset=utf-8"
 
 
 class Answer(NamedTuple):
-    """What a request gets."""
+    """An HTTP response."""
 
     status: HTTPStatus
     content_type: str
@@ -36,9 +36,9 @@ class Answer(NamedTuple):
 
 
 def address_of(text: str) -> tuple[str, int]:
-    """Host and port of an address as people write it: `9464`, `:9464`, `0.0.0.0:9464`, `[::]:9464`.
+    """Parse `9464`, `:9464`, `0.0.0.0:9464` or `[::]:9464` into host and port.
 
-    Without a host it is this machine alone. Raises InvalidArgument.
+    The host defaults to 127.0.0.1. Raises InvalidArgument.
     """
     host, _, port = text.strip().removeprefix("http://").rstrip("/").rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
@@ -48,10 +48,10 @@ def address_of(text: str) -> tuple[str, int]:
 
 
 class Listener:
-    """Answers at one address, on threads of its own."""
+    """A threaded server at one address, with a method for each path."""
 
     def __init__(self, address: str) -> None:
-        """Listen; see `address_of`. Raises UsageError when the address can't be had."""
+        """Start listening; see `address_of`. Raises UsageError if the address can't be bound."""
         listener, room = self, threading.BoundedSemaphore(AT_ONCE)
 
         class Handler(BaseHTTPRequestHandler):
@@ -80,13 +80,13 @@ class Listener:
                     self.wfile.write(answer.body)
 
             def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - its name in the standard library
-                """Say nothing of each request."""
+                """Suppress the access log."""
 
         class Server(ThreadingHTTPServer):
             address_family = _family(address)
 
             def handle_error(self, request: object, client_address: object) -> None:
-                """A client that went away, or sent what is no HTTP, is no event of the node's."""
+                """Ignore clients that disconnect or send invalid HTTP."""
 
         host, port = address_of(address)
         try:
@@ -99,12 +99,12 @@ class Listener:
         self._thread.start()
 
     def close(self) -> None:
-        """Answer no more."""
+        """Stop the server."""
         self._server.shutdown()
         self._server.server_close()
 
     def answer(self, target: str, accept: str = "") -> Answer:
-        """What this path gets."""
+        """Return the response for a request path."""
         path = urlsplit(target)
         try:
             match path.path:
@@ -132,24 +132,24 @@ class Listener:
         return Answer(HTTPStatus.OK, *exposition(self.numbers(), accept))
 
     def live(self) -> Answer:
-        """Whether the process does its work, whatever the store does."""
+        """Answer the liveness probe, regardless of the store's state."""
         raise NotImplementedError
 
     def ready(self) -> Answer:
-        """Whether it can do all that it is there for."""
+        """Answer the readiness probe."""
         raise NotImplementedError
 
     def numbers(self) -> Collector:
-        """For /metrics. Called only where prometheus-client is installed."""
+        """Return the collector for /metrics. Called only if prometheus-client is installed."""
         raise NotImplementedError
 
     def store(self) -> JobStore:
-        """Whose jobs /scale counts."""
+        """Return the store whose jobs /scale counts."""
         raise NotImplementedError
 
 
 def said(status: HTTPStatus, text: str) -> Answer:
-    """An answer in words."""
+    """Build a plain-text response."""
     return Answer(status, _TEXT, f"{text}\n".encode())
 
 

@@ -1,4 +1,4 @@
-"""Writes a node's log, and last words, on threads of their own: their reader may stand still, and a disk be full."""
+"""Background writing of a node's log and final messages, since the reader may stall or the disk may be full."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 WAITING_MAX: Final = 10_000
-"""Events that wait to be written; what comes on top is dropped."""
+"""The maximum events waiting to be written. Further ones are dropped."""
 END_S: Final = 2.0
-"""How long a node's end waits for its last events to be written."""
+"""The time that a node's shutdown waits for its last events to be written."""
 
 
 class LogWriter:
-    """Takes events from any thread, and never waits or fails.
+    """A log writer that accepts events from any thread, and never blocks or raises.
 
     Events that were dropped, or that could not be written, are counted; the log says how many as soon as it can.
     """
 
     def __init__(self, stream: TextIO, text_of: Callable[[dict[str, Any]], str],
                  lost_event: Callable[[int], dict[str, Any]]) -> None:
-        """Nothing runs before the first event.
+        """Prepare the writer. Its thread starts with the first event.
 
         Args:
-            stream: where to write.
-            text_of: an event's line, without its end.
-            lost_event: the event that says how many are missing.
+            stream: The output stream.
+            text_of: Formats an event as a line, without the newline.
+            lost_event: Builds the event that reports a number of lost events.
         """
         self._stream = stream
         self._text_of = text_of
@@ -47,7 +47,7 @@ class LogWriter:
         self._thread: threading.Thread | None = None
 
     def write(self, event: dict[str, Any]) -> None:
-        """Have an event written."""
+        """Queue an event for writing."""
         if self._waiting.qsize() < WAITING_MAX:
             self._waiting.put(event)
         else:
@@ -56,7 +56,7 @@ class LogWriter:
             self._start()
 
     def close(self) -> None:
-        """Write what waits; returns after END_S at the latest."""
+        """Write the pending events, waiting at most END_S."""
         if self._thread is None and not self._waiting.empty():
             self._start()
         if self._thread is not None:
@@ -65,11 +65,11 @@ class LogWriter:
 
     @property
     def hangs(self) -> bool:
-        """Whether it still writes; behind `close`, that its reader stands still."""
+        """True while the thread runs. After `close`, that means that the reader is stalled."""
         return self._thread is not None and self._thread.is_alive()
 
     def _start(self) -> None:
-        with self._lock, suppress(RuntimeError):  # the system gives no further thread: the next event asks again
+        with self._lock, suppress(RuntimeError):  # out of threads: the next event tries again
             if self._thread is None:
                 thread = threading.Thread(target=self._run, name="callboard-log", daemon=True)
                 thread.start()
@@ -91,7 +91,7 @@ class LogWriter:
             self._lost += events
 
     def _put(self, event: dict[str, Any]) -> bool:
-        """Whether it was written."""
+        """Write one event, and return True on success."""
         text = f"{self._text_of(event)}\n"
         try:
             file = _file_of(self._stream)
@@ -105,7 +105,7 @@ class LogWriter:
         return True
 
     def _put_bytes(self, file: int, line: bytes) -> None:
-        """Past Python's buffers: they keep what failed, and a write that hangs would hold up the process's end."""
+        """Write unbuffered: Python's buffers retain failed data, and a blocked write would delay the exit."""
         left = data = self._torn + line
         try:
             while left:
@@ -116,7 +116,7 @@ class LogWriter:
 
 
 def _file_of(stream: TextIO) -> int | None:
-    """Its descriptor; None for an object of a program's own, and for a console of Windows."""
+    """Return a stream's descriptor, or None for a custom stream object or a Windows console."""
     try:
         return None if is_console(file := stream.fileno()) else file
     except (AttributeError, io.UnsupportedOperation):  # AttributeError: as Celery's, which passes lines on to a logger
@@ -124,7 +124,7 @@ def _file_of(stream: TextIO) -> int | None:
 
 
 def say_aside(line: str) -> threading.Thread | None:
-    """Write a line to standard error, while the caller goes on; the thread that does it, if there is one to be had."""
+    """Write a line to standard error in the background. Return the thread, or None if none could be started."""
     thread = threading.Thread(target=_say, args=(f"{printable_lines(line)}\n",), name="callboard-says", daemon=True)
     try:
         thread.start()
@@ -144,7 +144,7 @@ def _say(text: str) -> None:
 
 
 def discard(stream: TextIO) -> None:
-    """Let go of who reads a standard stream: what is still written there goes nowhere, and can't fail or wait."""
+    """Redirect a standard stream to the null device, so that later writes can't fail or block."""
     null = os.open(os.devnull, os.O_WRONLY)
     os.dup2(null, stream.fileno())
     os.close(null)

@@ -1,4 +1,4 @@
-"""A node's numbers, and the cluster's from its leader, as Prometheus reads them."""
+"""Prometheus metrics of a node and, from the leader, of the cluster."""
 
 from __future__ import annotations
 
@@ -26,23 +26,23 @@ if TYPE_CHECKING:
     from callboard.status import NodeView
 
 TIMED_AHEAD_MAX: Final = 100
-"""Jobs whose durations have their series before they have run: each has nineteen."""
+"""The maximum job types whose duration series exist before their first run. Each has nineteen series."""
 _STATES: Final = ("delayed", "ready", "assigned", "running", "failed")
 _OF_A_JOB: Final = ("queue", "name", "exported_job")
-"""`job` is Prometheus's own. It made `exported_job` of ours, so dashboards ask for that: it says the same as `name`."""
+"""Prometheus reserves `job` and renamed ours to `exported_job`. Dashboards query that, so it repeats `name`."""
 
 
 class NodeMetrics(Collector):
-    """What this node did, as sums over its pools; and while it leads, what the cluster has."""
+    """This node's metrics, summed over its pools, and the cluster's while it leads."""
 
     def __init__(self, parts: Parts, specs: Sequence[JobSpec], up_s: float, stored: Sequence[Metric] | None) -> None:
-        """For one scrape.
+        """Prepare one scrape.
 
         Args:
-            parts: the node's.
-            specs: the jobs that its app defines.
-            up_s: for how long it has counted.
-            stored: what it tells of the cluster; None: the store has not answered.
+            parts: The node's parts.
+            specs: The jobs that its app defines.
+            up_s: The time since counting began.
+            stored: The cluster's metrics, or None if the store did not answer.
         """
         self._parts = parts
         self._specs = specs
@@ -50,7 +50,7 @@ class NodeMetrics(Collector):
         self._stored = stored
 
     def collect(self) -> Iterator[Metric]:
-        """All families."""
+        """Yield all metric families."""
         parts = self._parts
         yield from _of_jobs(parts, self._specs)
         slots = GaugeMetricFamily("callboard_node_slots", "Jobs that this node runs side by side", labels=["pool"])
@@ -66,20 +66,23 @@ class NodeMetrics(Collector):
 
 
 class ClusterMetrics(Collector):
-    """Whether the store has answered, and what it has said."""
+    """The store's availability and the metrics read from it."""
 
     def __init__(self, stored: Sequence[Metric] | None) -> None:
-        """`stored`: None where it has not."""
+        """Keep the store's metrics, or None if it did not answer."""
         self._stored = stored
 
     def collect(self) -> Iterator[Metric]:
-        """All families."""
+        """Yield all metric families."""
         yield GaugeMetricFamily("callboard_store_up", "1 if the store answered", value=self._stored is not None)
         yield from self._stored or ()
 
 
 def in_leaders_place(store: JobStore, nodes: Sequence[NodeView]) -> Iterator[Metric]:
-    """The cluster's, for who is no node of it. Nothing while the leader's own are read: sums would have them twice."""
+    """Yield the cluster's metrics from outside a node.
+
+    Nothing is yielded while the leader is scraped, since sums would count them twice.
+    """
     leader = next((node for node in nodes if node.leader), None)
     if leader is None or not leader.scraped:
         yield _leads(leader is not None)
@@ -91,7 +94,7 @@ def _leads(leads: bool) -> Metric:  # noqa: FBT001 - the metric's value
 
 
 def _of_jobs(parts: Parts, specs: Sequence[JobSpec]) -> Iterator[Metric]:
-    """What is known to come is there with 0: of a series that begins with 40, Prometheus sees no increase."""
+    """Yield job metrics. Expected series start at 0: Prometheus sees no increase in one that starts at 40."""
     meters = list(parts.meters.values())
     served = {share.queue for pool in list(parts.pools.values()) for share in pool.report.queues}
     known = [(queue, spec.name) for spec in specs if (queue := spec.options.queue or "default") in served][:SERIES_MAX]
@@ -128,7 +131,7 @@ def _histogram(name: str, help_text: str, labels: list[str],
 
 
 def of_cluster(store: JobStore) -> Iterator[Metric]:
-    """Queues and nodes, as the store knows them. A queue that a node serves is there before its first job."""
+    """Yield queue and node metrics from the store. A served queue appears before its first job."""
     counts, sessions, now_ms = store.counts(), store.sessions(), store.store_now_ms()
     hours = openings(store)
     by_queue: dict[str, int] = {}
@@ -176,7 +179,7 @@ def _of_waits(queues: Mapping[str, Waits], now_ms: int) -> Iterator[Metric]:
 
 
 def exposition(collector: Collector, accept: str) -> tuple[str, bytes]:
-    """The text and its content type, in the form that the client asks for."""
+    """Return the content type and body, in the format that the client accepts."""
     registry = CollectorRegistry()
     registry.register(collector)
     encode, content_type = choose_encoder(accept)

@@ -1,6 +1,6 @@
-"""What orchestrators and monitoring ask a node over HTTP: whether it lives, whether it is ready, numbers, its scale.
+"""A node's HTTP endpoints for liveness, readiness, metrics and autoscaling.
 
-It says how many jobs there are and what they are called, never what is in them.
+They expose job counts and names, never payloads.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ if TYPE_CHECKING:
     from callboard.runtime.metrics import NodeMetrics
 
 ANSWER_S: Final = 2.0
-"""How long the node's Supervisor may take to answer, before the node counts as stuck."""
+"""Timeout for the Supervisor's reply, after which the node counts as stuck."""
 
 
 class Monitor(Listener):
-    """A node's answers."""
+    """A node's monitoring server."""
 
     def __init__(self, parts: Parts, address: str, specs: Callable[[], Sequence[JobSpec]]) -> None:
-        """Listen; `specs` gives the jobs that the app defines. Raises UsageError when the address can't be had."""
+        """Start listening. `specs` returns the app's jobs. Raises UsageError if the address can't be bound."""
         self._parts = parts
         self._specs = specs
         self._begun_s = parts.clock.boot_s()
@@ -43,11 +43,11 @@ class Monitor(Listener):
         super().__init__(address)
 
     def stopping(self) -> None:
-        """From now on the node takes nothing new."""
+        """Report the node as not ready from now on."""
         self._stopping = True
 
     def live(self) -> Answer:
-        """By the node's own actors: an outage of the store is no reason to kill a node."""
+        """Check only the node's own actors: a store outage is no reason to kill a node."""
         supervisor = self._parts.directory.ref(SUPERVISOR)
         if supervisor is None:
             return said(HTTPStatus.OK, "it starts")
@@ -58,7 +58,7 @@ class Monitor(Listener):
         return said(HTTPStatus.OK, "it lives")
 
     def ready(self) -> Answer:
-        """Whether it takes jobs now, as the store says."""
+        """Report whether the node accepts jobs, according to its session in the store."""
         parts, found = self._parts, None
         if not self._stopping and parts.serving[0]:
             found = next((view for view in parts.store.sessions() if view.info.boot_id == parts.info.boot_id), None)
@@ -73,21 +73,21 @@ class Monitor(Listener):
         return said(HTTPStatus.SERVICE_UNAVAILABLE, why)
 
     def numbers(self) -> NodeMetrics:
-        """Of this node; of the cluster, too, while it leads and the store answers."""
+        """Return this node's metrics, and the cluster's while it leads and the store answers."""
         from callboard.runtime.metrics import NodeMetrics  # noqa: PLC0415 - an extra
 
         self._parts.scraped_s[0] = now_s = self._parts.clock.boot_s()
         return NodeMetrics(self._parts, self._specs(), now_s - self._begun_s, self._stored.get())
 
     def _read_store(self) -> list[Metric]:
-        """One node alone tells of the cluster, or sums over nodes would be multiples."""
+        """Read the cluster's metrics on the leader only, so that sums over nodes count them once."""
         from callboard.runtime.metrics import of_cluster  # noqa: PLC0415 - an extra
 
         self._compare_clocks()
         return list(of_cluster(self._parts.store)) if self._parts.epoch[0] else []
 
     def store(self) -> JobStore:
-        """The node's."""
+        """Return the node's store."""
         return self._parts.store
 
     def _compare_clocks(self) -> None:

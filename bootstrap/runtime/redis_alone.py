@@ -1,7 +1,7 @@
-"""redis-py in a node: its connections and errors, without the rest of it.
+"""A partial import of redis-py for nodes: only its connections and errors.
 
-Its package loads all clients and commands that it has, those for asyncio and clusters too, and the metrics of
-OpenTelemetry. A node uses none of them, and is 10 MiB smaller without. Whoever asks the package for more gets it.
+The package loads all its clients and commands, including those for asyncio and clusters, and OpenTelemetry's metrics. A
+node uses none of them, and is 10 MiB smaller without. The rest is loaded on demand.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 _HIDDEN: Final = ("opentelemetry.metrics", "opentelemetry.sdk.metrics")
-"""redis-py does without them, and would load them to offer metrics of its own."""
+"""Optional modules that redis-py would load for its own metrics."""
 
 
 class _Package(ModuleType):
-    """`redis`, whose own code has not run yet: it does when somebody wants a name that needs it."""
+    """A lazy `redis` package, whose `__init__` runs when a name needs it."""
 
     def __getattr__(self, name: str) -> Any:
         error = getattr(import_module("redis.exceptions"), name, None)
@@ -38,10 +38,10 @@ class _Package(ModuleType):
 
 
 class _Asyncio(ModuleType):
-    """`asyncio`, of which redis-py wants names for annotations, and an error: the real one takes 4 MiB."""
+    """A stub for `asyncio` (4 MiB), from which redis-py needs only annotations and one error class."""
 
     IncompleteReadError = EOFError
-    """What the real one is made of, so whoever waits for this catches that, too."""
+    """The real error's base class, so that catching this catches the real one too."""
 
     def __getattr__(self, name: str) -> Any:
         real = import_module(self.__name__)
@@ -49,10 +49,10 @@ class _Asyncio(ModuleType):
 
 
 class _Metadata(ModuleType):
-    """`importlib.metadata`, for redis-py, which tells each server its version; the real one takes 2 MiB."""
+    """A stub for `importlib.metadata` (2 MiB), which redis-py uses to report its version to servers."""
 
     def version(self, package: str) -> str:
-        """As the folder beside the package's own is named. Raises PackageNotFoundError, as the real one does."""
+        """Read the version from the dist-info folder's name. Raises PackageNotFoundError, as the real one does."""
         folder = str(getattr(sys.modules[package], "__file__", "")).rpartition(f"/{package}/")[0]
         for name in os.listdir(folder or "."):  # noqa: PTH208 - the names are all that is wanted
             if name.startswith(f"{package}-") and name.endswith(".dist-info"):
@@ -75,14 +75,14 @@ def import_redis_alone(*addresses: str) -> None:
         with _hidden(tls=any(address.startswith("rediss") for address in addresses)):
             import_module("redis.connection")
         vars(sys.modules["redis.utils"])["SSL_AVAILABLE"] = True  # for what is loaded later: it needs ssl to be there
-    except ImportError:  # a version of it whose parts need the whole
+    except ImportError:  # this version can't be imported in parts
         for name in [name for name in sys.modules if name.partition(".")[0] == "redis"]:
             del sys.modules[name]
 
 
 @contextmanager
 def _hidden(*, tls: bool) -> Generator[None]:
-    """For an import, these modules are not what they are, unless somebody has loaded them; None: not installed."""
+    """Replace heavy modules that are not loaded yet with stubs, or with None to make them appear missing."""
     others: dict[str, Any] = dict.fromkeys(_HIDDEN if tls else (*_HIDDEN, "ssl"))
     others |= {"importlib.metadata": _Metadata("importlib.metadata"), "asyncio": _Asyncio("asyncio")}
     others = {name: other for name, other in others.items() if name not in sys.modules}

@@ -24,30 +24,30 @@ if TYPE_CHECKING:
 
 
 class _Changed(NamedTuple):
-    """Somebody has saved these files."""
+    """A notice that files were saved."""
 
     paths: frozenset[str]
 
     @property
     def names(self) -> str:
-        """As the user knows them."""
+        """The relative paths, for display."""
         return ", ".join(sorted(os.path.relpath(path) for path in self.paths))
 
 
 class _Ended(NamedTuple):
-    """The node has ended."""
+    """A notice that the node has exited."""
 
     code: int
 
 
 class _Asked(NamedTuple):
-    """A signal has come."""
+    """A notice that a signal has arrived."""
 
     number: int
 
 
 class _Blind(NamedTuple):
-    """Changes can't be noticed any more."""
+    """A notice that the file watcher has failed."""
 
     error: Exception
 
@@ -56,14 +56,14 @@ _News = _Changed | _Ended | _Asked | _Blind
 
 
 def folders_of(app: Iterable[str]) -> tuple[Path, ...]:
-    """Where an app's files are: the working directory, and those of its modules and scripts that lie elsewhere."""
+    """Return the folders to watch: the working directory, and those of app modules and scripts outside it."""
     here = Path.cwd()
     found = [here]
     for name in app:
         if name.endswith(".py"):
             places = [Path(name).parent]
         else:
-            spec = importlib.util.find_spec(name.partition(".")[0])  # of a package it imports nothing
+            spec = importlib.util.find_spec(name.partition(".")[0])  # a top-level name imports nothing
             if spec is None:
                 continue  # in the working directory, or the node will say that there is none
             of_package = spec.submodule_search_locations
@@ -76,19 +76,19 @@ def folders_of(app: Iterable[str]) -> tuple[Path, ...]:
 
 def serve_reloading(args: Sequence[str], folders: Sequence[Path], say: Callable[[str], None],
                     command: Sequence[str] = ()) -> int:
-    """Keep a node running, a new one after each change, until it is told to stop; its exit code.
+    """Run a node, restarting it after each change until a signal stops it. Return its exit code.
 
-    One that ends over an error, in the app's code for example, is started again at the next change.
+    A node that exits with an error, for example in the app's code, is restarted at the next change.
 
     Args:
-        args: of `callboard node`.
-        folders: where changes count, at any depth.
-        say: tells the user what happens.
-        command: what else starts the node; it has to call `callboard.runtime.watched.obey`.
+        args: Arguments for `callboard node`.
+        folders: The folders to watch, recursively.
+        say: Prints a message for the user.
+        command: Another command that starts the node. It must call `callboard.runtime.watched.obey`.
 
     Raises:
-        UsageError: Raised when the package that notices changes is missing.
-        Unavailable: Raised when changes can't be noticed any more.
+        UsageError: watchfiles is not installed.
+        Unavailable: The file watcher has failed.
     """
     starts = command or [sys.executable, "-m", "callboard.runtime.watched", *args]
     news: SimpleQueue[_News] = SimpleQueue()
@@ -108,7 +108,7 @@ def serve_reloading(args: Sequence[str], folders: Sequence[Path], say: Callable[
 
 
 def _forget_compiled(paths: Iterable[str], say: Callable[[str], None]) -> None:
-    """Python takes a file of the same size and the same second for the one that it has compiled."""
+    """Delete cached bytecode: Python misses a change that keeps the file's size and falls in the same second."""
     for path in paths:
         if path.endswith(".py"):
             try:
@@ -119,7 +119,7 @@ def _forget_compiled(paths: Iterable[str], say: Callable[[str], None]) -> None:
 
 def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
                say: Callable[[str], None]) -> tuple[int, _Changed | _Asked | None]:
-    """A node's exit code, and what it ended for; None: it ended by itself."""
+    """Wait for the node to exit. Return its exit code and the cause, which is None if it exited by itself."""
     cause: _Changed | _Asked | None = None
     while True:
         match _next(news):
@@ -131,7 +131,7 @@ def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
                 _signal(node, number)
             case _Changed() as change if cause is None:
                 say(f"{change.names} changed: the node stops and starts again")
-                _signal(node, signal.SIGTERM)  # a normal stop: what runs has its grace
+                _signal(node, signal.SIGTERM)  # a graceful shutdown
                 cause = change
             case _Changed(paths):
                 if isinstance(cause, _Changed):
@@ -139,7 +139,7 @@ def _until_end(node: subprocess.Popen[bytes], news: SimpleQueue[_News],
 
 
 def _next(news: SimpleQueue[_News]) -> _Changed | _Ended | _Asked:
-    """What happens next."""
+    """Wait for the next notice. Raises Unavailable if the watcher has failed."""
     found: _News | None = None
     while found is None:
         with suppress(Empty):
@@ -150,7 +150,7 @@ def _next(news: SimpleQueue[_News]) -> _Changed | _Ended | _Asked:
 
 
 def _start(command: Sequence[str], news: SimpleQueue[_News]) -> subprocess.Popen[Any]:
-    """A node in a process group of its own: what a terminal sends goes through us, and arrives once."""
+    """Start a node in its own process group, so that terminal signals reach it once, through this process."""
     node = subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, **OWN_GROUP)  # noqa: S603 - our own program
     threading.Thread(target=lambda: news.put(_Ended(node.wait())), name="callboard-reload", daemon=True).start()
     return node
@@ -159,7 +159,7 @@ def _start(command: Sequence[str], news: SimpleQueue[_News]) -> subprocess.Popen
 def _signal(node: subprocess.Popen[bytes], number: int) -> None:
     """See `callboard.runtime.watched`."""
     if node.stdin is not None:
-        with suppress(OSError):  # it has just ended, which is told
+        with suppress(OSError):  # it has just exited, which is reported separately
             node.stdin.write(bytes([number]))
 
 
@@ -177,7 +177,7 @@ def _watching(folders: Sequence[Path], news: SimpleQueue[_News]) -> Generator[No
             for changes in watchfiles.watch(*folders, watch_filter=ours, stop_event=ended, debounce=200,
                                             raise_interrupt=False, ignore_permission_denied=True):
                 news.put(_Changed(frozenset(path for _, path in changes)))
-        except Exception as error:  # noqa: BLE001 - the package's own, of what the system refuses; told by the main thread
+        except Exception as error:  # noqa: BLE001 - the watcher's own or the system's; the main thread reports it
             news.put(_Blind(error))
 
     watcher = threading.Thread(target=watch, name="callboard-watch", daemon=True)

@@ -1,4 +1,4 @@
-"""What a scrape needs of the store, read so that a store that is away, or hangs, does not hold up the answer."""
+"""Store reads for metrics scrapes, bounded so that an unavailable or hanging store does not block the response."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 STORE_S: Final = 5.0
-"""How long the store may take: half of what Prometheus waits by default."""
+"""Timeout for the store: half of Prometheus's default scrape timeout."""
 _LOG: Final = logging.getLogger(__name__)
 
 
@@ -23,7 +23,7 @@ class StoreReading(Generic[T]):
     """One read at a time, on a thread of its own: scrapes that come meanwhile share it, so threads don't pile up."""
 
     def __init__(self, read: Callable[[], T]) -> None:
-        """Nothing is read yet."""
+        """Keep the read function without calling it."""
         self._read = read
         self._lock = threading.Lock()
         self._last: Future[T] | None = None
@@ -31,7 +31,7 @@ class StoreReading(Generic[T]):
         self._away = False
 
     def get(self) -> T | None:
-        """What was read; None where the store fails or takes too long, which is logged once for each outage."""
+        """Return the read's result, or None if the store fails or times out. Each outage is logged once."""
         with self._lock:
             if self._last is None or self._last.done():
                 begun = Future[T]()
@@ -52,7 +52,7 @@ class StoreReading(Generic[T]):
     def _run(self, reading: Future[T]) -> None:
         try:
             reading.set_result(self._read())
-        except Exception as error:  # noqa: BLE001 - it is raised to who waits
+        except Exception as error:  # noqa: BLE001 - re-raised in the waiting thread
             reading.set_exception(error)
 
     def _tell(self, why: str) -> None:

@@ -15,7 +15,7 @@ from callboard.backends.threads import started
 
 
 def obey() -> None:
-    """From now on, get the watcher's signals."""
+    """Start forwarding the watcher's signals to this process."""
     said = take_input()
 
     def listen() -> None:

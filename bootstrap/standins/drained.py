@@ -1,4 +1,4 @@
-"""The queue whose jobs run in this process, where `callboard.testing` runs them and no node: they push to it."""
+"""Tracking of the queue whose jobs `callboard.testing` runs in this process, so that their pushes go to it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _all: Final[list[Queue]] = []
 
 @contextmanager
 def real_pushes() -> Generator[None]:
-    """Jobs that are run from this context are no test's: they push where they would on a node."""
+    """Let jobs run in this context push to the real store, as they would on a node."""
     mark = _real.set(True)
     try:
         yield
@@ -29,7 +29,7 @@ def real_pushes() -> Generator[None]:
 
 @contextmanager
 def running_jobs_of(queue: Queue) -> Generator[None]:
-    """A job of this queue runs in this context, and in threads that it starts."""
+    """Mark this context, and threads that it starts, as running a job of this queue."""
     if _real.get():
         yield
         return
@@ -43,18 +43,18 @@ def running_jobs_of(queue: Queue) -> Generator[None]:
 
 
 def runs_within(store: JobStore) -> bool:
-    """Whether a job of this store calls."""
+    """Return True if the caller is a job of this store."""
     own = _here.get()
     return own is not None and own.store is store
 
 
 def queue_of_job(stand_in: Queue | None) -> Queue | None:
-    """The queue of the job that runs here, or else the default one of the test; None: neither.
+    """Return the running job's queue, else the test's default queue, else None.
 
     Args:
-        stand_in: the test's default queue. Where the job comes from its store, it knows more than we do.
+        stand_in: The test's default queue. It is preferred if the job comes from its store.
     """
     own = _here.get()
-    if own is None:  # threads of a job have no context of it
+    if own is None:  # a job's threads do not inherit its context
         return stand_in or (_all[-1] if _all else None)
     return stand_in if stand_in is not None and stand_in.store is own.store else own

@@ -13,13 +13,13 @@ _BARE: Final = "_before_annotations"
 
 
 def annotate(task: Any) -> None:
-    """Give a task what its app's settings say: first what is said of it, and then what is said of all.
+    """Apply the app's annotations to a task: first its own, then those for all tasks.
 
-    On its class, so that a function becomes a method, and another object of the class has it, too.
+    They are set on its class, so that functions become methods and other instances get them too.
 
     Raises:
-        Unsupported: Raised when an attribute can't be kept.
-        ImproperlyConfigured: Raised when an annotation is of no known form.
+        Unsupported: An attribute is not supported.
+        ImproperlyConfigured: An annotation has an unknown form.
     """
     given = task.app.conf.task_annotations
     each = [_object(one) for one in (given if isinstance(given, (list, tuple)) else [given]) if one is not None]
@@ -35,7 +35,7 @@ def annotate(task: Any) -> None:
 
 
 def _object(one: Any) -> Any:
-    if isinstance(one, str):  # the settings name a class: user code does, and no data
+    if isinstance(one, str):  # safe to import: the name comes from settings, not from data
         module, _, name = one.replace(":", ".").rpartition(".")
         one = getattr(import_module(module), name)
     return one() if isinstance(one, type) else one
@@ -52,7 +52,7 @@ def _said(one: Any, task: Any, *, of_all: bool) -> Any:
 
 
 def _wrap(kind: Any, name: str, around: Any) -> None:
-    """`"@name": decorator`; once, however often the class is registered."""
+    """Apply `"@name": decorator` once, however often the class is registered."""
     bare: dict[str, Any] = vars(kind).get(_BARE, {})
     setattr(kind, _BARE, bare)
     method = bare.setdefault(name, next(vars(one)[name] for one in kind.__mro__ if name in vars(one)))

@@ -55,23 +55,23 @@ class Tasks(dict[str, Any]):
         raise NotRegistered(name)
 
     def regular(self) -> dict[str, Any]:
-        """Those of the project."""
+        """Return the project's tasks, without the built-in ones."""
         return {name: task for name, task in self.items() if not name.startswith("celery.")}
 
 
 class Celery:
-    """An app, as `celery.Celery` is one; its tasks are jobs of callboard.
+    """A replacement for `celery.Celery` whose tasks run as callboard jobs.
 
     Args:
-        main: the name that tasks of a script get before their own.
-        config_source: as for `config_from_object`.
-        namespace: likewise.
-        task_cls: the base class of tasks, or its path.
-        set_as_current: make it the app of `shared_task`.
-        settings: settings, one by one or as `changes`; what else Celery takes is not needed.
+        main: The name prefix for tasks that are defined in a script.
+        config_source: An object with settings, as for `config_from_object`.
+        namespace: The prefix of its settings' names.
+        task_cls: The base class of tasks, or its import path.
+        set_as_current: Make this the app of `shared_task` and `current_app`. Defaults to True.
+        **settings: Settings, singly or as the dict `changes`. Celery's other arguments are ignored.
 
     Raises:
-        Unsupported: Raised when a setting can't be kept.
+        Unsupported: A setting is not supported.
     """
 
     amqp = Missing(_NO_BROKER)
@@ -95,7 +95,7 @@ class Celery:
 
     def __init__(self, main: str | None = None, *_: Any, set_as_current: bool = True, task_cls: Any = None,
                  config_source: Any = None, namespace: str | None = None, **settings: Any) -> None:
-        """Nothing is imported yet, and nothing opened."""
+        """Create the app without importing or connecting to anything."""
         self.main = main
         self.conf = Settings(first_asked=self._configure)
         self.namespace = namespace
@@ -132,13 +132,13 @@ class Celery:
 
     def config_from_object(self, obj: Any, silent: bool = False, force: bool = False,  # noqa: FBT001, FBT002 - as users call it
                            namespace: str | None = None) -> None:
-        """Take settings from an object, a module, or the path of one (`django.conf:settings`), when they are needed.
+        """Load settings from an object when they are first needed.
 
         Args:
-            obj: what has them as attributes, or a dict.
-            silent: don't mind where there is no such module.
-            force: read them now.
-            namespace: with what their names begin.
+            obj: An object or module with settings as attributes, a dict, or an import path (`django.conf:settings`).
+            silent: Ignore a module that can't be imported.
+            force: Load the settings now.
+            namespace: The prefix of their names, such as "CELERY".
         """
         prefix = self.namespace = namespace or self.namespace
         source = cache(lambda: source_of(obj, silent=silent))
@@ -147,7 +147,16 @@ class Celery:
             self.conf.set_by_project()
 
     def config_from_envvar(self, variable_name: str, silent: bool = False, force: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
-        """The same, from the module that a variable names."""
+        """Load settings from the module that an environment variable names.
+
+        Args:
+            variable_name: The variable's name.
+            silent: Ignore an unset variable, or a module that can't be imported.
+            force: Load the settings now.
+
+        Raises:
+            ImproperlyConfigured: The variable is not set.
+        """
         module = os.environ.get(variable_name)
         if module:
             self.config_from_object(module, silent=silent, force=force)
@@ -155,12 +164,18 @@ class Celery:
             raise ImproperlyConfigured(f"{variable_name} names no settings module")
 
     def add_defaults(self, settings: Any) -> None:
-        """Set what is not set."""
+        """Add defaults for settings that the project does not set. `settings` is a dict, or a function for one."""
         given: Any = settings() if callable(settings) else settings
         self.conf.add_defaults(given)
 
     def autodiscover_tasks(self, packages: Any = None, related_name: str = "tasks", force: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
-        """Have a node import `PACKAGE.tasks` of these packages, or of Django's apps; with `force`, import them now."""
+        """Make nodes import the task modules of packages.
+
+        Args:
+            packages: Package names, or a function that returns them. Defaults to Django's installed apps.
+            related_name: The module to import from each package. Defaults to "tasks".
+            force: Import the modules now.
+        """
         self._modules.append((packages, related_name))
         if force:
             self.load_modules()
@@ -178,13 +193,20 @@ class Celery:
     # Tasks
 
     def task(self, *args: Any, **options: Any) -> Any:
-        """Make a task of a function: `@app.task`, or `@app.task(bind=True, max_retries=5)`.
+        """Register a function as a task: `@app.task`, or `@app.task(bind=True, max_retries=5)`.
 
-        The task is made when it is first used, so that the app can be configured until then.
+        The task is created on first use, so the app can be configured until then.
+
+        Args:
+            *args: The function, when the decorator is used without parentheses.
+            **options: Celery's task options, such as `name`, `bind`, `base` and the attributes of `Task`.
+
+        Returns:
+            The task, or a decorator that makes one.
 
         Raises:
-            Unsupported: Raised when an option can't be kept.
-            InvalidJob: Raised when another module has a task of this name.
+            Unsupported: An option is not supported.
+            InvalidJob: A job that is not a Celery task has this name.
         """
         options.pop("shared", None)
         options.pop("lazy", None)
@@ -202,7 +224,7 @@ class Celery:
         return decorate(args[0]) if args else decorate
 
     def _made(self, name: str, function: Callable[..., Any], options: Mapping[str, Any]) -> Task:
-        """The task of this name; the first one that was defined, as in Celery."""
+        """Return the task with this name, creating it if needed. The first definition wins, as in Celery."""
         present = self._tasks.get(name)
         if present is not None and origin_of(present.run) != origin_of(function):
             warnings.warn(f"two tasks are named {name!r}: {'.'.join(origin_of(present.run))} runs, and "
@@ -229,14 +251,14 @@ class Celery:
         return task
 
     def register_task(self, task: Any, **_: Any) -> Any:
-        """Add a task that is a class, or an object of one."""
+        """Register a class-based task, given as a class or an instance, and return the instance."""
         task = task() if isinstance(task, type) else task
         task.name = task.name or self.gen_task_name(type(task).__name__, type(task).__module__)
         declare(task.name, type(task).__module__, type(task).__doc__, positional_names(task.run))
         return self._add(task)
 
     def gen_task_name(self, name: str, module: str) -> str:
-        """`proj.tasks.add`; of a script, its own name or that of the app stands for the module's."""
+        """Return a task name such as `proj.tasks.add`. For a script, `main` or the file's name is the prefix."""
         if module == "__main__" or module.startswith(SCRIPT_NAME):
             module = self.main or Path(getattr(sys.modules.get(module), "__file__", None) or "main").stem
         return f"{module}.{name}"
@@ -254,7 +276,7 @@ class Celery:
         self._task_class = value
 
     def finalize(self, auto: bool = False) -> None:  # noqa: FBT001, FBT002 - as users call it
-        """Make all tasks now, also those of `shared_task`."""
+        """Create all pending tasks now, including those of `shared_task`."""
         del auto
         if self.finalized:
             return
@@ -270,7 +292,7 @@ class Celery:
         self.on_after_finalize.send(self)
 
     def _configure(self) -> None:
-        """When a setting is first asked for, and for receivers that came later when the tasks are made."""
+        """Send the configuration signals: at the first read of a setting, and at `finalize` for later receivers."""
         if self._finalizing:  # receivers use tasks, of which some are not made yet
             return
         self.on_configure.send_once(self)
@@ -288,7 +310,17 @@ class Celery:
     # Calls
 
     def send_task(self, name: str, args: Any = None, kwargs: Any = None, **options: Any) -> AsyncResult:
-        """Push a task by its name, also one that this process does not have; see `Task.apply_async`."""
+        """Enqueue a task by name, even if this process does not define it.
+
+        Args:
+            name: The task's name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+            **options: As for `Task.apply_async`.
+
+        Returns:
+            The task's `AsyncResult`.
+        """
         given = {key: value for key, value in options.items() if value is not None}
         return AsyncResult(publish(self, None, name, tuple(args or ()), dict(kwargs or {}), {**family(), **given}),
                            app=self, task_name=name)
@@ -305,22 +337,34 @@ class Celery:
     subtask = signature
 
     def AsyncResult(self, id: str, **kwargs: Any) -> AsyncResult:  # noqa: A002, N802 - Celery's names
-        """The result of a task by its id."""
+        """Return the `AsyncResult` for a task id."""
         kwargs.setdefault("app", self)
         return AsyncResult(id, **kwargs)
 
     @property
     def GroupResult(self) -> type[GroupResult]:  # noqa: N802 - Celery's name
-        """Several results with an id: the class, which has `restore`."""
+        """The `GroupResult` class, as in `app.GroupResult.restore(id)`."""
         return GroupResult
 
     def ResultSet(self, *args: Any, **kwargs: Any) -> ResultSet:  # noqa: N802 - Celery's name
-        """Several results."""
+        """Create a `ResultSet`."""
         return ResultSet(*args, **kwargs)
 
     def add_periodic_task(self, schedule: Any, sig: Any, args: Any = (), kwargs: Any = None, name: str | None = None,
                           **options: Any) -> str:
-        """Add a beat entry: from a function that is connected to `on_after_configure`, or before a node starts."""
+        """Add a beat entry. Call this from a receiver of `on_after_configure`, or before a node starts.
+
+        Args:
+            schedule: Seconds, a timedelta, or a `crontab` or `schedule`.
+            sig: The signature to enqueue.
+            args: Positional arguments to put before the signature's.
+            kwargs: Keyword arguments that override the signature's.
+            name: The entry's name. Defaults to the signature's repr.
+            **options: As for `Task.apply_async`.
+
+        Returns:
+            The entry's name.
+        """
         sig = canvas.signature(sig, app=self)
         entry = {"schedule": schedule, "task": sig.task, "args": (*args, *sig.args), "kwargs": {**sig.kwargs,
                  **(kwargs or {})}, "options": {**sig.options, **options}}
@@ -331,53 +375,53 @@ class Celery:
         return name
 
     def _add_periodic(self) -> None:
-        """Not before the app is configured: a `beat_schedule` that is set until then would take their place."""
+        """Merge pending entries into `beat_schedule`. Before configuration, a later assignment would drop them."""
         entries, self._periodic = self._periodic, {}
         if entries:
             self.conf.beat_schedule = {**(self.conf.beat_schedule or {}), **entries}
 
-    # What else modules ask an app for
+    # Other attributes of Celery's app
 
     def set_current(self) -> None:
-        """Make it the app of `shared_task` and `current_app`."""
+        """Make this the app of `shared_task` and `current_app`."""
         apps.current = self
 
     set_default = set_current
 
     @property
     def current_task(self) -> Any:
-        """The task that runs here."""
+        """The currently running task, or None."""
         return running_task()
 
     @property
     def timezone(self) -> tzinfo:
-        """That of beat entries."""
+        """The time zone of beat entries."""
         return zone(zone_name(self.conf))
 
     @property
     def oid(self) -> str:
-        """Names this app in this process."""
+        """An id for this app in this process."""
         return str(uuid.uuid5(self._oid, str(os.getpid())))
 
     @property
     def thread_oid(self) -> str:
-        """The same for this thread."""
+        """An id for this app in this thread."""
         return str(uuid.uuid5(self._oid, f"{os.getpid()}:{threading.get_ident()}"))
 
     @cached_property
     def control(self) -> Control:
-        """Cancels tasks and asks nodes; raises Unsupported for the rest."""
+        """The interface for revoking tasks and inspecting nodes. Its other commands raise Unsupported."""
         return Control(self)
 
     def start(self, argv: Any = None) -> NoReturn:
-        """Raises Unsupported."""
+        """Raise Unsupported: start a worker with `callboard node`."""
         del argv
         raise Unsupported("the command line is callboard's: callboard node --app MODULE")
 
     worker_main = start
 
     def close(self) -> None:
-        """There is nothing to close: the store's connections are callboard's."""
+        """Do nothing: callboard manages the store's connections."""
 
     def __enter__(self) -> Self:
         return self
@@ -390,7 +434,12 @@ class Celery:
 
 
 def shared_task(*args: Callable[..., Any], **options: Any) -> Any:
-    """Make a task of a function for whichever app there will be: `@shared_task`, with the options of `app.task`."""
+    """Register a function as a task of every app: `@shared_task`. Returns and raises as `Celery.task`.
+
+    Args:
+        *args: The function, when the decorator is used without parentheses.
+        **options: Task options, as for `Celery.task`.
+    """
     check_options(options)
 
     def decorate(function: Callable[..., Any]) -> Any:
@@ -409,7 +458,7 @@ def _is_script(module: str) -> bool:
 
 
 def app_or_default(app: Any = None) -> Any:
-    """This app, or the current one."""
+    """Return `app`, or the current app if it is None."""
     return get_current_app() if app is None else app
 
 
@@ -423,7 +472,7 @@ def _django_apps() -> list[str]:
 
 
 def _import_related(package: str, related: str) -> None:
-    """Import `package.related` if there is one; what it raises is raised."""
+    """Import `package.related` if it exists. Errors inside the module propagate."""
     name = f"{package}.{related}" if related else package
     try:
         import_module(name)

@@ -35,11 +35,11 @@ def _accumulate(*args: Any, index: int | None = None) -> Any:
 
 
 def _backend_cleanup() -> None:
-    """Nothing is left to do: the leader removes old results."""
+    """Do nothing: the leader removes old results."""
 
 
 def _part_of_a_canvas(*_: Any, **__: Any) -> NoReturn:
-    """Raises Unsupported."""
+    """Raise Unsupported: the leader joins the steps of a canvas."""
     raise Unsupported("this task is no part of a canvas here, for the leader joins its steps: push chain(...), "
                       "group(...) or chord(...)")
 

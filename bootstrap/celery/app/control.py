@@ -1,4 +1,4 @@
-"""`app.control`: what programs ask of Celery's workers, as far as callboard has the same."""
+"""`app.control`: the remote control commands of Celery that callboard supports."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ _INSTEAD: Final = {
 
 
 class Control:
-    """Orders for nodes."""
+    """Admin commands for tasks and nodes."""
 
     def __init__(self, app: Any) -> None:
-        """`app`: whose settings count."""
+        """Bind the commands to an app."""
         self._app = app
 
     def revoke(self, task_id: Any, destination: Any = None, terminate: bool = False, signal: Any = None,  # noqa: FBT001, FBT002 - as users call it
@@ -39,25 +39,25 @@ class Control:
             AsyncResult(one, app=self._app).revoke(terminate=terminate)
 
     def terminate(self, task_id: Any, signal: Any = None, **_: Any) -> None:
-        """The same with `terminate`."""
+        """Revoke tasks, including running ones."""
         self.revoke(task_id, terminate=True, signal=signal)
 
     def inspect(self, destination: Any = None, **options: Any) -> Inspect:
-        """Asks what nodes have and do."""
+        """Return an `Inspect` for querying nodes."""
         return Inspect(destination, **options)
 
     def ping(self, destination: Any = None, timeout: float = 1.0, **options: Any) -> list[dict[str, Any]]:
-        """`{name: {"ok": "pong"}}` for each live node."""
+        """Return `{name: {"ok": "pong"}}` for each live node."""
         del timeout
         return [{name: answer} for name, answer in (Inspect(destination, **options).ping() or {}).items()]
 
     def rate_limit(self, task_name: str, rate_limit: Any, destination: Any = None, **_: Any) -> None:
-        """Give a task that has a rate another one, on all nodes together. It stays until the task's own one changes.
+        """Change a task's existing rate limit, cluster-wide. The change lasts until the task's own rate changes.
 
         Raises:
-            Unsupported: Raised when it is for some nodes alone, or the task has no rate or is to have none.
-            NotRegistered: Raised when this process does not have the task.
-            ValueError: Raised when that is no rate.
+            Unsupported: `destination` is given, or the call would add or remove a rate limit.
+            NotRegistered: This process does not define the task.
+            ValueError: The rate is invalid.
         """
         task = self._app.tasks[task_name]
         changed = copy(task)
@@ -66,11 +66,11 @@ class Control:
         if destination or key is None or wished is None:
             raise Unsupported(f"app.control.rate_limit can't be kept for {task_name}: it changes the rate of a task "
                               "that has one, for all nodes; to add a rate or take it away, change the task")
-        from callboard.control.orders import carry_out  # noqa: PLC0415 - who only pushes needs none of it
+        from callboard.control.orders import carry_out  # noqa: PLC0415 - keeps a producer's import fast
 
         carry_out(default_queue().store, SetKeyLimit(key.name, *wished.limit))
 
     def __getattr__(self, name: str) -> NoReturn:
-        """Raises Unsupported."""
+        """Raise Unsupported, with the remedy."""
         raise NotThere(f"app.control.{name} can't be kept: "
                        f"{_INSTEAD.get(name, 'callboard has commands (callboard --help), and callboard.Client')}")

@@ -1,4 +1,4 @@
-"""`app.control.inspect()`: what nodes have and do, read from the store, in the shape of workers' answers."""
+"""`app.control.inspect()`: the state of nodes, read from the store and shaped like Celery's replies."""
 
 from __future__ import annotations
 
@@ -23,32 +23,32 @@ if TYPE_CHECKING:
 
 
 class Inspect:
-    """Each answer is a dict by the names of live nodes, or None where there is none.
+    """Queries about nodes. Each returns a dict by node name, or None if no live node matches.
 
     Args:
-        destination: only the nodes of these names.
-        pattern: only those whose names match, as in a shell.
+        destination: Only the nodes with these names.
+        pattern: Only the nodes whose names match this shell pattern.
     """
 
     def __init__(self, destination: Any = None, pattern: str | None = None, **_: Any) -> None:
-        """How long to wait is not needed."""
+        """Keep the filters. Other options, such as `timeout`, are ignored."""
         self._names = listed(destination)
         self._pattern = pattern or "*"
 
     def ping(self, destination: Any = None) -> Answers:
-        """Who lives."""
+        """Return `{"ok": "pong"}` for each live node."""
         return Inspect(destination or self._names, self._pattern)._each(lambda _: {"ok": "pong"})  # noqa: SLF001 - ours
 
     def active(self, safe: Any = None) -> Answers:
-        """Jobs that run; with `safe`, without their arguments."""
+        """Return the running jobs. `safe` omits their arguments."""
         return self._held("running", safe=bool(safe))
 
     def reserved(self, safe: Any = None) -> Answers:
-        """Jobs that a node has been given and has not begun."""
+        """Return the jobs that are assigned to a node but not started."""
         return self._held("assigned", safe=bool(safe))
 
     def scheduled(self, safe: Any = None) -> Answers:
-        """Jobs that wait for their time. No node has them yet: each stands at the first one that serves its queue."""
+        """Return the delayed jobs. No node holds them, so each is listed under the first that serves its queue."""
         nodes = _living()
         first = {queue: node.info.node for node in reversed(nodes) for queue in _queues(node)}
         jobs = [(job, job.due_at) for job in _jobs("delayed") if job.due_at is not None]
@@ -57,12 +57,12 @@ class Inspect:
             for job, due_at in jobs if first.get(job.queue) == node.info.node], nodes)
 
     def active_queues(self) -> Answers:
-        """The queues that each serves."""
+        """Return the queues that each node serves."""
         return self._each(lambda node: [{"name": _celerys(queue), "routing_key": _celerys(queue)}
                                         for queue in _queues(node)])
 
     def stats(self) -> Answers:
-        """Each one's `pid`, and its slots as the `max-concurrency` of its `pool`."""
+        """Return each node's `pid`, and its slots as the `max-concurrency` of its `pool`."""
         return self._each(lambda node: {
             "pid": node.info.pid, "pool": {"max-concurrency": sum(pool.report.slots for pool in node.pools)}})
 
@@ -76,13 +76,13 @@ class Inspect:
                 and fnmatchcase(node.info.node, self._pattern)} or None
 
     def __getattr__(self, name: str) -> NoReturn:
-        """Raises Unsupported."""
+        """Raise Unsupported, with the remedy."""
         raise NotThere(f"app.control.inspect().{name} can't be kept: there are ping, active, reserved, scheduled, "
                        "active_queues and stats; app.tasks has the tasks, and callboard.Client().status() more")
 
 
 def _living() -> list[SessionView]:
-    from callboard.client import Client  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.client import Client  # noqa: PLC0415 - keeps a producer's import fast
 
     url = default_queue().url
     with Client(url, cluster_beside(url, None)) as client:

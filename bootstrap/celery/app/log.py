@@ -11,7 +11,7 @@ from callboard.celery.exceptions import NotKept
 
 
 class TaskFormatter(logging.Formatter):
-    """Has `%(task_name)s` and `%(task_id)s`; both are `???` where no task runs."""
+    """A formatter that provides `%(task_name)s` and `%(task_id)s`. Both are `???` outside of a task."""
 
     def __init__(self, fmt: str | None = None, use_color: bool = True, **more: Any) -> None:  # noqa: FBT001, FBT002 - as users call it
         """As `logging.Formatter`; there are no colours."""
@@ -19,7 +19,7 @@ class TaskFormatter(logging.Formatter):
         super().__init__(fmt, **more)
 
     def format(self, record: logging.LogRecord) -> str:
-        """The record's line."""
+        """Format a record with the running task's name and id."""
         task = running_task()
         vars(record).setdefault("task_name", "???" if task is None else task.name)
         vars(record).setdefault("task_id", "???" if task is None else task.request.id)
@@ -27,16 +27,16 @@ class TaskFormatter(logging.Formatter):
 
 
 class Logging:
-    """`app.log`. A node has its logs set up: what tasks print and log is in its events."""
+    """`app.log`. Nodes set up logging themselves: task output and logs go to their events."""
 
     already_setup = True
 
     def get_default_logger(self, name: str = "celery", **_: Any) -> logging.Logger:
-        """The logger of that name."""
+        """Return the logger with this name."""
         return logging.getLogger(name)
 
     def setup(self, *_: Any, **__: Any) -> None:
-        """Warns that it changes nothing."""
+        """Warn that the call has no effect."""
         warnings.warn("app.log sets nothing up: what tasks print and log is in the node's events (--log-level, "
                       "--log-file); for handlers of your own, connect to setup_logging", NotKept, stacklevel=2)
 

@@ -1,4 +1,4 @@
-"""Parts of an app that callboard has no like of: each names itself, and a remedy, when it is used."""
+"""Unsupported attributes of the app. Using one raises an error with its name and a remedy."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from callboard.celery.exceptions import Unsupported
 
 
 class NotThere(Unsupported, AttributeError):
-    """Raised for such a part; to `hasattr`, and to what goes through an app's attributes, it is not there."""
+    """Raised for an unsupported attribute. As an AttributeError, it hides that from `hasattr` and introspection."""
 
 
 class Missing:
     """An attribute of the app that raises NotThere."""
 
     def __init__(self, instead: str) -> None:
-        """`instead`: the remedy."""
+        """Keep the remedy for the error message."""
         self.instead = instead
         self._name = ""
 

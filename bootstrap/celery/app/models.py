@@ -13,14 +13,14 @@ if TYPE_CHECKING:
 
 
 def dumped(task: Any, value: Any) -> Any:
-    """A model as its dict; anything else as it is."""
+    """Convert a pydantic model to a dict, and return other values unchanged."""
     if not _is_model(type(value)):
         return value
     return value.model_dump(**{"mode": "json", **(task.pydantic_dump_kwargs or {})})
 
 
 def with_models(task: Any) -> None:
-    """Let the task's function get models for dicts, and return a dict for a model."""
+    """Wrap the task's function to convert dict arguments to models, and a returned model to a dict."""
     run: Callable[..., Any] = task.run
     taken = inspect.signature(run)
     context = {**(task.pydantic_context or {}), "celery_app": task.app, "celery_task_name": task.name}
@@ -37,7 +37,7 @@ def with_models(task: Any) -> None:
 
 
 def _hints(function: Any) -> dict[str, Any]:
-    """Annotations; one whose name is there for type checkers alone is no model."""
+    """Resolve annotations one by one. A name that exists only for type checkers resolves to None."""
     found: dict[str, Any] = {}
     for name, hint in function.__annotations__.items():
         one = type("One", (), {"__annotations__": {name: hint}})
@@ -49,7 +49,7 @@ def _hints(function: Any) -> dict[str, Any]:
 
 
 def _model_of(hint: Any) -> Any:
-    """Of `Model` and of `Model | None`."""
+    """Return the model in `Model` or `Model | None`, else None."""
     options = typing.get_args(hint)
     if len(options) == 2 and type(None) in options and typing.get_origin(hint) not in (dict, tuple):  # noqa: PLR2004
         hint = next(one for one in options if one is not type(None))

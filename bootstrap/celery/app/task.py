@@ -1,4 +1,4 @@
-"""The task: what `@app.task` makes of a function, and the base of tasks that are classes."""
+"""The Task class: the result of `@app.task`, and the base of class-based tasks."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ _FROM_SETTINGS: Final = {
 
 
 class _FromSettings:
-    """An attribute that the app's settings give where the task has none."""
+    """A task attribute that defaults to one of the app's settings."""
 
     def __set_name__(self, _: type, name: str) -> None:
         self._setting = _FROM_SETTINGS[name]
@@ -61,7 +61,7 @@ class _FromSettings:
 
 
 class _AppOfName:
-    """The app of an object that none has registered: the one that has a task of its name."""
+    """The `app` of an unregistered task instance: the app that has a task with its name."""
 
     def __get__(self, task: Any, kind: Any = None) -> Any:
         name = (kind if task is None else task).name
@@ -70,14 +70,14 @@ class _AppOfName:
 
 
 class Task:
-    """A task. Its function is `run`; `self.request` says of which call this run is.
+    """A Celery-style task. `run` holds its code, and `self.request` describes the current call.
 
     Attributes:
-        name: by which nodes know it.
-        max_retries: how often `retry` may have it tried again; None: 999 times.
-        default_retry_delay: seconds before that, unless the call of `retry` says it.
-        autoretry_for: exceptions after which it is tried again by itself.
-        throws: exceptions that are expected; they are kept like all others.
+        name: The name under which nodes know it.
+        max_retries: The limit for `retry`. Defaults to 3. None allows 999.
+        default_retry_delay: Seconds before a retry, unless `retry` is given a time. Defaults to 180.
+        autoretry_for: Exceptions that trigger a retry automatically.
+        throws: Expected exceptions. They are stored like all others, but not reported to Sentry.
     """
 
     name: Any = None
@@ -116,21 +116,21 @@ class Task:
     OperationalError = OperationalError
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
-        """Refuse a class that counts on Celery's worker, when its module loads. Raises Unsupported."""
+        """Raise Unsupported, at import, for a class that depends on Celery's worker."""
         super().__init_subclass__(**kwargs)
         check_options({name: vars(cls)[name] for name in ("Request", "Strategy", "rate_limit")
                        if isinstance(vars(cls).get(name), (str, type))})
 
     def __class_getitem__(cls, item: Any) -> GenericAlias:
-        """`Task[P, R]`, as in annotations."""
+        """Allow `Task[P, R]` in annotations."""
         return GenericAlias(cls, item)
 
     def run(self, *args: Any, **kwargs: Any) -> Any:
-        """The task's code."""
+        """Do the task's work. Class-based tasks override this."""
         raise NotImplementedError(f"{type(self).__name__} has no run(): define it")
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the function here and now."""
+        """Call the function directly."""
         push_request(self, Context(args=args, kwargs=kwargs))
         try:
             return self.run(*args, **kwargs)
@@ -139,14 +139,14 @@ class Task:
 
     @property
     def request(self) -> Context:
-        """The call of which this run is; an empty one where the task does not run here."""
+        """The request of the current call, or an empty one if the task is not running here."""
         found = request_of(self)
         if found is None:
             found = vars(self).setdefault("_no_request", Context())
         return found
 
     def push_request(self, *args: Any, **kwargs: Any) -> None:
-        """Have `request` say this, as in a test."""
+        """Override fields of `request`, given as a dict or by keyword, for example in a test."""
         push_request(self, Context({**vars(self.request), **dict(*args), **kwargs}))
 
     def pop_request(self) -> None:
@@ -156,40 +156,40 @@ class Task:
     # Calls
 
     def delay(self, *args: Any, **kwargs: Any) -> Any:
-        """Push a call with these arguments; its result to come."""
+        """Enqueue a call with these arguments, and return its `AsyncResult`. Raises as `apply_async`."""
         return self.apply_async(args, kwargs)
 
     def delay_on_commit(self, *args: Any, **kwargs: Any) -> None:
-        """As `delay`, once Django's transaction is committed; never if that is rolled back, and at once outside one."""
+        """Call `delay` when Django's transaction commits, or at once outside of one. A rollback cancels the call."""
         import_module("django.db.transaction").on_commit(partial(self.delay, *args, **kwargs))
 
     def apply_async_on_commit(self, *args: Any, **kwargs: Any) -> None:
-        """As `apply_async`, likewise."""
+        """Call `apply_async` when Django's transaction commits, as `delay_on_commit` does."""
         import_module("django.db.transaction").on_commit(partial(self.apply_async, *args, **kwargs))
 
     def apply_async(self, args: Any = None, kwargs: Any = None, task_id: str | None = None, producer: Any = None,
                     link: Any = None, link_error: Any = None, shadow: str | None = None, **options: Any) -> Any:
-        """Push a call.
+        """Enqueue a call.
 
         Args:
-            args: arguments by place.
-            kwargs: arguments by name.
-            task_id: its id; a new one unless given. A known id makes no second job.
-            producer: of a broker; taken, and not needed.
-            link: signatures that are pushed with the result, once it has returned.
-            link_error: those that are called once it has failed for good.
-            shadow: another name for logs.
-            options: countdown, eta, expires, queue, priority, headers, retry, retry_policy, ignore_result, time_limit,
-                soft_time_limit.
+            args: Positional arguments.
+            kwargs: Keyword arguments.
+            task_id: The call's id. Defaults to a new one. An existing id creates no second job.
+            producer: Ignored, since there is no broker.
+            link: Signatures to enqueue with the result when the task succeeds.
+            link_error: Signatures to call when it fails permanently.
+            shadow: Another name for logs.
+            **options: `countdown`, `time_limit` and `soft_time_limit` in seconds; `eta`, `expires`, `queue`,
+                `priority`, `headers`, `retry`, `retry_policy` and `ignore_result`.
 
         Returns:
-            An AsyncResult, or an EagerResult where `task_always_eager` is set.
+            An `AsyncResult`, or an `EagerResult` if `task_always_eager` is set.
 
         Raises:
-            TypeError: Raised when the arguments don't fit the function.
-            ValueError: Raised when the task's soft time limit is longer than its hard one.
-            Unsupported: Raised when an option can't be kept.
-            OperationalError: Raised when the store can't be reached.
+            TypeError: The arguments do not fit the function.
+            ValueError: The task's soft time limit exceeds its hard one.
+            Unsupported: An option is not supported.
+            OperationalError: The store can't be reached.
         """
         del producer
         args, kwargs = self._checked(args, kwargs)
@@ -197,7 +197,7 @@ class Task:
         given = {name: value for name, value in options.items() if value is not None}
         if self.app.conf.task_always_eager:
             check_call(self.name, given)
-            args, kwargs = original(plain(args)), original(plain(kwargs))  # what a node could not be sent shows here
+            args, kwargs = original(plain(args)), original(plain(kwargs))  # so that unserialisable values fail here too
             with as_if_pushed():
                 return self.apply(args, kwargs, task_id=task_id, link=link, link_error=link_error, **given)
         task_id = publish(self.app, self, self.name, args, kwargs, {
@@ -211,14 +211,14 @@ class Task:
         return result
 
     def shadow_name(self, args: Any, kwargs: Any, options: Any) -> Any:
-        """For classes of tasks: another name of a call, which it finds in `request.shadow`."""
+        """Return another name for a call, which appears in `request.shadow`. Override this in a subclass."""
 
     def options_of_calls(self) -> dict[str, Any]:
-        """What holds for each call that says nothing else."""
+        """Return the task's default options for calls."""
         return {name: value for name in _OF_PUSH if (value := self.setting(name)) is not None}
 
     def _checked(self, args: Any, kwargs: Any) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """The arguments of a call that can be pushed."""
+        """Validate a call and return its normalised arguments."""
         if not self.name:
             raise InvalidTaskError(f"{type(self).__name__} has no name: give it one, and app.register_task() it")
         hard_s, soft_s = self.setting("time_limit"), self.setting("soft_time_limit")
@@ -245,17 +245,20 @@ class Task:
 
     def apply(self, args: Any = None, kwargs: Any = None, link: Any = None, link_error: Any = None,
               task_id: str | None = None, retries: int = 0, throw: bool | None = None, **options: Any) -> EagerResult:  # noqa: FBT001 - as users call it
-        """Run a call here and now, as a node would; its result.
+        """Run a call synchronously in this process, as a node would.
 
         Args:
-            args: arguments by place.
-            kwargs: arguments by name.
-            link: as for apply_async.
-            link_error: likewise.
-            task_id: likewise.
-            retries: which retry it is.
-            throw: raise what the task raises; `task_eager_propagates` says it unless given.
-            options: as for apply_async; none delays it.
+            args: Positional arguments.
+            kwargs: Keyword arguments.
+            link: As for `apply_async`.
+            link_error: As for `apply_async`.
+            task_id: The call's id. Defaults to a new one.
+            retries: The number of retries so far.
+            throw: Re-raise the task's exception. Defaults to `task_eager_propagates`.
+            **options: As for `apply_async`. Delays are ignored.
+
+        Returns:
+            An `EagerResult`.
         """
         task_id, limits = task_id or uuid(), [self.setting("time_limit"), self.setting("soft_time_limit")]
         request = Context(
@@ -279,33 +282,33 @@ class Task:
     # Signatures
 
     def signature(self, args: Any = None, *more: Any, **options: Any) -> Any:
-        """A call that is written down; see `callboard.celery.signature`."""
+        """Return a signature for this task. See `callboard.celery.signature`."""
         return signature(self, args, *more, **{"app": self.app, **options})
 
     subtask = signature
 
     def s(self, *args: Any, **kwargs: Any) -> Any:
-        """A call that is written down, with these arguments; those of its push stand before them."""
+        """Return a signature with these arguments. Positional arguments of a later call go before them."""
         return self.signature(args, kwargs)
 
     def si(self, *args: Any, **kwargs: Any) -> Any:
-        """The same, which takes no more arguments."""
+        """Return an immutable signature with these arguments: a later call adds none."""
         return self.signature(args, kwargs, immutable=True)
 
     def map(self, it: Iterable[Any]) -> Any:
-        """One job that calls this for each item."""
+        """Return a signature for one job that calls this task with each item of `it`."""
         return xmap(self.s(), it, app=self.app)
 
     def starmap(self, it: Iterable[Any]) -> Any:
-        """One job that calls this with each list of arguments."""
+        """Return a signature for one job that calls this task with each argument list in `it`."""
         return xstarmap(self.s(), it, app=self.app)
 
     def chunks(self, it: Iterable[Any], n: int) -> Any:
-        """Jobs that call this with n lists of arguments each."""
+        """Return a signature for jobs that each call this task with `n` of the argument lists in `it`."""
         return chunks(self.s(), it, n, app=self.app)
 
     def AsyncResult(self, task_id: str, **kwargs: Any) -> AsyncResult:  # noqa: N802 - Celery's name
-        """The result of a call by its id."""
+        """Return the `AsyncResult` for a call's id."""
         return AsyncResult(task_id, app=self.app, task_name=self.name, **kwargs)
 
     # Within a run
@@ -313,21 +316,21 @@ class Task:
     def retry(self, args: Any = None, kwargs: Any = None, exc: BaseException | None = None, throw: bool = True,  # noqa: FBT001, FBT002 - as users call it
               eta: datetime | None = None, countdown: float | None = None, max_retries: int | None = None,
               **options: Any) -> Retry:
-        """Have this call tried again: `raise self.retry(countdown=60)`.
+        """Retry the current call: `raise self.retry(countdown=60)`.
 
         Args:
-            args: other arguments by place.
-            kwargs: other arguments by name.
-            exc: what is raised instead once there are no retries left.
-            throw: raise Retry here; else return it: if it is not raised, another job does what was asked for.
-            eta: when; instead of countdown.
-            countdown: seconds from now; `default_retry_delay` unless given.
-            max_retries: this many instead of the task's.
-            options: headers; other options of a push can't be changed, which a warning says.
+            args: New positional arguments.
+            kwargs: New keyword arguments.
+            exc: The exception to raise instead if no retries are left.
+            throw: If False, return the `Retry`. Unless you then raise it, the retry runs as a separate job.
+            eta: The time of the retry, instead of `countdown`.
+            countdown: Seconds until the retry. Defaults to `default_retry_delay`.
+            max_retries: A limit that overrides the task's.
+            **options: Only `headers`. Other options can't be changed, and cause a warning.
 
         Raises:
-            Retry: Raised always, unless `throw` is False.
-            MaxRetriesExceededError: Raised when there are no retries left, and no `exc` is given.
+            Retry: Always, unless `throw` is False.
+            MaxRetriesExceededError: No retries are left, and `exc` is not given.
         """
         request = self.request
         limit = self.max_retries if max_retries is None else max_retries
@@ -362,75 +365,83 @@ class Task:
         return again
 
     def replace(self, sig: Any) -> Any:
-        """Have a signature done in this task's place: its result, and what waits for this task, are that one's.
+        """Replace this task with a signature, which takes over its result and its dependants.
+
+        Args:
+            sig: The signature to run instead.
 
         Raises:
-            Ignore: Raised on a node, to leave the task.
-            ImproperlyConfigured: Raised for a chain without tasks.
+            Ignore: On a node, to leave the task.
+            ImproperlyConfigured: The signature is an empty chain.
         """
         return self.on_replace(replacing.replacement(self, sig))
 
     def on_replace(self, sig: Any) -> Any:
-        """For classes of tasks: called by `replace` with the signature."""
+        """Perform the replacement. `replace` calls this with the signature, and subclasses may override it."""
         return replacing.replace(self.request, sig)
 
     def result_of_replacement(self, request: Context) -> list[Any]:
-        """For the task's job; see `callboard.celery.replacing`."""
+        """Wait for the task's replacement, if any. Internal: see `callboard.celery.replacing`."""
         return replacing.result_of_replacement(self, request)
 
     def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:  # noqa: FBT001, FBT002 - as users call it
-        """Add a signature to the header of the chord that this task is in; its result to come."""
+        """Add a signature to the header of this task's chord, and return its `AsyncResult`. `lazy` is unsupported."""
         return replacing.add_to_chord(self, sig, lazy=lazy)
 
     def update_state(self, task_id: str | None = None, state: str | None = None, meta: Any = None, **_: Any) -> None:
-        """Say how far this run is, or the task of this id; `AsyncResult(id).state` and `info` show it.
+        """Set a custom state, which `AsyncResult(id).state` and `info` show.
+
+        Args:
+            task_id: The task to update. Defaults to the current call.
+            state: The state's name. Defaults to STARTED.
+            meta: Data for `info`, up to 256 KiB.
 
         Raises:
-            Unsupported: Raised when no task has this id, and none runs here.
-            PayloadTooLarge: Raised when `meta` has more than 256 KiB.
+            Unsupported: No task has this id, and none is running here.
+            PayloadTooLarge: `meta` is too large.
         """
         context, state = job_here(), state or states.STARTED
         request = running_request() or self.request
         if task_id not in (None, request.id):
-            if not request.is_eager and not self.app.conf.task_always_eager:  # what runs eagerly is in no store
+            if not request.is_eager and not self.app.conf.task_always_eager:  # eager calls are not stored
                 say_of(str(task_id), state, meta)
         elif context is not None and not request.is_eager:
             request.said = (state, meta)
             say_own(context, state, meta)
 
-    # Handlers, for classes of tasks
+    # Handlers for subclasses to override
 
     def before_start(self, task_id: str, args: Any, kwargs: Any) -> None:
-        """Called before each run."""
+        """Handle the start of each run."""
 
     def on_success(self, retval: Any, task_id: str, args: Any, kwargs: Any) -> None:
-        """Called when it has returned."""
+        """Handle the task's success."""
 
     def on_retry(self, exc: Any, task_id: str, args: Any, kwargs: Any, einfo: Any) -> None:
-        """Called when it is to be tried again."""
+        """Handle a retry request."""
 
     def on_failure(self, exc: Any, task_id: str, args: Any, kwargs: Any, einfo: Any) -> None:
-        """Called when it has failed for good."""
+        """Handle a permanent failure."""
 
     def after_return(self, status: str, retval: Any, task_id: str, args: Any, kwargs: Any, einfo: Any) -> None:
-        """Called when it has ended, however."""
+        """Handle the task's end, after a success or a permanent failure."""
 
     @classmethod
     def on_bound(cls, app: Any) -> None:
-        """Called when the app has made it."""
+        """Handle the task's registration with an app."""
 
     def _get_app(self) -> Any:
-        """The app, as classes of tasks ask for it."""
+        """Return the app. Task subclasses written for Celery call this."""
         return self.app
 
     def setting(self, name: str) -> Any:
-        """An option of this task, or what the app's settings say."""
+        """Return an option of this task, falling back to the app's settings."""
         own = getattr(self, name, None)
         return self.app.conf.get(_FROM_SETTINGS[name]) if own is None and name in _FROM_SETTINGS else own
 
     @property
     def backend(self) -> NoReturn:
-        """Raises Unsupported."""
+        """Unsupported, since there is no result backend. Reading it raises `Unsupported`."""
         raise Unsupported(f"self.backend can't be kept: {NOT_OF_RUNS['backend']}")
 
     @property
@@ -442,7 +453,7 @@ class Task:
 
 
 def with_autoretry(task: Task) -> None:
-    """Let the task's function read its models, and be tried again after the exceptions that it names."""
+    """Wrap the task's function for `pydantic` and `autoretry_for`."""
     if "run" in vars(task):
         return
     if task.pydantic:
@@ -468,13 +479,13 @@ def with_autoretry(task: Task) -> None:
 
 
 def backoff_s(task: Task, retries: int) -> int:
-    """Whole seconds: `retry_backoff` (1 for True), twice as many after each retry, and with jitter any less."""
+    """Return the backoff in whole seconds: `retry_backoff` (1 for True), doubled per retry, capped, then jittered."""
     longest = int(min(max(1, int(task.retry_backoff)) * 2 ** min(retries, 64), task.retry_backoff_max))
     return random.randrange(longest + 1) if task.retry_jitter else longest  # noqa: S311 - no secret
 
 
 def _raise_again(error: BaseException) -> NoReturn:
-    """Raise what is being handled, or this with that as its cause."""
+    """Raise the error, chained to the exception being handled if that is another one."""
     handled = sys.exc_info()[1]
     if handled is None or handled is error:
         raise error
@@ -482,7 +493,7 @@ def _raise_again(error: BaseException) -> NoReturn:
 
 
 def _changed(run: Any, request: Context, args: Any, kwargs: Any) -> dict[str, Any]:
-    """The arguments that a retry changes. One that is given by place is not given by name any more, nor the reverse."""
+    """Return the arguments that a retry changes, so that none is passed both by position and by keyword."""
     if (args is None) == (kwargs is None):
         return {} if args is None else {"args": args, "kwargs": kwargs}
     places = [one.name if one.kind is one.POSITIONAL_OR_KEYWORD else None

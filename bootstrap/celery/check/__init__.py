@@ -1,1 +1,1 @@
-"""Reads a project that uses Celery."""
+"""Static analysis of a project that uses Celery."""

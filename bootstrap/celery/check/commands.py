@@ -42,7 +42,7 @@ _OTHER: Final = "the command line is callboard's: `callboard node --app MODULE`,
 
 
 def in_script(path: str, text: str, is_module: IsModule) -> Iterator[Finding]:
-    """The commands of a shell script, Dockerfile, Procfile, unit or manifest."""
+    """Yield findings for Celery commands in a shell script, Dockerfile, Procfile, unit or manifest."""
     lines = [line[:_LINE_MAX_CHARS] for line in text.split("\n")]
     for index, line in enumerate(lines):
         for found in _PROGRAM.finditer(line):
@@ -56,7 +56,7 @@ def in_script(path: str, text: str, is_module: IsModule) -> Iterator[Finding]:
 
 
 def _continued(rest: str, following: Sequence[str], before: str) -> str:
-    """With the lines that go on with it: after a backslash or comma, as items of YAML's lists, or with a flag."""
+    """Append continuation lines: those after a backslash or comma, YAML list items, and lines starting with a flag."""
     is_item = re.fullmatch(r"""\s*(-|command:\s*\[)[\s"']*(\S*/)?""", before) and not rest.strip("\"'] ")
     indent = len(before) - len(before.lstrip())
     for line in following:
@@ -71,7 +71,10 @@ def _continued(rest: str, following: Sequence[str], before: str) -> str:
 
 
 def command(words: Sequence[str], is_module: IsModule, *, is_sure: bool) -> tuple[str, str] | None:
-    """What follows `celery`: its name, and what to write. None: it is prose. `is_sure`: a command begins there."""
+    """Return the name and replacement of the command in the words after `celery`, or None if they are prose.
+
+    `is_sure` means that `celery` is in a position where a command begins.
+    """
     action, flags = _parsed(words)
     is_known = action == "worker" or action in _INSTEAD
     if not ("--app" in flags and words[0].startswith("-")) and not (is_known and (flags or is_sure)):
@@ -119,7 +122,7 @@ def _node(flags: dict[str, str], is_module: IsModule) -> Iterator[str]:
 
 
 def _module(app: str, is_module: IsModule) -> str:
-    """Celery takes an app's name too, and looks for `celery.py` in a package; a node takes the module."""
+    """Convert Celery's `--app` to a module name. Celery also accepts an attribute, or a package with `celery.py`."""
     name = app if "$" in app else app.partition(":")[0]
     above = name.rpartition(".")[0]
     if name == app and is_module(f"{name}.celery"):

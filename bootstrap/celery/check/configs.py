@@ -1,4 +1,4 @@
-"""A project's settings for Celery, by the table that `app.conf` goes by."""
+"""Checks of a project's Celery settings, against the table that `app.conf` uses."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
     from callboard.celery.check.scopes import Module, Scope
 
 Given = tuple[ast.AST, str, object]
-"""Where a setting stands, its name there, and its value."""
+"""A setting's syntax node, its name as written, and its value."""
 
 
 class Configs:
-    """Where the apps have their settings: modules and classes by name, and with what the names begin there."""
+    """The sources of the apps' settings: module and class names, and the namespace."""
 
     def __init__(self, modules: Iterable[Module], names: Names) -> None:
-        """Looks for `config_from_object`, and for the arguments of apps that say the same."""
+        """Find calls of `config_from_object`, and the equivalent arguments of apps."""
         self._names = names
         self._namespace: str | None = None
         self._named: set[str] = set()
@@ -55,13 +55,13 @@ class Configs:
             self._namespace = namespace or self._namespace
 
     def may_be_in(self, source: Source) -> bool:
-        """Whether a module that has no word of Celery may have settings."""
+        """Return True if a module may hold settings, even though it does not mention Celery."""
         return (source.name.rpartition(".")[2] in self._named
                 or (self._namespace is not None and f"{self._namespace.rstrip('_')}_" in source.text)
                 or any(f"class {name}" in source.text for name in self._named))
 
     def findings(self, node: ast.AST, scope: Scope) -> Iterator[Finding]:
-        """Of the settings that an assignment or a call gives."""
+        """Yield findings for the settings in an assignment or a call."""
         for where, said, value in self._given(node, scope):
             name = name_now(said, self._namespace if is_setting(said, self._namespace) else None)
             setting, problem = setting_of(name), problem_of(name, value)
@@ -105,14 +105,14 @@ class Configs:
             yield target, name, value_of(value)
 
     def _of_dict(self, node: ast.expr, scope: Scope) -> Iterator[Given]:
-        """Also of one that has a name in this module."""
+        """Yield the items of a dict, given literally or by a name in this module."""
         bindings = scope.holder_of(node.id).names.get(node.id, []) if isinstance(node, ast.Name) else []
         for one in (node, *(binding.by for binding in bindings if last_name(node) != "CELERY")):
             if isinstance(one, ast.expr):
                 yield from _items(one, of_dict=True)
 
     def _holds(self, name: str, scope: Scope) -> bool:
-        """Whether a name that is assigned in this scope is a setting of Celery's."""
+        """Return True if a name assigned in this scope is a Celery setting."""
         if self._namespace is not None and is_setting(name, self._namespace):
             return True
         place = scope.source.name.rpartition(".")[2] if scope.parent is None else (
@@ -122,7 +122,7 @@ class Configs:
 
 
 def _items(node: ast.expr, *, of_dict: bool = False) -> Iterator[Given]:
-    """The keys of a dict, or the keywords of a call. `of_dict`: of no other call than `dict(...)`."""
+    """Yield a dict's items or a call's keywords. With `of_dict`, only `dict(...)` counts as a call."""
     if isinstance(node, ast.Dict):
         yield from ((key, key.value, value_of(one)) for key, one in zip(node.keys, node.values, strict=True)
                     if isinstance(key, ast.Constant) and isinstance(key.value, str))

@@ -1,4 +1,4 @@
-"""What `check` has to say of a project."""
+"""The records that `check` reports."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ if TYPE_CHECKING:
 
 
 class Finding(NamedTuple):
-    """One thing that stands in a project.
+    """One use of Celery in a project.
 
     Attributes:
-        treatment: whether it works, differs, is not needed, or can't be kept.
-        what: its name.
-        note: what is different, or what to do.
+        treatment: "works", "differs", "moot" (not needed) or "refused" (unsupported).
+        what: The name of the feature.
+        note: The difference, or the remedy.
     """
 
     path: str
@@ -35,11 +35,11 @@ class Span(NamedTuple):
 
 
 class Task(NamedTuple):
-    """A task.
+    """A task found in the project.
 
     Attributes:
-        line: that of its first decorator.
-        spans: its own lines, and those of the project's decorators and classes that it is made by.
+        line: The line of its first decorator.
+        spans: Its own lines, and those of the project's decorators and classes that create it.
     """
 
     path: str
@@ -49,7 +49,7 @@ class Task(NamedTuple):
 
 
 def with_problems(tasks: Sequence[Task], found: Sequence[Finding]) -> list[Task]:
-    """The tasks in whose lines something stands that can't be kept."""
+    """Return the tasks whose lines contain something unsupported."""
     refused: dict[str, list[int]] = {}
     for one in found:
         if one.treatment == "refused":

@@ -1,4 +1,4 @@
-"""What a module imports, and what it names in strings: of Celery, of packages that use it, and its command."""
+"""Checks of imports and strings that name Celery, a package that uses it, or its command."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _DOTTED: Final = re.compile(r"\w+([.:]\w+)*")
 
 
 def of_origin(path: str, line: int, origin: str) -> Iterator[Finding]:
-    """What there is to say of a name of Celery's."""
+    """Yield findings for a dotted Celery name."""
     found = named(origin)
     if not found.exists:
         yield Finding(path, line, "refused", origin, why_missing(origin.removeprefix("celery.")))
@@ -39,16 +39,16 @@ def of_origin(path: str, line: int, origin: str) -> Iterator[Finding]:
 
 
 class Imports:
-    """Goes through the modules for them."""
+    """The checker for imports."""
 
     def __init__(self, modules: Modules) -> None:
-        """Sees whether the project's move has begun."""
+        """Detect whether the project already imports `callboard.celery`."""
         self._modules = modules
         self._has_moved = any(name.startswith("callboard.") and origin_of(name) for module in modules.parsed.values()
                               for node, _ in module.nodes for name in _imported(node))
 
     def findings(self, module: Module) -> Iterator[Finding]:
-        """Of one module."""
+        """Yield the findings for one module."""
         path = module.source.path
         for_types: set[ast.AST] = set()
         for node, _ in module.nodes:
@@ -78,7 +78,7 @@ class Imports:
             yield Finding(path, line, package.treatment, package.name, package.note)
 
     def _of_list(self, module: Module, node: ast.List | ast.Tuple) -> Iterator[Finding]:
-        """INSTALLED_APPS under whichever name, the requirements of `setup.py`, or a command."""
+        """Check a list, which may be INSTALLED_APPS under any name, the requirements of `setup.py`, or a command."""
         path = module.source.path
         words = [_text(one) for one in node.elts]
         if "celery" in words and (said := commands.command(
@@ -88,7 +88,7 @@ class Imports:
         for one, text in zip(node.elts, words, strict=True):
             if module.source.name.rpartition(".")[2] == "setup":
                 yield from packages.required(path, one.lineno, repr(text))
-            elif "celery" in text and _DOTTED.fullmatch(text):  # "flower" in a list is a flower
+            elif "celery" in text and _DOTTED.fullmatch(text):  # "flower" alone may be just a word
                 yield from self._of_package(path, one.lineno, text, or_like=False)
 
     def _of_call(self, path: str, node: ast.Call) -> Iterator[Finding]:
@@ -103,7 +103,7 @@ class Imports:
 
 
 def _imported(node: ast.AST) -> list[str]:
-    """The whole names that a statement imports, if it is an import from outside the package."""
+    """Return the full names that an absolute import statement imports."""
     if isinstance(node, ast.Import):
         return [one.name for one in node.names]
     if isinstance(node, ast.ImportFrom) and not node.level:
@@ -112,7 +112,7 @@ def _imported(node: ast.AST) -> list[str]:
 
 
 def _text(node: ast.AST) -> str:
-    """A string as it is written; empty for anything else."""
+    """Return a string literal's text, or "" for any other node."""
     if isinstance(node, ast.JoinedStr):
         return "".join(_text(one) or "..." for one in node.values)
     return node.value if isinstance(node, ast.Constant) and isinstance(node.value, str) else ""

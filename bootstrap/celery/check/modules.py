@@ -24,11 +24,11 @@ class Modules:
     """All modules of a project.
 
     Attributes:
-        parsed: by their path.
+        parsed: The parsed modules, by path.
     """
 
     def __init__(self, files: Files) -> None:
-        """None is parsed yet."""
+        """Index the modules without parsing them."""
         self.sources = files.sources
         self.parsed: dict[str, Module] = {}
         self._unread = files.unread
@@ -45,7 +45,7 @@ class Modules:
                 self._importers.setdefault(word, []).append(source)
 
     def parse(self, sources: Iterable[Source]) -> bool:
-        """Parse these; whether one of them is new."""
+        """Parse the sources, and return True if any was new."""
         before = len(self.parsed)
         for source in sources:
             if source.path not in self.parsed and source.path not in self._unread:
@@ -59,21 +59,21 @@ class Modules:
         return len(self.parsed) > before
 
     def find(self, name: str, near: str = "") -> Source | None:
-        """The module of this name; of several, the nearest to the module `near`."""
+        """Return the module with this name. Among several, prefer the closest to the module `near`."""
         name = name.lstrip(".")
         return max(self._by_name.get(name, ()), default=None,
                    key=lambda one: (one.name == name, len(set(one.name.split(".")) & set(near.split(".")))))
 
     def has(self, name: str) -> bool:
-        """Whether the project has such a module, or a folder of modules."""
+        """Return True if the project has a module or a folder of modules with this name."""
         return name in self._by_name or name in self._tops
 
     def inner(self, node: ast.AST, scope: Scope) -> Scope:
-        """The scope that a function or class opens."""
+        """Return the scope that a function or class opens."""
         return self.parsed[scope.source.path].inner[node]
 
     def users_of(self, word: str, names: set[str]) -> Iterator[Source]:
-        """Those that may import one of these names from a module whose name ends with the word."""
+        """Yield unparsed modules that may import one of `names` from a module whose name ends with `word`."""
         for source in self._importers.get(word, ()):
             if source.path not in self.parsed and ("import *" in source.text or any(
                     name in source.text and re.search(rf"{name}\b(?<!\w{name})", source.text) for name in names)):
@@ -81,7 +81,7 @@ class Modules:
 
 
 def _imported_words(source: Source) -> set[str]:
-    """The words of its imports, and rather too many."""
+    """Return the words in a module's import statements, erring towards too many."""
     text = source.text
     lines = " ".join(text[max(found.start() - 200, 0): found.start()].rpartition("\n")[2] + found[0]
                      for found in _IMPORT.finditer(text))

@@ -1,4 +1,4 @@
-"""What the expressions of a project's modules stand for. Nothing is imported: the project's code is only read."""
+"""Static inference of what a project's expressions refer to. Its code is read, never imported."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from callboard.celery.check.modules import Modules
 
 _DEPTH_MAX: Final = 80
-"""Steps from one name to the next: generated code has chains that Python's stack would not hold."""
+"""The maximum depth of name resolution: chains in generated code would overflow Python's stack."""
 _APP: Final = Made("app")
 _TASK: Final = Made("task")
 _SOME_TASK: Final = Made("task", is_open=True)
@@ -54,15 +54,15 @@ _HOLDS: Final[dict[tuple[str, str], Thing]] = {
 
 
 def samples_of(made: Made) -> tuple[Any, ...]:
-    """Objects that have what it has."""
+    """Return sample objects that have the attributes of `made`."""
     return made.held or samples()[made.kind]
 
 
 class Names:
-    """Follows names through scopes, imports and the project's functions. Where it is in doubt, a thing is None."""
+    """A resolver that follows names through scopes, imports and the project's functions. None means unknown."""
 
     def __init__(self, modules: Modules) -> None:
-        """`modules`: imports are followed into those of them that are parsed."""
+        """Keep the modules. Imports are followed only into parsed ones."""
         self._modules = modules
         self._known: dict[object, Thing] = {}
         self._concern: dict[Code, bool] = {}
@@ -70,7 +70,7 @@ class Names:
 
     def _once(self, key: object, find: Callable[[], Thing]) -> Thing:
         if key not in self._known:
-            self._known[key] = None  # what is defined by itself is not known
+            self._known[key] = None  # a circular definition resolves to unknown
             if self._depth < _DEPTH_MAX:
                 self._depth += 1
                 self._known[key] = find()
@@ -78,7 +78,7 @@ class Names:
         return self._known[key]
 
     def thing(self, node: ast.AST, scope: Scope) -> Thing:
-        """What an expression, a function or a class is."""
+        """Resolve an expression, a function or a class."""
         return self._once(node, lambda: self._find(node, scope))
 
     def _find(self, node: ast.AST, scope: Scope) -> Thing:
@@ -110,7 +110,7 @@ class Names:
     # Names
 
     def name(self, name: str, holder: Scope) -> Thing:
-        """A name of this scope."""
+        """Resolve a name in the scope that holds it."""
         def find() -> Thing:
             if name in holder.names:
                 return self._agreed(holder.names[name])
@@ -121,7 +121,7 @@ class Names:
         return self._once((holder, name), find)
 
     def _agreed(self, bindings: Sequence[Binding]) -> Thing:
-        """What all of them say. An import of Celery's goes first: the others stand in where it is not installed."""
+        """Return the value on which all bindings agree. A Celery import wins: others are fallbacks for its absence."""
         things: list[Thing] = []
         for by, scope in bindings:
             if isinstance(by, Imported):
@@ -141,7 +141,7 @@ class Names:
         return self.attribute(module, imported.name) if imported.name else module
 
     def attribute(self, holder: Thing, name: str) -> Thing:
-        """What a thing has under a name."""
+        """Resolve an attribute."""
         match holder:
             case Named():
                 origin = f"{holder.origin}.{name}"
@@ -181,14 +181,14 @@ class Names:
     # Classes and functions
 
     def bases(self, scope: Scope) -> list[Thing]:
-        """Those of a class."""
+        """Resolve a class's bases."""
         if not isinstance(scope.node, ast.ClassDef) or scope.parent is None:
             return []
         return [self.thing(base.value if isinstance(base, ast.Subscript) else base, scope.parent)
                 for base in scope.node.bases if last_name(base) not in ("object", "ABC")]
 
     def object_of(self, made_by: Thing) -> Thing:
-        """What an object of a class is."""
+        """Resolve an instance of a class."""
         if isinstance(made_by, Named):
             kind = kind_of(named(made_by.origin).value)
             return Made(kind) if kind else None
@@ -213,7 +213,7 @@ class Names:
             return None
         if node is scope.first_parameter():
             task = self.thing(function, outer)
-            # A decorator that wraps the function may hand the task on, or not: the name tells.
+            # A wrapping decorator may or may not pass the task on: go by the parameter's name.
             if isinstance(task, Made) and task.is_bound and (task.defined is function or node.arg in ("self", "task")):
                 return task
             if isinstance(outer.node, ast.ClassDef) and node.arg == "self":
@@ -228,7 +228,7 @@ class Names:
         found: Thing = Code(self._modules.inner(node, scope))
         for one in reversed(node.decorator_list):
             decorator = self.thing(one, scope)
-            # One that serves with and without arguments may seem to have made its task already.
+            # A decorator that works with and without arguments may appear to have returned its task already.
             made = decorator if isinstance(one, ast.Call) and is_task(decorator) else self._returned(decorator)
             made = made.task if isinstance(made, Maker) else made
             if isinstance(made, Made) and is_task(made):
@@ -272,7 +272,7 @@ class Names:
         return task
 
     def _returned(self, called: Thing) -> Thing:
-        """What a call of it gives, whatever the arguments."""
+        """Resolve the result of a call, regardless of its arguments."""
         match called:
             case Maker():
                 return called.task
@@ -289,7 +289,7 @@ class Names:
                 return self.object_of(called)
 
     def result_of(self, function: Scope) -> Thing:
-        """What a function of the project returns. Of what a decorator returns, that which makes a task counts."""
+        """Resolve a project function's return value. Among several, one that is or makes a task wins."""
         def find() -> Thing:
             things = [self.thing(one, function) for value in function.returns
                       for one in ((value.body, value.orelse) if isinstance(value, ast.IfExp) else (value,))]
@@ -302,7 +302,7 @@ class Names:
         return self._once((function, "()"), find)
 
     def concerns_celery(self, thing: Thing) -> bool:
-        """Whether a module that imports this has to be read."""
+        """Return True if modules that import this must be parsed."""
         if not isinstance(thing, Code):
             return thing is not None and not isinstance(thing, Package)
         if thing not in self._concern:
@@ -312,12 +312,12 @@ class Names:
     def _is_of_celery(self, thing: Code) -> bool:
         if isinstance(self._returned(thing), (Made, Maker)) or self._leads_to_tasks(thing):
             return True
-        # Not any class with a method that pushes: a project's models have them, and all its modules import those.
+        # A method that only pushes is not enough: models have those, and every module imports the models.
         return isinstance(thing.scope.node, ast.ClassDef) and any(
             self._leads_to_tasks(self.attribute(thing, name)) for name in (*thing.scope.names, *thing.scope.fields))
 
     def _leads_to_tasks(self, thing: Thing) -> bool:
-        """An app, a task or a decorator, or what gives one after a call or two."""
+        """Return True for an app, a task or a task decorator, or something that gives one after one or two calls."""
         once = self._returned(thing)
         things = (thing, once, self._returned(once))
         return any(isinstance(one, Maker) or _kind(one) in ("app", "task") for one in things)
@@ -328,7 +328,7 @@ def _kind(thing: Thing) -> str:
 
 
 def _part(made: Made, name: str) -> Thing:
-    """A method, or what an app holds of the package's own: its `conf`, its `control`."""
+    """Resolve a method, or a part of an app such as `conf` or `control`."""
     value = next((found.value for one in samples_of(made) if (found := member_of(one, name)).exists), None)
     if made.kind == "app" and is_ours(value):
         return Made(f"app.{name}", held=(value,))

@@ -1,4 +1,4 @@
-"""What `callboard.celery` has, asked of its own modules and of samples of its classes: there is no list of it here."""
+"""The API of `callboard.celery`, found by inspecting its modules and sample objects instead of keeping a list."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ _ABSENT: Final = object()
 
 
 class Member(NamedTuple):
-    """What an object answers to a name.
+    """The result of looking up an attribute.
 
     Attributes:
-        value: None where only a run can tell.
-        refusal: what it raises whenever it is used; empty: it works.
+        value: Its value, or None if that is known only at run time.
+        refusal: The message of the error that every use raises. Empty if it works.
     """
 
     exists: bool
@@ -39,7 +39,7 @@ class Member(NamedTuple):
 
 @cache
 def samples() -> dict[str, tuple[Any, ...]]:
-    """By kind, an object of each class that one of that kind may be of. None of them opens a store."""
+    """Return, for each kind, an instance of every class that it may have. None of them opens a store."""
     app = Celery("check", set_as_current=False)
     task = Task()
     task.app, task.name = app, "check"
@@ -54,7 +54,7 @@ def samples() -> dict[str, tuple[Any, ...]]:
 
 
 def kind_of(made_by: object) -> str:
-    """The kind of what a class or function of the package makes; empty: none that is followed."""
+    """Return the kind of object that a class or function of the package creates, or "" if it is not tracked."""
     if made_by in (canvas.signature, canvas.maybe_signature):
         return "signature"
     kinds = ((Celery, "app"), (Task, "task"), (canvas.group, "group"), (canvas.Signature, "signature"),
@@ -63,13 +63,13 @@ def kind_of(made_by: object) -> str:
 
 
 def is_ours(value: object) -> bool:
-    """Whether it is an object of one of the package's classes."""
+    """Return True for an instance of one of the package's classes."""
     return type(value).__module__.startswith(_PACKAGE) and not isinstance(value, ModuleType)
 
 
 @cache
 def named(origin: str) -> Member:
-    """What has this name of Celery's, such as `celery.result.AsyncResult`."""
+    """Look up a dotted Celery name, such as `celery.result.AsyncResult`."""
     above, _, name = origin.rpartition(".")
     if not above:
         return Member(exists=True, value=import_module(_PACKAGE))
@@ -92,7 +92,7 @@ def named(origin: str) -> Member:
 
 
 def member_of(holder: Any, name: str) -> Member:
-    """An attribute of an object or class. Only an app's properties are run: those of results would ask a store."""
+    """Look up an attribute. Only an app's properties are evaluated: those of results would query a store."""
     found = inspect.getattr_static(holder, name, _ABSENT)
     if found is _ABSENT and isinstance(holder, (Celery, Task)) and name in vars(Proxy):  # they are used through one
         return Member(exists=True, value=vars(Proxy)[name])
@@ -111,7 +111,7 @@ def member_of(holder: Any, name: str) -> Member:
 
 
 def _refusal(function: object, holder: object) -> str:
-    """What a function raises that does nothing else: it is called, for its words."""
+    """Return the message of a function that only raises Unsupported, by calling it. Otherwise return ""."""
     if type(function) is not FunctionType or not function.__module__.startswith(_PACKAGE) or not _only_raises(function):
         return ""
     needed = [one for one in inspect.signature(function).parameters.values()
@@ -131,16 +131,16 @@ def _only_raises(function: FunctionType) -> bool:
 
 
 def parameters_of(function: Any) -> Mapping[str, inspect.Parameter]:
-    """Those of a function or class of the package; none for anything else."""
+    """Return the parameters of one of the package's functions or classes. Empty for anything else."""
     if not callable(function) or not str(getattr(function, "__module__", "")).startswith(_PACKAGE):
         return {}
     try:
         return inspect.signature(function).parameters
-    except ValueError:  # a class that leaves its making to Python, such as an exception
+    except ValueError:  # a class with a built-in constructor, such as an exception
         return {}
 
 
 def refuses(function: Any, keyword: str) -> bool:
-    """Whether a call with this keyword would raise a TypeError."""
+    """Return True if a call with this keyword would raise TypeError."""
     taken = parameters_of(function)
     return bool(taken) and keyword not in taken and not any(one.kind is one.VAR_KEYWORD for one in taken.values())

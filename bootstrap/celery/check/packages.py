@@ -64,11 +64,11 @@ _QUOTED: Final = re.compile(r"""["']([A-Za-z][\w.-]*)\s*(\[[^]]*])?\s*(?:[<>=~!;
 _FIRST: Final = re.compile(r"""\s*(?:- |\w+_requires? *= *)?([A-Za-z][\w.-]*)\s*(\[[^]]*])?\s*(?:$|[<>=~!;@\\])""")
 
 WORDS: Final = tuple(sorted({"celery", *(name.partition(".")[0] for name in _PACKAGES if "celery" not in name)}))
-"""A file that names one of the packages has one of these."""
+"""Words of which at least one occurs in any file that names one of the packages."""
 
 
 def package_of(dotted: str, *, or_like: bool = False) -> Setting | None:
-    """The package that a dotted name is of. `or_like`: also one that only its name tells."""
+    """Return the known package for a dotted name. `or_like` also matches unknown ones with "celery" in their name."""
     name = dotted
     while name and name not in _PACKAGES:
         name = name.rpartition(".")[0]
@@ -79,7 +79,7 @@ def package_of(dotted: str, *, or_like: bool = False) -> Setting | None:
 
 
 def required(path: str, line: int, text: str, first: re.Match[str] | None = None) -> Iterator[Finding]:
-    """What a line of requirements asks for. To have it installed breaks nothing, so it only differs."""
+    """Yield findings for a requirements line. Installing a package breaks nothing, so they are only "differs"."""
     for found in filter(None, (first, *_QUOTED.finditer(text))):
         name = re.sub(r"[-_.]+", "_", found[1]).lower()
         package = package_of(_INSTALLED_AS.get(name, name))
@@ -93,7 +93,7 @@ def required(path: str, line: int, text: str, first: re.Match[str] | None = None
 
 
 def in_list(path: str, text: str) -> Iterator[Finding]:
-    """The packages that a file names, if it is a list of what is to be installed."""
+    """Yield findings for the packages in a file, if it is a dependency list."""
     if _LIST.fullmatch(PurePath(path).name.lower()):
         for number, whole in enumerate(text.split("\n"), 1):
             line = whole.partition("#")[0][:1000]

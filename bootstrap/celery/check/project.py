@@ -1,4 +1,4 @@
-"""A whole project: which of its files concern Celery, and what there is to say of them."""
+"""The check of a whole project: selecting the files that concern Celery, and collecting their findings."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ _WORDS: Final = (*packages.WORDS, "apply_async", "send_task", "broker_")
 
 
 class Report(NamedTuple):
-    """What is said of a project.
+    """The result of checking a project.
 
     Attributes:
-        findings: in the order of files and lines.
-        unread: why files that may concern Celery can't be read, by their path.
+        findings: Sorted by file and line.
+        unread: The reason, by path, why each possibly relevant file can't be read.
     """
 
     tasks: list[Task]
@@ -39,9 +39,9 @@ class Report(NamedTuple):
 
 
 def look_at(root: Path) -> Report:
-    """Read a folder, or one file."""
+    """Check a folder or a single file."""
     was_enabled = gc.isenabled()
-    gc.disable()  # the trees all stay: going through them again and again would take as long as the rest
+    gc.disable()  # all syntax trees stay alive: scanning them repeatedly would double the time
     try:
         return _report(files_of(root))
     finally:
@@ -71,7 +71,7 @@ def _has_a_word(text: str) -> bool:
 
 
 def _parse_what_matters(modules: Modules) -> tuple[Names, Configs]:
-    """Those with a word of Celery; then those that import an app, a task or a decorator of them, and so on."""
+    """Parse the modules that mention Celery and, transitively, those that import their apps, tasks or decorators."""
     modules.parse(source for source in modules.sources if _has_a_word(source.text))
     while True:
         names = Names(modules)
@@ -79,7 +79,7 @@ def _parse_what_matters(modules: Modules) -> tuple[Names, Configs]:
         offered: dict[str, set[str]] = {}
         for module in modules.parsed.values():
             mine = {name for name in module.top.names if names.concerns_celery(names.name(name, module.top))}
-            for star in module.top.stars:  # it hands on what it has of others
+            for star in module.top.stars:  # a star import re-exports names
                 source = modules.find(star, module.source.name)
                 other = None if source is None else modules.parsed.get(source.path)
                 mine.update(name for name in (other.top.names if other else ())

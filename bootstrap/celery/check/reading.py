@@ -26,13 +26,13 @@ _SCRIPT: Final = re.compile(
 
 
 class Source(NamedTuple):
-    """A module as it is saved.
+    """A module's source file.
 
     Attributes:
-        path: as it is told.
-        name: by which others import it, as far as its place says so.
-        is_package: whether it is an `__init__.py`.
-        text: for looking for words; Python reads `data` by its own rules.
+        path: The path shown in findings.
+        name: The import name, as far as its location implies it.
+        is_package: True for an `__init__.py`.
+        text: The decoded text, for word searches. The parser decodes `data` by Python's own rules.
     """
 
     path: str
@@ -43,11 +43,11 @@ class Source(NamedTuple):
 
 
 class Files(NamedTuple):
-    """What is read of a project.
+    """The files read from a project.
 
     Attributes:
-        others: the texts of scripts, manifests and lists of packages, by their path.
-        unread: why files or folders can't be read, by their path.
+        others: The texts of scripts, manifests and dependency lists, by path.
+        unread: The reason, by path, why each file or folder can't be read.
     """
 
     sources: list[Source]
@@ -56,7 +56,7 @@ class Files(NamedTuple):
 
 
 def files_of(root: Path) -> Files:
-    """The files of a folder, or one file."""
+    """Read the relevant files of a folder, or a single file."""
     files = Files([], {}, {})
     folder = root if root.is_dir() else root.parent
     above = _packages_above(folder)
@@ -81,11 +81,11 @@ def files_of(root: Path) -> Files:
 
 
 def tree_of(source: Source) -> ast.Module:
-    """Its syntax. Raises SyntaxError, ValueError, RecursionError or MemoryError where Python can't read it."""
+    """Parse a module. Raises SyntaxError, ValueError, RecursionError or MemoryError if Python can't."""
     if source.data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         raise ValueError("it is saved as UTF-16, which Python does not read: save it as UTF-8")
     with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # of the project's code: they say nothing of Celery
+        warnings.simplefilter("ignore")  # warnings about the project's code do not concern Celery
         return ast.parse(source.data, Path(source.path).name)
 
 
@@ -94,17 +94,17 @@ def _lists_packages(path: Path) -> bool:
 
 
 def _packages_above(folder: Path) -> list[str]:
-    """The package that the folder is, part by part."""
+    """Return the parts of the folder's dotted package name."""
     names: list[str] = []
     folder = folder.resolve()
-    while folder.name and os.path.exists(folder / "__init__.py"):  # noqa: PTH110 - Path's raises where it may not look
+    while folder.name and os.path.exists(folder / "__init__.py"):  # noqa: PTH110 - Path.exists raises without permission
         names.insert(0, folder.name)
         folder = folder.parent
     return names
 
 
 def _read(path: Path, *, is_known: bool) -> bytes:
-    """Of a file whose name says nothing, only a script is read: a folder may hold uploads, or a database."""
+    """Read a file. One of unknown type is read only if it has a shebang: it could be an upload or a database."""
     if not stat.S_ISREG(path.stat().st_mode):  # a pipe would never end
         if is_known:
             raise ValueError("it is no regular file")
@@ -119,14 +119,14 @@ def _read(path: Path, *, is_known: bool) -> bytes:
 
 
 def _text(data: bytes) -> str:
-    """Windows' PowerShell saves UTF-16; the words that are looked for are the same in all other encodings."""
+    """Decode as UTF-16 (from PowerShell) or UTF-8. The words searched for are the same in all other encodings."""
     is_wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
     text = data.decode("utf-16" if is_wide else "utf-8-sig", "replace")
     return text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text
 
 
 def _paths(root: Path, unread: dict[str, str]) -> Iterator[Path]:
-    """Files in a steady order; no links to folders are followed, and no environments read."""
+    """Yield files in a stable order, skipping virtual environments and links to folders."""
     def tell(error: OSError) -> None:
         unread[str(error.filename)] = f"{type(error).__name__}: {error}"
 
@@ -147,5 +147,5 @@ def _paths(root: Path, unread: dict[str, str]) -> Iterator[Path]:
 
 
 def _is_passed_over(target: Path, inside: Path) -> bool:
-    """Whether nothing is lost where a link to this folder is not followed."""
+    """Return True if skipping a link to this folder misses nothing."""
     return target.is_relative_to(inside) or any(os.path.exists(target / one) for one in _OF_ENVIRONMENTS)  # noqa: PTH110 - as above

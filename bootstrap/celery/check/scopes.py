@@ -1,4 +1,4 @@
-"""A module's scopes, as Python has them, and what each of their names is bound by."""
+"""A module's lexical scopes and name bindings."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ _LOOKED_AT: Final[_Kinds] = frozenset({
 
 
 class Imported(NamedTuple):
-    """A module by its whole name, or a name of it."""
+    """An imported module, by its full name, or a name imported from it."""
 
     module: str
     name: str = ""
 
 
 class Binding(NamedTuple):
-    """What gives a name its value, and the scope in which that stands. None: only a run can tell."""
+    """The source of a name's value, and its scope. `by` is None if it is known only at run time."""
 
     by: ast.AST | Imported | None
     scope: Scope
@@ -39,9 +39,9 @@ class Scope:
     """A module, class, function or comprehension.
 
     Attributes:
-        outer: the names that it declares `global` or `nonlocal`, and the scope that has them.
-        fields: of a class, what its methods assign to `self`.
-        stars: of a module, those of which it imports all.
+        outer: The names it declares `global` or `nonlocal`, each with the scope that holds it.
+        fields: For a class, the attributes that its methods assign to `self`.
+        stars: For a module, the sources of its star imports.
     """
 
     source: Source
@@ -54,17 +54,17 @@ class Scope:
     stars: list[str] = field(default_factory=list)
 
     def bind(self, name: str, by: ast.AST | Imported | None, within: Scope | None = None) -> None:
-        """The name is assigned here."""
+        """Record an assignment to a name."""
         self.outer.get(name, self).names.setdefault(name, []).append(Binding(by, within or self))
 
     def bind_field(self, holder: str, name: str, by: ast.AST | None) -> None:
-        """`holder.name` is assigned here: that counts where the holder is a method's `self`."""
+        """Record an assignment to `holder.name`, if `holder` is a method's `self`."""
         first = self.first_parameter()
         if first is not None and first.arg == holder and self.parent is not None:
             self.parent.fields.setdefault(name, []).append(Binding(by, self))
 
     def holder_of(self, name: str) -> Scope:
-        """The scope whose name is meant here; the module where none has it."""
+        """Return the scope that a name resolves to, falling back to the module."""
         scope = self.outer.get(name, self)
         while scope.parent is not None:
             if name in scope.names and (scope is self or not isinstance(scope.node, ast.ClassDef)):
@@ -73,22 +73,22 @@ class Scope:
         return scope
 
     def first_parameter(self) -> ast.arg | None:
-        """Of a function."""
+        """Return a function's first parameter, or None."""
         if not isinstance(self.node, Def):
             return None
         return next(iter((*self.node.args.posonlyargs, *self.node.args.args)), None)
 
 
 class Module:
-    """A module that was parsed.
+    """A parsed module.
 
     Attributes:
-        inner: the scope that each function and class opens.
-        nodes: those of which there may be something to say, each with the scope in which it stands.
+        inner: The scope that each function and class opens.
+        nodes: The syntax nodes that may have findings, each with its scope.
     """
 
     def __init__(self, source: Source, tree: ast.Module) -> None:
-        """Goes through it once, without recursion: generated code nests deeply."""
+        """Walk the tree once, without recursion: generated code nests deeply."""
         self.source = source
         self.top = Scope(source, tree)
         self.inner: dict[ast.AST, Scope] = {}
@@ -109,7 +109,7 @@ class Module:
             waiting += reversed(self._parts(node, scope))
 
     def source_of(self, node: ast.ImportFrom) -> str:
-        """The whole name of the module that is imported from. A relative one keeps a dot: `.celery` is not Celery."""
+        """Return the full name of an import's module. A relative one keeps a dot: `.celery` is not Celery."""
         if not node.level:
             return node.module or ""
         parts = self.source.name.split(".") if self.source.name else []
@@ -117,7 +117,7 @@ class Module:
         return "." + ".".join([*parts, *([node.module] if node.module else [])])
 
     def _parts(self, node: ast.AST, scope: Scope) -> list[tuple[ast.AST, Scope]]:
-        """What stands in a node, each part with its scope."""
+        """Return a node's children, each with its scope."""
         parts: list[ast.AST] = []
         for value in vars(node).values():  # ast.iter_child_nodes takes twice as long
             if type(value) is list:
@@ -149,7 +149,7 @@ class Module:
                 self._values.update(dict.fromkeys(node.targets, node.value))
             case ast.AnnAssign() | ast.NamedExpr():
                 self._values[node.target] = node.value or ast.Constant(None)
-            case ast.AugAssign():  # `steps |= task.s()` leaves it what it is
+            case ast.AugAssign():  # `steps |= task.s()` does not change its kind
                 self._values[node.target] = ast.Constant(None)
             case ast.Return(value=ast.expr() as value):
                 scope.returns.append(value)

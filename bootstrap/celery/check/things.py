@@ -1,4 +1,4 @@
-"""What an expression of a project may stand for, as far as it concerns Celery."""
+"""The abstract values that a project's expressions resolve to, as far as they concern Celery."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Named:
-    """A module of Celery's, or what one has: `celery.signals.task_sent`."""
+    """A Celery module or one of its attributes, such as `celery.signals.task_sent`."""
 
     origin: str
 
@@ -24,12 +24,12 @@ class Made:
     """An app, a task, a request, a signature, a result, or a part of an app.
 
     Attributes:
-        kind: one of `offered.samples()`, or a name such as `app.control`.
-        held: the samples of a part of an app.
-        is_open: whether it may have attributes by code that is not read.
-        is_bound: whether a task's function is given the task.
-        spans: the project's code that a task is made by.
-        defined: the function that a task runs.
+        kind: A key of `offered.samples()`, or a name such as `app.control`.
+        held: For a part of an app, its sample objects.
+        is_open: True if unread code may give it more attributes.
+        is_bound: True if a task's function receives the task.
+        spans: The project's code that creates a task.
+        defined: The function that a task runs.
     """
 
     kind: str
@@ -42,7 +42,7 @@ class Made:
 
 @dataclass(frozen=True)
 class Method:
-    """A method of one of those."""
+    """A method of a `Made` value."""
 
     of: Made
     name: str
@@ -50,7 +50,7 @@ class Method:
 
 @dataclass(frozen=True)
 class Maker:
-    """What makes a task of a function: `shared_task`, `app.task(bind=True)`."""
+    """A task decorator, such as `shared_task` or `app.task(bind=True)`."""
 
     task: Made
 
@@ -75,18 +75,18 @@ Thing = Named | Made | Method | Maker | Package | Code | None
 
 
 def span_of(node: ast.AST, scope: Scope) -> Span:
-    """Its lines, with its decorators."""
+    """Return a node's lines, including its decorators."""
     line: int = min(getattr(one, "lineno", 1) for one in (node, *getattr(node, "decorator_list", ())))
     return Span(scope.source.path, line, getattr(node, "end_lineno", None) or line)
 
 
 def is_task(thing: Thing) -> bool:
-    """Whether it is a task."""
+    """Return True for a task."""
     return isinstance(thing, Made) and thing.kind == "task"
 
 
 def value_of(node: ast.expr) -> Any:
-    """What is written there, as far as it is plain data; Ellipsis stands for what only a run can tell."""
+    """Evaluate a literal. Ellipsis stands for values that are known only at run time."""
     try:
         return ast.literal_eval(node)
     except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):
@@ -97,11 +97,11 @@ def value_of(node: ast.expr) -> Any:
 
 
 def last_name(node: ast.AST) -> str:
-    """`patch` of `patch` and of `mock.patch`; empty for what is no name."""
+    """Return the last part of a name, such as `patch` for `mock.patch`, or "" for other nodes."""
     return node.id if isinstance(node, ast.Name) else node.attr if isinstance(node, ast.Attribute) else ""
 
 
 def origin_of(module: str) -> str:
-    """Celery's name for a module of Celery's or of `callboard.celery`; empty for any other."""
+    """Return Celery's name for a module of `celery` or `callboard.celery`, or "" for any other."""
     name = module.removeprefix("callboard.")
     return name if name.partition(".")[0] == "celery" else ""

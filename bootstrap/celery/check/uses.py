@@ -1,4 +1,4 @@
-"""What a project's code does with apps, tasks, signatures and results, and would fail only when it runs."""
+"""Checks for uses of apps, tasks, signatures and results that would fail only at run time."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ _NO_CODE: Final = "nodes go by cron lines: let the task decide whether it has so
 
 
 class Uses:
-    """Goes through the modules for them.
+    """The checker for attribute accesses, calls and classes.
 
     Attributes:
-        tasks: those of the project.
+        tasks: The project's tasks.
     """
 
     def __init__(self, modules: Sequence[Module], names: Names) -> None:
-        """Finds the tasks, and the attributes that the project itself gives to things."""
+        """Find the tasks, and the attributes that the project adds itself."""
         self._names = names
         self._own: set[tuple[str, str]] = set()
         for module in modules:
@@ -63,7 +63,7 @@ class Uses:
                 elif isinstance(node, ast.Assign) and isinstance(node.value, ast.Call) and scope.parent is None:
                     made += [(node, scope, last_name(node.targets[0]), task)
                              for task in self._task_of(node.value, scope) if node.value.args]
-        # What a decorator wraps each function in is no task of its own.
+        # A decorator's inner wrapper is not a separate task.
         wrappers = {task.defined for node, _, _, task in made if task.defined is not node}
         return [Task(scope.source.path, name, (span := span_of(node, scope)).line, (span, *task.spans))
                 for node, scope, name, task in made if node not in wrappers]
@@ -73,7 +73,7 @@ class Uses:
         return [thing] if isinstance(thing, Made) and is_task(thing) and thing.defined is not None else []
 
     def _given(self, node: ast.AST, scope: Scope, module: Module) -> Iterator[tuple[str, str]]:
-        """Kinds, and names that the project gives them here, or uses only where they have them."""
+        """Yield (kind, attribute) for attributes that the project sets here, or guards with `hasattr`."""
         names: list[str] = []
         holder = None
         match node:
@@ -102,7 +102,7 @@ class Uses:
                                              and isinstance(self._names.thing(call, scope), Maker))
 
     def findings(self, node: ast.AST, scope: Scope, module: Module) -> Iterator[Finding]:
-        """Of one node."""
+        """Yield the findings for one syntax node."""
         if isinstance(node, ast.Attribute) and isinstance(node.ctx, ast.Load):
             yield from self._of_attribute(node, scope)
         elif isinstance(node, ast.Attribute):
@@ -176,7 +176,7 @@ class Uses:
 
 def _of_call_option(called: Thing, name: str, given: ast.keyword, scope: Scope, *,
                     is_passed_on: bool) -> Iterator[Finding]:
-    """`is_passed_on`: the function is one of callboard's, and has no parameter of that name."""
+    """Check a call's keyword. `is_passed_on` means that callboard's function has no parameter with its name."""
     key, path, what = given.arg or "", scope.source.path, f"{name}({given.arg}=...)"
     kind = called.of.kind if isinstance(called, Method) else ""
     is_push = name in ("apply_async", "send_task") or (name == "set" and kind in ("signature", "group"))

@@ -1,1 +1,1 @@
-"""What tests written for Celery import."""
+"""Test support for projects written for Celery."""

@@ -15,9 +15,15 @@ from callboard.celery.current import apps
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
+__all__ = [
+    "celery_app", "celery_class_tasks", "celery_config", "celery_enable_logging", "celery_includes",
+    "celery_parameters", "celery_session_app", "celery_session_worker", "celery_worker", "celery_worker_parameters",
+    "celery_worker_pool", "depends_on_current_app", "pytest_configure", "use_celery_app_trap",
+]
+
 
 def pytest_configure(config: pytest.Config) -> None:
-    """`@pytest.mark.celery(task_always_eager=True)` gives a test's app other settings."""
+    """Register the marker for per-test settings: `@pytest.mark.celery(task_always_eager=True)`."""
     config.addinivalue_line("markers", "celery(**settings): settings of this test's app")
 
 
@@ -47,56 +53,56 @@ def _worker(app: Celery, includes: Sequence[str], classes: Sequence[Any]) -> Gen
 
 @pytest.fixture(scope="session")
 def celery_config() -> dict[str, Any]:
-    """Settings of the apps; redefine it."""
+    """Return the settings of the test apps. Override this fixture."""
     return {}
 
 
 @pytest.fixture(scope="session")
 def celery_parameters() -> dict[str, Any]:
-    """Arguments of `Celery()`; redefine it."""
+    """Return the arguments for `Celery()`. Override this fixture."""
     return {}
 
 
 @pytest.fixture(scope="session")
 def celery_includes() -> Sequence[str]:
-    """Modules that are imported before a worker starts; redefine it."""
+    """Return the modules to import before a worker starts. Override this fixture."""
     return ()
 
 
 @pytest.fixture(scope="session")
 def celery_class_tasks() -> Sequence[Any]:
-    """Tasks that are classes; redefine it."""
+    """Return the class-based tasks to register. Override this fixture."""
     return ()
 
 
 @pytest.fixture(scope="session")
 def celery_enable_logging() -> bool:
-    """Taken, and not needed: pytest shows what tasks log."""
+    """Exist for compatibility only: pytest shows what tasks log."""
     return False
 
 
 @pytest.fixture(scope="session")
 def use_celery_app_trap() -> bool:
-    """Taken, and not needed."""
+    """Exist for compatibility only."""
     return False
 
 
 @pytest.fixture(scope="session")
 def celery_worker_pool() -> str:
-    """Taken, and not needed: tasks run on one thread."""
+    """Exist for compatibility only: tasks run on one thread."""
     return "solo"
 
 
 @pytest.fixture(scope="session")
 def celery_worker_parameters() -> dict[str, Any]:
-    """Taken, and not needed."""
+    """Exist for compatibility only."""
     return {}
 
 
 @pytest.fixture(scope="session")
 def celery_session_app(request: pytest.FixtureRequest, celery_config: dict[str, Any],
                        celery_parameters: dict[str, Any]) -> Generator[Celery]:
-    """An app for all tests."""
+    """Provide an app for the whole test session."""
     with _app(request, celery_config, celery_parameters) as app:
         yield app
 
@@ -104,7 +110,7 @@ def celery_session_app(request: pytest.FixtureRequest, celery_config: dict[str, 
 @pytest.fixture(scope="session")
 def celery_session_worker(celery_session_app: Celery, celery_includes: Sequence[str],
                           celery_class_tasks: Sequence[Any]) -> Generator[TestWorker]:
-    """Runs the tasks of all tests."""
+    """Run a worker for the whole test session."""
     with _worker(celery_session_app, celery_includes, celery_class_tasks) as worker:
         yield worker
 
@@ -112,7 +118,7 @@ def celery_session_worker(celery_session_app: Celery, celery_includes: Sequence[
 @pytest.fixture
 def celery_app(request: pytest.FixtureRequest, celery_config: dict[str, Any],
                celery_parameters: dict[str, Any]) -> Generator[Celery]:
-    """An app for one test."""
+    """Provide an app for one test."""
     with _app(request, celery_config, celery_parameters) as app:
         yield app
 
@@ -120,11 +126,11 @@ def celery_app(request: pytest.FixtureRequest, celery_config: dict[str, Any],
 @pytest.fixture
 def celery_worker(celery_app: Celery, celery_includes: Sequence[str],
                   celery_class_tasks: Sequence[Any]) -> Generator[TestWorker]:
-    """Runs the tasks of one test."""
+    """Run a worker for one test."""
     with _worker(celery_app, celery_includes, celery_class_tasks) as worker:
         yield worker
 
 
 @pytest.fixture
 def depends_on_current_app(celery_app: Celery) -> None:
-    """The test's app is the current one anyway."""
+    """Request `celery_app`, which is always the current app."""

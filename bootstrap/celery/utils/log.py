@@ -1,12 +1,14 @@
-"""Loggers of tasks. What they say is in the node's events, beside the job that said it."""
+"""Task loggers. Their records go to the node's events, with the job that logged them."""
 
 from __future__ import annotations
 
 import logging
 
+__all__ = ["get_logger", "get_task_logger"]
+
 
 def get_task_logger(name: str) -> logging.Logger:
-    """The logger of that name, below `celery.task`."""
+    """Return the logger with this name, as a child of `celery.task`."""
     logger = logging.getLogger(name)
     if logger.parent is logging.root and name != "celery.task":
         logger.parent = logging.getLogger("celery.task")
@@ -14,5 +16,5 @@ def get_task_logger(name: str) -> logging.Logger:
 
 
 def get_logger(name: str) -> logging.Logger:
-    """The logger of that name."""
+    """Return the logger with this name."""
     return logging.getLogger(name)

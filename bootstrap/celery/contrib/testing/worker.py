@@ -15,36 +15,38 @@ if TYPE_CHECKING:
 
     from callboard.queue import Queue
 
+__all__ = ["TestWorker", "start_worker"]
+
 _STOP_S: Final = 10.0
 _LOOK_S: Final = 0.01
-"""A store in memory rings nobody for what is delayed, and a test's worker does not wait for that either."""
+"""The poll interval. The memory store sends no notification for delayed jobs, and this worker skips their delays."""
 
 
 class TestWorker:
-    """Runs tasks on a thread.
+    """A worker that runs tasks on a thread.
 
     Attributes:
-        app: whose tasks they are.
+        app: The app whose tasks it runs.
     """
 
     __test__ = False  # for pytest it looks like a test
 
     def __init__(self, app: Any, queue: Queue) -> None:
-        """Nothing runs yet."""
+        """Create the thread without starting it."""
         self.app = app
         self._queue = queue
         self._ends = threading.Event()
         self._thread = threading.Thread(target=self._run, name="callboard-celery-worker", daemon=True)
 
     def reload(self, *_: Any, **__: Any) -> None:
-        """Tasks that were defined meanwhile are known anyway."""
+        """Do nothing: tasks defined after the start are known already."""
 
     def start(self) -> None:
-        """Run what waits, and what comes."""
+        """Start running waiting and new tasks."""
         self._thread.start()
 
     def stop(self, timeout_s: float = _STOP_S) -> None:
-        """Let the task that runs end. Raises RuntimeError where it does not in time."""
+        """Stop and wait for the running task. Raises RuntimeError if it does not end within `timeout_s`."""
         self._ends.set()
         self._thread.join(timeout_s)
         if self._thread.is_alive():
@@ -57,7 +59,7 @@ class TestWorker:
 
 @contextmanager
 def in_memory() -> Generator[Queue]:
-    """Let all pushes go to a queue in memory meanwhile; to the one that is there, if a test has made it."""
+    """Send all pushes in the block to a memory queue, reusing the test's own if there is one."""
     present = stand_in(None)
     queue = testing.memory_queue(cron=False) if present is None else present
     stand_in(queue)
@@ -69,14 +71,14 @@ def in_memory() -> Generator[Queue]:
 
 @contextmanager
 def start_worker(app: Any, *_: Any, shutdown_timeout: float = _STOP_S, **__: Any) -> Generator[TestWorker]:
-    """Run the app's tasks meanwhile, on a thread. Delays are skipped; what else Celery takes is not needed.
+    """Run the app's tasks on a thread during the block. Delays are skipped, and Celery's other options ignored.
 
     Args:
-        app: becomes the current one.
-        shutdown_timeout: seconds for the task that runs at the end.
+        app: The app, which becomes the current one.
+        shutdown_timeout: Seconds to wait for a running task at the end. Defaults to 10.
 
     Raises:
-        RuntimeError: Raised at the end when a task still runs then.
+        RuntimeError: A task is still running after that.
     """
     before = apps.current
     app.finalize()

@@ -29,18 +29,18 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _OF_DJANGO: Final = ("--settings", "--pythonpath")
-"""Options of every command of Django's, which it has read by now."""
+"""Options common to Django commands, which Django has already handled."""
 _WATCHED: Final = "--watched"
-"""Given by the process that starts a node again at each change."""
+"""The flag that the reloader passes to the node it starts."""
 
 
 class Command(BaseCommand):
-    """Passes its arguments on."""
+    """A management command that forwards its arguments to callboard's command line."""
 
     help = "callboard's commands: `manage.py callboard node` runs jobs, `manage.py callboard --help` lists the others."
 
     def run_from_argv(self, argv: list[str]) -> None:
-        """From a shell. Django's own reading of options would refuse those of callboard."""
+        """Run from a shell, bypassing Django's option parser, which would reject callboard's options."""
         args = _without_django(argv[2:])
         try:
             if args[:1] == ["node"] and not {"-h", "--help", "drain"}.intersection(args):
@@ -53,11 +53,11 @@ class Command(BaseCommand):
         main(_with_node_app(args))
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
-        """For `call_command`."""
+        """Accept any arguments, for `call_command`."""
         parser.add_argument("args", nargs=argparse.REMAINDER)
 
     def handle(self, *args: str, **_: Any) -> None:
-        """From a program: `call_command("callboard", "status")`."""
+        """Run from a program: `call_command("callboard", "status")`."""
         os.environ.update(conf.variables(os.environ))
         if code := run(_with_node_app(args)):
             raise CommandError(f"callboard {' '.join(args)} ended with {code}", returncode=code)
@@ -77,7 +77,7 @@ class Command(BaseCommand):
 
 
 def _serve_reloading() -> int:
-    """This process only watches: each node reads the settings anew."""
+    """Run the reloader. This process only watches, so each new node rereads the settings."""
     from callboard.runtime.reload import folders_of, serve_reloading  # noqa: PLC0415 - for development alone
 
     command = [*map(str, get_child_arguments()), _WATCHED]
@@ -85,14 +85,14 @@ def _serve_reloading() -> int:
 
 
 def _own_modules() -> list[str]:
-    """The project's own: its settings', and those of its apps that were not installed by a package manager."""
+    """Return the settings module, and the apps that no package manager installed."""
     installed = {"site-packages", "dist-packages"}
     ours = [one.name for one in apps.get_app_configs() if installed.isdisjoint(Path(one.path).parts)]
     return [settings.SETTINGS_MODULE, *(name for name in ours if not name.startswith("callboard."))]
 
 
 def _with_node_app(args: Sequence[str]) -> list[str]:
-    """Modules that --app names come beside the project's tasks, not in their place."""
+    """Add the project's node module if --app is given, so that --app extends the project's tasks."""
     place = next((place for place, arg in enumerate(args) if arg.partition("=")[0] == "--app"), None)
     return [*args] if place is None else [*args[:place], f"--app={conf.NODE_APP}", *args[place:]]
 
