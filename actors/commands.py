@@ -82,10 +82,7 @@ def act_on(store: JobStore, message: Message, told: Told | None = None, sleep: S
     check_command(message)
     match message:
         case PushJobs(jobs):
-            receipt = _push(store, jobs)
-            if due_soon(job.delay_s for job in jobs):
-                store.ring(DUE_TOPIC)
-            return Pushed(receipt.ids)
+            return Pushed(push_jobs(store, jobs).ids)
         case Scale(queue, slots, node):
             if slots is None:
                 store.lift_desired(queue, node or "*")
@@ -126,6 +123,14 @@ def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], 
         except QueueError as error:
             lost(error)
     return answer
+
+
+def push_jobs(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
+    """Write validated jobs, and notify the leader of those that are due soon."""
+    receipt = _push(store, jobs)
+    if due_soon(job.delay_s for job in jobs):
+        store.ring(DUE_TOPIC)
+    return receipt
 
 
 def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:

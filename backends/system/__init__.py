@@ -87,6 +87,7 @@ DONT_WAIT: Final[int] = _family.DONT_WAIT
 Ringer: Final = _own.Ringer
 new_memory: Final = _own.new_memory
 map_memory: Final = _family.map_memory
+raise_file_limit: Final = _family.raise_file_limit
 never_block: Final = _family.never_block
 send_parts: Final = _family.send_parts
 readable: Final = _family.readable

@@ -181,6 +181,10 @@ def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
 # Users and files ------------------------------------------------------------------------------------------------------
 
 
+def raise_file_limit() -> None:
+    """Do nothing: Windows has no such limit for sockets."""
+
+
 def user_id() -> int:
     """What `os.stat` says of every file. The rights of a profile's folders keep other users out."""
     return 0

@@ -1,4 +1,4 @@
-"""The operators' pages as an ASGI application: `callboard web` serves it, and other applications mount it."""
+"""ASGI applications to mount in your own: the dashboard (`app`) and the HTTP API (`api`)."""
 
 from __future__ import annotations
 
@@ -7,16 +7,20 @@ from typing import TYPE_CHECKING, Any
 from callboard.backends.extras import importing_extra
 
 if TYPE_CHECKING:
+    from callboard.api.application import api as api
     from callboard.web.application import app as app
 
-__all__ = ["app"]
+__all__ = ["api", "app"]
 
 
 def __getattr__(name: str) -> Any:
-    """Load the application when it is first asked for: `callboard top` reads the same, and needs no web server."""
-    if name != "app":
-        raise AttributeError(f"module 'callboard.web' has no attribute {name!r}")
-    with importing_extra("the operators' pages need", "web"):
-        from callboard.web.application import app  # noqa: PLC0415 - see above
-    globals()[name] = app
-    return app
+    """Import an application on first use: `callboard top` uses this package without a web server."""
+    if name == "app":
+        with importing_extra("the operators' pages need", "web"):
+            from callboard.web.application import app  # noqa: PLC0415 - see above
+        return app
+    if name == "api":
+        with importing_extra("the HTTP API needs", "web"):
+            from callboard.api.application import api  # noqa: PLC0415 - see above
+        return api
+    raise AttributeError(f"module 'callboard.web' has no attribute {name!r}")

@@ -29,6 +29,9 @@ DEPLOY: Final = "Deploy"
 LEADER: Final = "Leader"
 SAVED: Final = "SaveSchedule"
 """A person wrote a cron entry, in Django's admin."""
+API_PUSH: Final = "ApiPush"
+API_SEND: Final = "ApiSend"
+API_REVOKE: Final = "ApiRevoke"
 KEPT_MS: Final = 7 * 86_400_000
 LINE_CHANGES_MAX: Final = 500
 """Changes of one sort; the oldest go first."""
@@ -36,14 +39,17 @@ NODES_MAX: Final = 50
 """Nodes that a deploy names; its number has them all."""
 ROLLOUT_MS: Final = 30 * 60_000
 """A node that gets a version so soon after the node before belongs to the same deploy."""
-_TOGETHER_MS: Final = 60_000
 _AHEAD_MAX_MS: Final = 3_600_000
 _DATA_MAX_BYTES: Final = 16 << 10
 _DROPS_MAX: Final = 100
 _JOBS: Final = "jobs"
+_API: Final = "api"
+_TOGETHER_MS: Final = {_JOBS: 60_000, _API: 3_600_000}
+"""By sort: the period in which one author's actions on single jobs become one change."""
 _OTHERS: Final = "orders"
 _LINE_OF: Final = {
     DEPLOY: "deploys", LEADER: "leaders", "Scale": "slots", "SetLimits": "limits", "SetKeyLimit": "limits",
+    API_PUSH: _API, API_SEND: _API,
     **dict.fromkeys(("CancelJob", "RetryFailed", "RetryJobs", "ForgetFailed", "RunSchedule", "RunEdited"), _JOBS)}
 """Each sort has a line, so that an autoscaler's orders can't push out who paused a queue."""
 _LINES: Final = tuple(sorted({*_LINE_OF.values(), _OTHERS}))
@@ -79,7 +85,7 @@ class Changed(NamedTuple):
     @property
     def subject(self) -> tuple[str, ...]:
         """The same for two changes of which the later one takes the earlier one's place."""
-        more = self.by if _LINE_OF.get(self.what) == _JOBS else str(self.fields.get("node") or "")
+        more = self.by if _LINE_OF.get(self.what) in _TOGETHER_MS else str(self.fields.get("node") or "")
         return self.what, self.about, more
 
 
@@ -104,7 +110,7 @@ def record(store: NoteStore, changed: Changed) -> None:
     def joined(last: Changed | None, now_ms: int) -> Changed:
         if last is None:
             return changed
-        if _LINE_OF.get(changed.what) == _JOBS and now_ms - last.at_ms < _TOGETHER_MS:
+        if (line := _LINE_OF.get(changed.what, _OTHERS)) in _TOGETHER_MS and now_ms - last.at_ms < _TOGETHER_MS[line]:
             return last._replace(number=last.number + changed.number)
         return changed._replace(since_ms=last.at_ms if last.fields == changed.before else None)
 

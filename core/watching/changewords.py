@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.notes.changes import DEPLOY, LEADER, SAVED
+from callboard.core.notes.changes import API_PUSH, API_REVOKE, API_SEND, DEPLOY, LEADER, SAVED
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
@@ -18,7 +18,7 @@ _OF_JOBS: Final = {
     "CancelJob": "cancelled {}", "RetryFailed": "retried {}", "RetryJobs": "retried {}", "RetryAllFailed": "retried {}",
     "ForgetFailed": "forgot {} that had failed", "PruneFinished": "removed {} that had ended",
     "PurgeQueue": "forgot the {} that waited", "PurgeTenant": "forgot {} of a tenant",
-    "RunEdited": "edited and pushed {}"}
+    "RunEdited": "edited and pushed {}", API_PUSH: "pushed {}", API_SEND: "sent an event to {}"}
 _SWITCHES: Final = {
     "SetPaused": ("paused", "paused {}", "resumed {}"),
     "PauseSchedule": ("paused", "paused the cron entry {}", "resumed the cron entry {}"),
@@ -74,6 +74,7 @@ def did_of(what: str, fields: Fields) -> str:
         "SetKeyLimit": f"let {{}} have {value}" if value else "took the numbers of the key {} away",
         "SetHours": f"set the opening hours of {{}} to {value}" if value else "lifted the opening hours of {}",
         SAVED: f"saved the cron entry {{}} with {value}",
+        API_REVOKE: "revoked the tokens named {}",
         "RunSchedule": "ran the cron entry {}",
         "RemoveSchedule": "removed the cron entry {}",
         "AdoptCluster": f"had the store obey the cluster backend {fields.get('backend')}"}

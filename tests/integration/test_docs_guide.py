@@ -29,6 +29,7 @@ pytestmark = pytest.mark.slow
 
 MANUAL = ROOT / "docs"
 WITH_SERVERS = {"frameworks.md", "days.md"}  # test_web_frameworks.py and test_docs_days.py do it
+WITH_SERVERS |= {"http.md"}  # test_httpapi_clients.py
 PAGES = ["../README.md", *sorted({path.name for path in MANUAL.glob("*.md")} - WITH_SERVERS)]
 CONFIGURATION = {"sql", "text", "toml"}
 BLOCK = re.compile(r"(?:<!-- (?P<mark>[^\n]*) -->\n)?^```(?P<kind>\w*)\n(?P<text>.*?)^```$", re.DOTALL | re.MULTILINE)

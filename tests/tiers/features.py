@@ -35,6 +35,7 @@ FEATURES = {
     "results": ("result",),
     "monitoring": ("watching", "monitor", "metrics", "status", "health", "_why", "tracing", "events"),
     "web": ("web", "board"),
+    "http": ("/api", "_httpapi_", "grants", "revocations"),
     "cli": ("/cli/", "_cli_", "control", "orders", "socket"),
     "config": ("config", "address", "logins"),
     "celery": ("celery",),

@@ -11,6 +11,7 @@ from kit import ROOT
 PURE = {
     "__future__",
     "abc",
+    "base64",
     "bisect",
     "callboard",  # which parts of it: import-linter's contract
     "collections",
@@ -22,6 +23,7 @@ PURE = {
     "datetime",  # its values; its clock is found below
     "difflib",
     "enum",
+    "fnmatch",
     "functools",
     "hashlib",
     "heapq",

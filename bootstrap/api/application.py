@@ -1,0 +1,236 @@
+"""The ASGI application: routing, authentication and scopes."""
+
+from __future__ import annotations
+
+import re
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
+from urllib.parse import unquote
+
+from starlette.middleware.cors import CORSMiddleware
+from starlette.requests import ClientDisconnect, Request
+
+from callboard.api import handlers, openapi, sse
+from callboard.api.audit import mask_credentials_in_logs
+from callboard.api.credentials import api_keys, base_url
+from callboard.api.limits import RATE_PER_S, STREAMS_MAX, Quotas
+from callboard.api.offers import Offers
+from callboard.api.page import POLICY, page
+from callboard.api.problems import TEMPORARY, Refusal, refusal_of
+from callboard.api.service import TICK_S, Call, Service
+from callboard.client import Client
+from callboard.config.settings import DEFAULT_STORE
+from callboard.core.checks import several, whole
+from callboard.core.errors import InvalidArgument
+from callboard.core.grants import ApiToken, Link, matches
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+
+    from starlette.responses import Response
+    from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+    from callboard.core.grants import Grant
+
+_HEADERS: Final = ((b"cache-control", b"no-store"), (b"referrer-policy", b"no-referrer"),
+                   (b"x-content-type-options", b"nosniff"), (b"content-security-policy", POLICY.encode()))
+_ORIGIN: Final = re.compile(r"[a-z][a-z0-9+.-]*://[a-z0-9_.:\[\]-]+")
+_LIMIT_MAX: Final = 1_000_000
+
+
+class _Route(NamedTuple):
+    handler: Callable[[Call], Awaitable[ASGIApp]]
+    needs: Literal["token", "push", "read", "send", "cancel", "why", "question"]
+
+
+class _Path(NamedTuple):
+    """The routes of a path by method, and its variable segments."""
+
+    routes: dict[str, _Route]
+    link: str = ""
+    job_id: str = ""
+    event: str = ""
+
+
+_STATUS: Final = _Route(handlers.status, "read")
+_JOB: Final = {"GET": _STATUS, "HEAD": _STATUS}
+_LINK: Final = {**_JOB, "POST": _Route(handlers.answer, "question")}
+_BELOW_JOB: Final = {
+    "result": {"GET": _Route(handlers.result, "read")},
+    "stream": {"GET": _Route(sse.stream, "read")},
+    "cancel": {"POST": _Route(handlers.cancel, "cancel")},
+    "why": {"GET": _Route(handlers.why, "why")},
+}
+
+
+def api(store: str = DEFAULT_STORE, cluster: str | None = None, *, jobs: Iterable[object] | None = None,
+        origins: Iterable[str] = (), rate_per_s: int = RATE_PER_S, streams_max: int = STREAMS_MAX,
+        cluster_key: str | None = None) -> Api:
+    """Return the HTTP API as an ASGI application, to mount or to serve. It needs `CALLBOARD_API_KEY`.
+
+    Args:
+        store: The store's address, as for `callboard.Client`. It is opened at the first request.
+        cluster: The cluster backend's address, if it is not the store.
+        jobs: The jobs that tokens can push: functions, classes or names. By default, all that this process defines.
+        origins: Other sites whose pages may call it (CORS), such as "https://shop.example.org".
+        rate_per_s: Requests a second for each token name.
+        streams_max: Streams and waiting requests that may be open at once.
+        cluster_key: The key of the nodes' messages, if it is not in the environment.
+
+    Returns:
+        The application. It runs on asyncio, and needs no lifespan events.
+
+    Raises:
+        UsageError: The key is missing or too short, an argument is invalid, or a listed job can't be offered.
+
+    Example:
+        Mount it in FastAPI or Starlette: `app.mount("/api", callboard.web.api(jobs=[send_receipt]))`.
+    """
+    return Api(Client(store, cluster, cluster_key=cluster_key), jobs, origins, rate_per_s, streams_max)
+
+
+class Api:
+    """The HTTP API of one store."""
+
+    def __init__(self, client: Client, jobs: Iterable[object] | None, origins: Iterable[str], rate_per_s: int,
+                 streams_max: int) -> None:
+        """Check the settings, as `api` describes them."""
+        self._keys = api_keys()
+        base_url()
+        allowed = several(origins, "origins")
+        for origin in allowed:
+            if not _ORIGIN.fullmatch(origin):
+                raise InvalidArgument("an origin is a scheme and a host in lower case, without a path or a wildcard, "
+                                      f"such as https://shop.example.org, not {origin[:100]!r}")
+        self._service = Service(client, Offers(jobs), Quotas(whole(rate_per_s, "the rate", 1, _LIMIT_MAX),
+                                                             whole(streams_max, "streams_max", 1, _LIMIT_MAX)))
+        self._app: ASGIApp = self._serve if not allowed else CORSMiddleware(
+            self._serve, allow_origins=allowed, allow_methods=("GET", "POST"), expose_headers=("Retry-After",),
+            allow_headers=("Authorization", "Idempotency-Key", "Last-Event-ID"))
+        mask_credentials_in_logs()
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Serve one request."""
+        if scope["type"] == "http":
+            await self._app(scope, receive, send)
+        elif scope["type"] == "websocket":
+            await send({"type": "websocket.close"})
+
+    def close(self) -> None:
+        """End open streams and waiting requests, and complete the audit trail. Blocks: call it outside the loop."""
+        self._service.closing = True
+        deadline_s = time.monotonic() + 3 * TICK_S
+        while self._service.quotas.open and time.monotonic() < deadline_s:
+            time.sleep(TICK_S / 20)
+        self._service.changes.close()
+
+    async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
+        started = False
+
+        async def with_headers(message: Message) -> None:
+            nonlocal started
+            if message["type"] == "http.response.start":
+                started, message["headers"] = True, [*message["headers"], *_HEADERS]
+            await send(message)
+
+        request, path = Request(scope, receive), _parse_path(_segments(scope))
+        try:
+            with suppress(ClientDisconnect):  # nobody is left to answer
+                await (await self._dispatch(request, path))(scope, receive, with_headers)
+        except Exception as error:
+            if started:
+                raise
+            await _refuse(request, path, refusal_of(error))(scope, receive, with_headers)
+
+    async def _dispatch(self, request: Request, path: _Path) -> ASGIApp:
+        if not path.routes:
+            raise Refusal(404, "NoSuchRoute", "no such route: /v1/openapi.json lists them; write a slash in an id or "
+                                              "name as %2F")
+        if (route := path.routes.get(request.method)) is None:
+            methods = ", ".join(path.routes)
+            raise Refusal(405, "MethodNotAllowed", f"this route takes {methods}", {"Allow": methods})
+        grant = self._authenticate(request, path.link)
+        await self._service.check_valid(grant)
+        self._service.quotas.count_request(grant)
+        if isinstance(grant, Link):
+            path = path._replace(job_id=grant.job_id, event=path.event or grant.question or "")
+            if route is _STATUS and grant.question and (not grant.read or _accepts(request, "text/html")):
+                route = _Route(handlers.ask, "question")
+        _authorise(grant, route, path.event)
+        return await route.handler(Call(self._service, request, grant, path.job_id, path.event))
+
+    def _authenticate(self, request: Request, link: str) -> Grant:
+        if link:
+            if (found := self._keys.verify(link, Link)) is None:
+                raise Refusal(401, "InvalidLink", "this link is not valid: check that it is complete, or ask for a new "
+                                                  "one")
+            return found
+        scheme, _, signed = request.headers.get("authorization", "").partition(" ")
+        if scheme.lower() != "bearer" or (token := self._keys.verify(signed.strip(), ApiToken)) is None:
+            raise Refusal(401, "InvalidToken", "send `Authorization: Bearer TOKEN`, with a token that `callboard api "
+                                               "token` made with this server's key")
+        return token
+
+
+def _authorise(grant: Grant, route: _Route, event: str) -> None:
+    match route.needs:
+        case "token":
+            return
+        case "push":
+            may, needs = isinstance(grant, ApiToken) and bool(grant.push), "the permission `push`"
+        case "read":
+            may, needs = grant.read, "the permission `read`"
+        case "send":
+            may, needs = matches(event, grant.send), "the permission `send` for this event"
+        case "cancel":
+            may, needs = grant.cancel, "the permission `cancel`"
+        case "why":  # the reason may name other jobs, keys and tenants
+            may = isinstance(grant, ApiToken) and grant.read and grant.tenant is None
+            needs = "a token with the permission `read` that is not bound to a tenant"
+        case "question":
+            may, needs = bool(event), "a link that may send exactly one event"
+    if not may:
+        raise Refusal(403, "Forbidden", f"this request needs {needs}")
+
+
+def _segments(scope: Scope) -> list[str]:
+    """Return the decoded segments below the mount point. Only the raw path tells `%2F` from `/`."""
+    path, root = scope["path"], scope.get("root_path", "").rstrip("/")
+    below: str = path.removeprefix(root) if path.startswith(f"{root}/") else path
+    raw = (scope.get("raw_path") or b"").partition(b"?")[0].decode("latin-1")
+    segments = [unquote(one) for one in raw.split("/")]
+    for start in range(root.count("/") + 2):
+        if "/".join(["", *segments[start:]]) == below:
+            return segments[start:]
+    return below.split("/")[1:]
+
+
+def _parse_path(segments: list[str]) -> _Path:
+    match segments:
+        case ["v1", "openapi.json"]:
+            return _Path({"GET": _Route(openapi.serve, "token")})
+        case ["v1", "jobs"]:
+            return _Path({"POST": _Route(handlers.push, "push")})
+        case ["v1", "jobs" | "links" as kind, subject, *rest] if all(segments):
+            path = _Path(_JOB, job_id=subject) if kind == "jobs" else _Path(_LINK, link=subject)
+            if rest[:-1] == ["events"]:
+                return path._replace(routes={"POST": _Route(handlers.send, "send")}, event=rest[-1])
+            return path._replace(routes=_BELOW_JOB.get("/".join(rest), {})) if rest else path
+        case _:
+            return _Path({})
+
+
+def _accepts(request: Request, media_type: str) -> bool:
+    return media_type in request.headers.get("accept", "")
+
+
+def _refuse(request: Request, path: _Path, refusal: Refusal) -> Response:
+    problem = refusal.problem
+    if path.routes is _LINK and _accepts(request, "text/html"):
+        sentence = f"{problem.detail[:1].upper()}{problem.detail[1:]}."
+        return page("This link can't be used", sentence, problem.status, refusal.headers)
+    reconnects = "last-event-id" in request.headers and _accepts(request, sse.EVENT_STREAM)
+    if path.routes is _BELOW_JOB["stream"] and reconnects and problem.status in TEMPORARY:
+        return sse.retry_later(refusal)
+    return refusal.response()

@@ -1,0 +1,136 @@
+"""The JSON bodies of the API. The OpenAPI document is generated from these types."""
+
+from datetime import datetime
+from os import PathLike, fsencode
+from typing import Annotated, Any, Final, Literal
+
+import msgspec
+from msgspec import UNSET, Meta, Struct, UnsetType
+
+from callboard.core.checks import DELAY_MAX_S, NAME_MAX
+from callboard.core.defining.options import TAG_MAX, TAGS_MAX
+from callboard.jobviews import STATES
+
+State = Annotated[str, Meta(extra_json_schema={"enum": list(STATES)})]
+_Id = Annotated[str, Meta(max_length=NAME_MAX, pattern="^[A-Za-z0-9_][A-Za-z0-9_.:@/+-]*$")]
+_Tag = Annotated[str, Meta(min_length=1, max_length=TAG_MAX)]
+
+
+class Push(Struct, forbid_unknown_fields=True):
+    """A job to enqueue."""
+
+    job: Annotated[str, Meta(max_length=NAME_MAX)]
+    args: dict[str, msgspec.Raw] = msgspec.field(default_factory=dict[str, msgspec.Raw])
+    id: _Id | UnsetType = UNSET
+    delay: Annotated[float, Meta(ge=0, le=DELAY_MAX_S, description="Seconds before it may start.")] | UnsetType = UNSET
+    tags: Annotated[list[_Tag], Meta(max_length=TAGS_MAX)] | UnsetType = UNSET
+
+
+class Pushed(Struct):
+    """The job's id. `created` is false if a job with that id, idempotency key or unique key existed."""
+
+    id: str
+    created: bool
+
+
+class Progress(Struct):
+    """The progress that the job last reported."""
+
+    fraction: float | None
+    message: str
+
+
+class Wait(Struct, frozen=True, rename={"what": "for"}):
+    """A timer, event or child job that a job waits for."""
+
+    what: Literal["time", "event", "job"]
+    name: str
+    until: datetime | None
+
+
+class Failure(Struct):
+    """The class name of the last failed attempt's error."""
+
+    kind: str
+
+
+class Times(Struct):
+    """The job's timestamps. `started` and `finished` are those of its last execution."""
+
+    pushed: datetime
+    due: datetime | None
+    started: datetime | None
+    finished: datetime | None
+
+
+class JobStatus(Struct):
+    """A job, without its arguments and error messages."""
+
+    id: str
+    job: str
+    state: State
+    attempt: int
+    progress: Progress | None
+    waits_for: list[Wait]
+    error: Failure | None
+    times: Times
+
+
+class JobResult(Struct):
+    """The return value of a job or step."""
+
+    value: Any
+
+
+class CurrentState(Struct):
+    """The job's state now."""
+
+    state: State
+
+
+class Sent(Struct):
+    """`accepted` is false if the event had an earlier answer, or its deadline has passed."""
+
+    accepted: bool
+
+
+class Why(Struct):
+    """The reason for the job's state: a code for programs, and a sentence for people."""
+
+    state: State
+    code: str
+    sentence: str
+
+
+class FieldError(Struct):
+    """An invalid field, such as `args.items[0].count`."""
+
+    field: str
+    detail: str
+
+
+class Problem(Struct):
+    """An error (RFC 9457). `error` is its name for programs, and `detail` has the cause and the remedy."""
+
+    type: str
+    title: str
+    status: int
+    error: str
+    detail: str
+    errors: list[FieldError] | UnsetType = UNSET
+    id: str | UnsetType = UNSET
+    state: State | UnsetType = UNSET
+    kind: str | UnsetType = UNSET
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, PathLike):
+        return fsencode(value).decode(errors="replace")
+    if hasattr(value, "model_dump"):
+        return value.model_dump(mode="json", by_alias=True)
+    if hasattr(value, "parse_obj"):  # pydantic 1
+        return msgspec.Raw(value.json(by_alias=True))
+    raise TypeError(f"a {type(value).__name__} has no JSON form")
+
+
+to_json: Final = msgspec.json.Encoder(enc_hook=_plain).encode

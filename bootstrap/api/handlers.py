@@ -1,0 +1,176 @@
+"""The handlers of the routes, except the stream's. The grant's scope is checked before they run."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any, Final, cast
+from urllib.parse import parse_qs
+
+import msgspec
+from starlette.responses import Response
+
+from callboard.api import jobs
+from callboard.api.bodies import CurrentState, FieldError, JobResult, Push, Sent, Why, to_json
+from callboard.api.limits import WAIT_MAX_S, parse_json, read_body
+from callboard.api.page import page
+from callboard.api.problems import LOG, Refusal, field_errors, invalid
+from callboard.core.checks import NAME_MAX
+from callboard.core.errors import JobFailed, NotFound, ResultLost, ResultTimeout
+from callboard.core.lifecycle import LIVE
+from callboard.core.messages import CancelJob
+from callboard.core.notes import debounce
+from callboard.core.notes.changes import API_PUSH, API_SEND
+from callboard.core.notes.events import event_id
+from callboard.core.notes.runs import EVENT
+from callboard.core.notes.values import These
+from callboard.core.records import CancelResult
+from callboard.core.storing.ids import flow_of
+from callboard.reads.reasons import reason_of
+
+if TYPE_CHECKING:
+    from callboard.api.service import Call
+    from callboard.core.grants import ApiToken
+    from callboard.core.records import JobRecord
+
+_TOO_LATE: Final = "This was already answered, or its time is over."
+
+
+class _ResultQuery(msgspec.Struct):
+    wait: Annotated[float, msgspec.Meta(ge=0, le=WAIT_MAX_S)] = 0
+    step: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_MAX)] | None = None
+
+
+def json_response(body: object, status: int = 200) -> Response:
+    """Return a JSON response."""
+    return Response(to_json(body), status, media_type="application/json")
+
+
+def _job(call: Call) -> JobRecord:
+    return jobs.covered_job(call.service.client.store, call.grant, call.job_id)
+
+
+async def current_state(call: Call) -> CurrentState:
+    """Return the job's state. Raises Refusal unless the grant covers the job."""
+    return CurrentState((await call.service.run(partial(_job, call))).state.name.lower())
+
+
+async def push(call: Call) -> Response:
+    """Enqueue a job."""
+    return await call.service.run(partial(_push, call, await read_body(call.request)))
+
+
+def _push(call: Call, data: bytes) -> Response:
+    parse_json(data)
+    try:
+        body = msgspec.json.decode(data, type=Push)
+    except msgspec.ValidationError as error:
+        raise invalid(*field_errors("", error)) from error
+    token, queue = cast("ApiToken", call.grant), call.service.client.queue
+    job = call.service.offers.get(body.job, token).bind(body.args)
+    options = jobs.push_options(queue, token, job, body, call.request.headers.get("idempotency-key"))
+    pushed = jobs.push(queue, token, job, options)
+    LOG.info("%s pushed job %s (%s)%s", token.by, pushed.id, body.job, "" if pushed.created else " again")
+    if pushed.created:
+        call.service.changes.count(queue.store, API_PUSH, job.definition.options.queue or queue.name, token.by)
+    return json_response(pushed, 201 if pushed.created else 200)
+
+
+async def status(call: Call) -> Response:
+    """Return the job's state, progress and waits."""
+    return json_response(await call.service.run(lambda: jobs.status_of(call.service.client.store, _job(call))))
+
+
+async def result(call: Call) -> Response:
+    """Return the result of the job or of one step, waiting for it if asked to."""
+    try:
+        query = msgspec.convert(dict(call.request.query_params), _ResultQuery, strict=False)
+    except msgspec.ValidationError as error:
+        raise invalid(*field_errors("", error)) from error
+    await current_state(call)
+    read = partial(call.service.client.queue.aresult, call.job_id, query.wait, step=query.step)
+    try:
+        if query.wait:
+            with call.service.quotas.stream(call.grant):
+                value = await call.hold(read())
+        else:
+            value = await read()
+    except ResultTimeout:
+        return json_response(await current_state(call), 202)
+    except JobFailed as error:  # its message may hold anything that the job knew
+        raise Refusal(409, "JobFailed", "the job failed or was cancelled: `callboard job` shows an operator why",
+                      state=(await current_state(call)).state, kind=error.kind) from error
+    except NotFound as error:
+        raise Refusal(404, "NoSuchStep", "the job completed without a step of this name",
+                      state=(await current_state(call)).state) from error
+    except ResultLost as error:
+        LOG.info("no result for %s: %r", call.grant.by, error.message)
+        raise Refusal(410, "ResultLost", "the job completed, but this result is not retained: see the job's option "
+                                         "result_ttl") from error
+    return await call.service.run(lambda: json_response(JobResult(value)))
+
+
+async def send(call: Call) -> Response:
+    """Send an event to the job."""
+    data = await read_body(call.request)
+    return json_response(Sent(await call.service.run(lambda: _send(call, parse_json(data)))))
+
+
+def _send(call: Call, value: Any) -> bool:
+    job, queue = _job(call), call.service.client.queue
+    if len(call.event) > NAME_MAX or not call.event.isprintable():
+        raise invalid(FieldError("name", f"an event's name has 1 to {NAME_MAX} printable characters"))
+    if job.line == debounce.LINE:
+        raise Refusal(409, "Conflict", "the job is still being debounced: send the event once it is due")
+    try:
+        accepted = queue.send(job.id, call.event, value)
+    except NotFound as error:
+        raise _ended() from error
+    LOG.info("%s sent the event %r to job %s%s", call.grant.by, call.event, job.id, "" if accepted else " too late")
+    if accepted:
+        call.service.changes.count(queue.store, API_SEND, job.queue, call.grant.by)
+    return accepted
+
+
+def _ended() -> Refusal:
+    return Refusal(410, "JobEnded", "the job has ended, and takes no more answers")
+
+
+async def cancel(call: Call) -> Response:
+    """Cancel the job."""
+    await current_state(call)
+    done = await call.service.run(lambda: call.service.client.order(CancelJob(call.job_id), by=call.grant.by))
+    LOG.info("%s cancelled job %s%s", call.grant.by, call.job_id, " too late" * (done.count == CancelResult.TOO_LATE))
+    at_once = done.count == CancelResult.CANCELLED
+    return json_response(CurrentState("cancelled") if at_once else await current_state(call), 202)
+
+
+async def why(call: Call) -> Response:
+    """Return the reason for the job's state."""
+    job = await call.service.run(partial(_job, call))
+    reason = await call.service.run(partial(reason_of, call.service.client, job))
+    return json_response(Why(job.state.name.lower(), *reason))
+
+
+async def ask(call: Call) -> Response:
+    """Show a link's question. This writes nothing, since mail scanners fetch links."""
+    return await call.service.run(partial(_ask, call))
+
+
+def _ask(call: Call) -> Response:
+    store, box = call.service.client.store, flow_of(_job(call).id)
+    if store.job_states([box]).get(box) not in (None, *LIVE):
+        raise _ended()
+    if store.notes([These(EVENT, [event_id(box, call.event)])]).notes[0]:
+        return page("Already answered", _TOO_LATE)
+    return page(f"{call.event}?", f"This is about {box}. The first answer holds.", asks=True)
+
+
+async def answer(call: Call) -> Response:
+    """Send the answer of a link's form as true or false."""
+    given = parse_qs((await read_body(call.request))[:100].decode(errors="replace")).get("answer")
+    if given not in (["yes"], ["no"]):
+        raise invalid(FieldError("answer", "give yes or no as a form's field; JSON goes to /events/NAME"))
+    yes = given == ["yes"]
+    if await call.service.run(partial(_send, call, yes)):
+        return page("Thank you", f"Your answer is recorded: {'yes' if yes else 'no'}.")
+    return page("Already answered", f"{_TOO_LATE} Your answer changed nothing.")

@@ -1,0 +1,153 @@
+"""The jobs that the API offers, and the validation of their arguments."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from callboard.api.bodies import FieldError
+from callboard.api.problems import LOG, Refusal, field_errors, invalid
+from callboard.core.checks import did_you_mean
+from callboard.core.defining.annotations import label, members
+from callboard.core.defining.definition import BoundJob
+from callboard.core.errors import InvalidJob
+from callboard.core.registry import registry
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.grants import ApiToken
+
+
+class Offer:
+    """A job whose arguments can be given as JSON.
+
+    Attributes:
+        types: The alternative types of each argument.
+    """
+
+    def __init__(self, definition: JobDefinition) -> None:
+        """Read the job's annotations. Raises InvalidJob if it can't be offered."""
+        self.definition, self.spec = definition, definition.spec()
+        if _is_internal(definition):
+            raise InvalidJob(f"job {definition.name!r} can't be pushed by HTTP: it is a Celery or Django task, or "
+                             "callboard's own; offer a @callboard.job that calls it")
+        self.types: dict[str, list[Any]] = {}
+        for name in self.spec.fields:
+            annotation = definition.annotations.types.get(name, Any)
+            # msgspec refuses some unions as a whole, such as one of two dataclasses.
+            kinds = [annotation] if _has_schema(annotation) else list(filter(_has_schema, members(annotation)))
+            if kinds:
+                self.types[name] = kinds
+            elif name in self.spec.required:
+                raise InvalidJob(f"job {definition.name!r} can't be pushed by HTTP: its argument {name} is a "
+                                 f"{label(annotation)}, which has no JSON schema; change its type or give it a default")
+        self._decoders = {name: [msgspec.json.Decoder(kind, dec_hook=_decode_custom) for kind in kinds]
+                          for name, kinds in self.types.items()}
+
+    def bind(self, given: Mapping[str, msgspec.Raw]) -> BoundJob:
+        """Return the job with these arguments, converted to their annotated types. Raises Refusal."""
+        wrong = [FieldError(f"args.{name}", "this argument is required") for name in self.spec.required
+                 if name not in given]
+        unknown = f"no such argument; the job takes {', '.join(self.types) or 'none'}"
+        wrong += [FieldError(f"args.{name}", unknown) for name in given if name not in self.types]
+        arguments: dict[str, Any] = {}
+        for name in filter(given.__contains__, self.types):
+            misfits: list[FieldError] = []
+            for decoder in self._decoders[name]:
+                try:
+                    arguments[name] = decoder.decode(given[name])
+                    break
+                except (msgspec.ValidationError, TypeError) as error:  # TypeError: an unhashable member of a set
+                    misfits += field_errors(f"args.{name}", error)
+            else:
+                wrong += misfits
+        if wrong:
+            raise invalid(*wrong)
+        if not self.definition.is_class:
+            return BoundJob(self.definition, arguments)
+        try:
+            return self.definition.bind_instance(self.definition.target(**arguments))
+        except ValueError as error:  # its __post_init__ validates
+            raise invalid(FieldError("args", str(error))) from error
+
+
+class Offers:
+    """The listed jobs, or else all that this process defines when a request comes."""
+
+    def __init__(self, jobs: Iterable[object] | None) -> None:
+        """Check the listed jobs. Raises UnknownJob and InvalidJob."""
+        listed = [Offer(_definition_of(job)) for job in ([jobs] if isinstance(jobs, str) else jobs or ())]
+        self._names = None if jobs is None else sorted({offer.spec.name for offer in listed})
+        self._known: dict[str, Offer | str] = {offer.spec.name: offer for offer in listed}
+
+    def get(self, name: str, token: ApiToken) -> Offer:
+        """Return the job of this name. Raises Refusal."""
+        if not token.may_push(name):
+            raise Refusal(403, "Forbidden", f"this token may not push {name!r}: it needs --push with that name")
+        found = self._find(name)
+        if isinstance(found, Offer):
+            return found
+        near = did_you_mean(name, [offer.spec.name for offer in self.of(token)])
+        detail = found or f"this server offers no job named {name!r}{near}; /v1/openapi.json lists its jobs"
+        raise Refusal(422, "UnknownJob", detail, errors=[FieldError("job", detail)])
+
+    def of(self, token: ApiToken) -> list[Offer]:
+        """Return the jobs that a token may push."""
+        return [offer for name in registry.names()
+                if token.may_push(name) and isinstance(offer := self._find(name), Offer)
+                and (token.tenant is None or offer.spec.options.tenant is not None)]
+
+    def _find(self, name: str) -> Offer | str | None:
+        """Return the offer, or the reason why the job has none, or None for an unknown name."""
+        if name not in self._known and self._names is None and (definition := registry.find(name)) is not None:
+            try:
+                self._known[name] = Offer(definition)
+            except InvalidJob as error:
+                self._known[name] = error.message
+                if not _is_internal(definition):
+                    LOG.warning("%s", error.message)
+        return self._known.get(name)
+
+
+def _is_internal(definition: JobDefinition) -> bool:
+    """Return whether the job's arguments are callboard's own: those of a Celery task can name other tasks to run."""
+    return definition.calls is not None or definition.origin[0].startswith("callboard.")
+
+
+def _definition_of(job: object) -> JobDefinition:
+    if isinstance(job, type):
+        for name in registry.names():
+            if registry.get(name).target is job:
+                return registry.get(name)
+    elif isinstance(given := getattr(job, "job_name", job), str):
+        return registry.get(given)
+    raise InvalidJob(f"jobs must list @callboard.job functions, Job classes or their names, not {job!r}")
+
+
+def _has_schema(annotation: Any) -> bool:
+    try:
+        msgspec.json.Decoder(annotation)
+        msgspec.json.schema(annotation, schema_hook=custom_schema)
+    except (TypeError, NameError, RuntimeError):  # the last one is pydantic's
+        return False
+    return True
+
+
+def custom_schema(kind: Any, ref_template: str = "{model}") -> dict[str, Any]:
+    """Return the JSON schema of a path or a pydantic model. Raises TypeError for other types."""
+    if kind is object:
+        return {"description": "Any value."}
+    if hasattr(kind, "model_json_schema"):
+        return dict(kind.model_json_schema(ref_template=ref_template))
+    if hasattr(kind, "__fspath__"):
+        return {"type": "string"}
+    raise TypeError(f"{kind} has no JSON schema")
+
+
+def _decode_custom(kind: Any, value: Any) -> Any:
+    if hasattr(kind, "model_validate_json"):
+        return kind.model_validate_json(msgspec.json.encode(value))
+    return value if kind is object else kind(value)

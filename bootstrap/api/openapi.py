@@ -1,0 +1,191 @@
+"""The OpenAPI 3.1 document."""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import msgspec
+
+from callboard.api import bodies
+from callboard.api.credentials import base_url
+from callboard.api.handlers import json_response
+from callboard.api.jobs import KEY_MAX_CHARS
+from callboard.api.limits import WAIT_MAX_S
+from callboard.api.offers import custom_schema
+from callboard.api.problems import PROBLEM_JSON, TEMPORARY
+from callboard.api.sse import EVENT_STREAM
+from callboard.core.checks import NAME_MAX
+from callboard.version import VERSION
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from starlette.responses import Response
+
+    from callboard.api.offers import Offer
+    from callboard.api.service import Call
+    from callboard.core.grants import ApiToken
+
+Json = dict[str, Any]
+_REF: Final = "#/components/schemas/"
+_TEXT: Final = {"type": "string"}
+_NAME: Final = {**_TEXT, "minLength": 1, "maxLength": NAME_MAX}
+_HTML: Final = {"text/html": {"schema": _TEXT}}
+_BODY_ERRORS: Final = (400, 408, 413, 422)
+_ERRORS: Final = {
+    400: "The body is not JSON.",
+    401: "The token or link is missing, invalid, expired or revoked.",
+    403: "The token or link does not permit this.",
+    404: "The job does not exist, or the token or link does not cover it.",
+    408: "The body did not arrive in time.",
+    409: "The job failed, was cancelled or is being debounced; or its id or unique key is taken.",
+    410: "The job has ended, or its result is not retained.",
+    413: "The body is too large.",
+    422: "A value is invalid. `errors` names the fields.",
+    429: "A limit of the token, the link or the queue is reached.",
+    503: "The store is unavailable, or the server is full or stopping.",
+}
+_EVENTS: Final = ("Server-sent events with JSON data. Unnamed events are pieces, `{step, value}`. The others are "
+                  "`rollback` `{step}`, `waiting` (a Wait), `reset`, `problem` (a Problem) and `end` `{state}`.")
+
+
+async def serve(call: Call) -> Response:
+    """Return the document with the jobs that the token may push."""
+    server = base_url() or call.request.scope.get("root_path") or "/"
+    token = cast("ApiToken", call.grant)
+    return await call.service.run(lambda: json_response(document(call.service.offers.of(token), server)))
+
+
+def document(offers: Sequence[Offer], server: str) -> Json:
+    """Return the document of a server that offers these jobs."""
+    own = (bodies.Push, bodies.Pushed, bodies.JobStatus, bodies.JobResult, bodies.CurrentState, bodies.Sent, bodies.Why,
+           bodies.Problem)
+    schemas = msgspec.json.schema_components(own, ref_template=_REF + "{name}")[1]
+    pushes = _push_schemas(offers, schemas.pop("Push"), schemas)
+    paths = {"/v1/jobs": {"post": _push_operation(pushes)}} if pushes else {}
+    for suffix, (method, operation) in _job_operations().items():
+        paths["/v1/jobs/{id}" + suffix] = {method: _with_path_parameter(operation, "id", "The job's id.")}
+    paths |= _link_paths()
+    paths["/v1/openapi.json"] = {"get": _operation("getOpenApi", "Get this document", {
+        200: {"description": "The document.", "content": {"application/json": {"schema": {"type": "object"}}}}})}
+    return {"openapi": "3.1.0", "info": {"title": "callboard", "version": VERSION}, "servers": [{"url": server}],
+            "security": [{"token": []}], "paths": paths,
+            "components": {"schemas": schemas, "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}}}}
+
+
+def _push_schemas(offers: Sequence[Offer], push: Json, schemas: Json) -> dict[str, str]:
+    """Add a schema for each job and for the types of its arguments; return the references by job name."""
+    models: dict[type, str] = {}
+
+    def custom(kind: type) -> Json:
+        if kind not in models:
+            name = models[kind] = _free_name(f"Model.{kind.__name__}", schemas)
+            schemas[name] = custom_schema(kind, f"{_REF}{name}.{{model}}")
+            schemas.update({f"{name}.{inner}": one for inner, one in schemas[name].pop("$defs", {}).items()})
+        return {"$ref": _REF + models[kind]}
+
+    kinds = [kind for offer in offers for alternatives in offer.types.values() for kind in alternatives]
+    found, types = msgspec.json.schema_components(kinds, schema_hook=custom, ref_template=_REF + "Type.{name}")
+    schemas.update({f"Type.{name}": schema for name, schema in types.items()})
+    each, references = iter(found), dict[str, str]()
+    for offer in offers:
+        spec = offer.spec
+        fields = {name: next(each) if len(alternatives) == 1 else {"anyOf": [next(each) for _ in alternatives]}
+                  for name, alternatives in offer.types.items()}
+        args = {"type": "object", "properties": fields, "required": spec.required, "additionalProperties": False}
+        name = _free_name(f"Push.{spec.name}", schemas)
+        schemas[name] = {**push, "title": name, "description": spec.doc,
+                         "required": ["job", "args"] if spec.required else ["job"],
+                         "properties": {**push["properties"], "job": {**_TEXT, "const": spec.name}, "args": args}}
+        references[spec.name] = _REF + name
+    return references
+
+
+def _free_name(wanted: str, schemas: Json) -> str:
+    name = re.sub(r"[^A-Za-z0-9._-]", "_", wanted)
+    while name in schemas:
+        name += "_"
+    return name
+
+
+def _json(kind: type, description: str, media_type: str = "application/json") -> Json:
+    return {"description": description, "content": {media_type: {"schema": {"$ref": _REF + kind.__name__}}}}
+
+
+def _parameter(name: str, where: str, description: str, schema: Json) -> Json:
+    return {"name": name, "in": where, "required": where == "path", "description": description, "schema": schema}
+
+
+def _with_path_parameter(operation: Json, name: str, description: str) -> Json:
+    first = _parameter(name, "path", description, {**_TEXT, "minLength": 1})
+    return {**operation, "parameters": [first, *operation.get("parameters", ())]}
+
+
+def _body(schema: Json, media_type: str = "application/json") -> Json:
+    return {"required": True, "content": {media_type: {"schema": schema}}}
+
+
+def _operation(name: str, summary: str, answers: dict[int, Json], errors: Sequence[int] = (), **more: Any) -> Json:
+    problems = {code: _json(bodies.Problem, _ERRORS[code], PROBLEM_JSON) for code in (401, *TEMPORARY, *errors)}
+    for code in TEMPORARY:
+        problems[code]["headers"] = {"Retry-After": {"required": True, "schema": {"type": "integer"}}}
+    responses = {str(code): response for code, response in sorted((answers | problems).items())}
+    return {"operationId": name, "summary": summary, **more, "responses": responses}
+
+
+def _push_operation(pushes: dict[str, str]) -> Json:
+    key = _parameter("Idempotency-Key", "header", "Repeating a push with this key makes no second job. Not with `id`.",
+                     {**_NAME, "maxLength": KEY_MAX_CHARS})
+    links = {"links": {operation["operationId"]: {"operationId": operation["operationId"],
+                                                  "parameters": {"id": "$response.body#/id"}}
+                       for _, operation in _job_operations().values()}}
+    schema = {"oneOf": [{"$ref": one} for one in pushes.values()],
+              "discriminator": {"propertyName": "job", "mapping": pushes}}
+    return _operation("pushJob", "Enqueue a job",
+                      {200: _json(bodies.Pushed, "The job existed."), 201: _json(bodies.Pushed, "Enqueued.") | links},
+                      (*_BODY_ERRORS, 403, 409), parameters=[key], requestBody=_body(schema))
+
+
+def _job_operations() -> dict[str, tuple[str, Json]]:
+    wait = _parameter("wait", "query", "Seconds to wait; 0 unless given.",
+                      {"type": "number", "minimum": 0, "maximum": WAIT_MAX_S})
+    return {
+        "": ("get", _operation("getJob", "Get a job", {200: _json(bodies.JobStatus, "The job.")}, (403, 404))),
+        "/result": ("get", _operation(
+            "getResult", "Get the result of a job or step",
+            {200: _json(bodies.JobResult, "The result."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
+            (403, 404, 409, 410, 422), parameters=[wait, _parameter("step", "query", "A step's name.", _NAME)])),
+        "/stream": ("get", _operation(
+            "getStream", "Follow a job's stream",
+            {200: {"description": _EVENTS, "content": {EVENT_STREAM: {}}}, 204: {"description": "After `end`."}},
+            (403, 404, 422), parameters=[_parameter("after", "query", "The id of the last event received.", _TEXT),
+                                         _parameter("Last-Event-ID", "header", "Overrides `after`.", _TEXT)])),
+        "/events/{name}": ("post", _operation(
+            "sendEvent", "Send an event to a job", {200: _json(bodies.Sent, "Whether this answer holds.")},
+            (*_BODY_ERRORS, 403, 404, 409, 410), parameters=[_parameter("name", "path", "The event's name.", _NAME)],
+            requestBody=_body({"description": "Any value of up to 64 KiB."}))),
+        "/cancel": ("post", _operation(
+            "cancelJob", "Cancel a job", {202: _json(bodies.CurrentState, "A running job stops soon.")}, (403, 404))),
+        "/why": ("get", _operation(
+            "getWhy", "Explain a job's state", {200: _json(bodies.Why, "The reason.")}, (403, 404))),
+    }
+
+
+def _link_paths() -> Json:
+    def by_link(operation: Json) -> Json:
+        return {**_with_path_parameter(operation, "link", "The last segment of a signed link."), "security": [],
+                "operationId": operation["operationId"] + "ByLink"}
+
+    paths = {"/v1/links/{link}" + suffix: {method: by_link(operation)}
+             for suffix, (method, operation) in _job_operations().items() if suffix != "/why"}
+    form = {"type": "object", "properties": {"answer": {**_TEXT, "enum": ["yes", "no"]}}, "required": ["answer"]}
+    root = paths["/v1/links/{link}"]
+    root["post"] = by_link(_operation(
+        "answer", "Answer the link's event from its page", {200: {"description": "A page.", "content": {}}},
+        (403, 404, 408, 409, 410, 413, 422), requestBody=_body(form, "application/x-www-form-urlencoded")))
+    root["get"]["responses"]["410"] = root["post"]["responses"]["410"]
+    for operation in root.values():
+        for response in operation["responses"].values():
+            response["content"] |= _HTML
+    return paths

@@ -1,0 +1,130 @@
+"""The state that all requests of one API share."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from collections import Counter
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+
+from starlette.requests import ClientDisconnect
+
+from callboard.api.audit import ChangeCounter
+from callboard.api.credentials import now_ms
+from callboard.api.jobs import read_waits
+from callboard.api.problems import Refusal
+from callboard.backends.storethreads import threads_of
+from callboard.core.grants import ApiToken
+from callboard.core.notes.revocations import read_revocations
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from starlette.requests import Request
+
+    from callboard.api.limits import Quotas
+    from callboard.api.offers import Offers
+    from callboard.client import Client
+    from callboard.core.grants import Grant
+
+T = TypeVar("T")
+REVOCATIONS_S: Final = 5.0
+TICK_S: Final = 1.0
+
+
+class SharedRead(Generic[T]):
+    """A cached read. Callers that find it out of date share one refresh, and its error."""
+
+    def __init__(self, read: Callable[[], Coroutine[Any, Any, T]], ttl_s: float) -> None:
+        """Read nothing yet."""
+        self._read, self._ttl_s = read, ttl_s
+        self._task: asyncio.Task[T] | None = None
+        self._fresh_until_s = -math.inf
+
+    async def get(self) -> T:
+        """Return a value that is at most `ttl_s` old."""
+        task = self._task
+        if task is not None and task.done() and time.monotonic() < self._fresh_until_s:
+            return task.result()
+        if task is None or task.done() or task.get_loop() is not asyncio.get_running_loop():
+            task = self._task = asyncio.create_task(self._refresh())
+        return await asyncio.shield(task)
+
+    async def _refresh(self) -> T:
+        began_s = time.monotonic()
+        value = await self._read()
+        self._fresh_until_s = began_s + self._ttl_s
+        return value
+
+
+class Service:
+    """The store, the offered jobs and the counters.
+
+    Attributes:
+        streamed: The number of open streams of each job.
+        waits: The waits of those jobs.
+        closing: The server is about to stop, so open requests end.
+    """
+
+    def __init__(self, client: Client, offers: Offers, quotas: Quotas) -> None:
+        """Open nothing until the first request."""
+        self.client, self.offers, self.quotas = client, offers, quotas
+        self.changes = ChangeCounter()
+        self.streamed = Counter[str]()
+        self.waits = SharedRead(lambda: self.run(partial(read_waits, client.store, list(self.streamed))), TICK_S)
+        self.closing = False
+        self._opened = SharedRead(lambda: asyncio.to_thread(lambda: client.store), math.inf)
+        self._revoked = SharedRead(lambda: self.run(lambda: read_revocations(client.store)), REVOCATIONS_S)
+
+    async def run(self, call: Callable[[], T]) -> T:
+        """Run a blocking call in one of the store's threads."""
+        await self._opened.get()
+        return await threads_of(self.client.store).run(call)
+
+    async def check_valid(self, grant: Grant) -> None:
+        """Refuse an expired or revoked grant. No token passes while revocations can't be read."""
+        if now_ms() >= grant.expires_ms:
+            kind = "token" if isinstance(grant, ApiToken) else "link"
+            raise Refusal(401, "Expired", f"this {kind} has expired: ask for a new one")
+        if isinstance(grant, ApiToken) and grant.issued_ms <= (await self._revoked.get()).get(grant.name, -1):
+            raise Refusal(401, "Revoked", "this token was revoked: ask for a new one")
+
+
+class Call(NamedTuple):
+    """An authorised request, with the job id and the event name of its path."""
+
+    service: Service
+    request: Request
+    grant: Grant
+    job_id: str
+    event: str
+
+    async def hold(self, *work: Coroutine[Any, Any, T]) -> T:
+        """Return the first result of some long work. Raises when the client leaves, or its grant or the server ends."""
+        tasks = [asyncio.create_task(one) for one in (*work, self._watch_client(), self._watch_grant())]
+        try:
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+            result: T = next(task for task in tasks if task.done()).result()
+            return result
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks, return_exceptions=True)
+
+    async def _watch_client(self) -> Any:
+        while (await self.request.receive())["type"] != "http.disconnect":
+            pass
+        raise ClientDisconnect
+
+    async def _watch_grant(self) -> Any:
+        while not self.service.closing:
+            await self.service.check_valid(self.grant)
+            await next_tick()
+        raise Refusal(503, "ShuttingDown", "this server is stopping: try again")
+
+
+async def next_tick() -> None:
+    """Sleep until the next full tick, so that the event loop wakes once for all open requests."""
+    await asyncio.sleep(TICK_S - time.monotonic() % TICK_S)
