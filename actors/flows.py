@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from callboard.actors.base import DISPATCHER
-from callboard.actors.gates import Gating
+from callboard.actors.gates import GATHER_S, Gating
 from callboard.actors.sagas import Logged, check_sagas
 from callboard.actors.waking import call_parents, wake
 from callboard.core.lifecycle import LIVE
@@ -124,6 +124,7 @@ class Flows:
         self._parts = parts
         self._again: frozenset[str] = frozenset()
         self._gating = Gating(parts.store)
+        self._gathers_until_s = 0.0
 
     def begin(self) -> None:
         """A new term."""
@@ -139,9 +140,12 @@ class Flows:
 
     def advance(self, epoch: Epoch, limit: int) -> float:
         """One round; in how many seconds the next one is due. Raises as the leader's acts."""
+        if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
+            return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()
         done = advance(self._parts.store, epoch, limit, again, self._gating)
         self._again = done.again
+        self._gathers_until_s, self._gating.gather_s = self._parts.clock.boot_s() + self._gating.gather_s, 0.0
         for flow, end in done.ended:
             if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
                 state = "completed" if end is FlowEnd.CONCLUDE else "failed"

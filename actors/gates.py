@@ -5,23 +5,23 @@ from __future__ import annotations
 import math
 from collections import Counter
 from functools import partial
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.census import Census
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import Gates
-from callboard.core.limits.lines import unpack_joined
+from callboard.core.limits.lines import serial_of_line, unpack_joined
 from callboard.core.notes.gates import STARTED, begun_among, fronts_of, holders_now
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.notes.jobstates import IDS_MAX, in_parts, states_of
 from callboard.core.notes.stops import tidy_stops
-from callboard.core.records import GatedRow, GateStep, JobState
+from callboard.core.records import GONE, GatedRow, GateStep, JobState
 from callboard.core.storing.lines import GATE_LATER
 from callboard.core.storing.news import GATE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, GateReceipt, News, Plan, Survey
@@ -35,6 +35,9 @@ DELAYED_MAX: Final = 50
 """Delayed holders that one look reads, each by a request."""
 READ_MAX: Final = 2_000
 """Jobs that one request asks of the lines, about."""
+GATHER_S: Final = 0.001
+GATHER_MAX_S: Final = 0.02
+"""While only batches of serial keys are under way, news gather for `GATHER_S` for each job left, up to this."""
 
 
 class Gating:
@@ -50,6 +53,10 @@ class Gating:
         """Jobs that hold keys and don't run, it seems."""
         self._delayed: dict[str, int] = {}
         """Jobs that held keys and were delayed at the last look, and when each was due."""
+        self._unchecked: list[str] = []
+        """Jobs with tickets that this minute's look has yet to check."""
+        self.gather_s = 0.0
+        """For so long the next round may wait, whatever news come."""
         self._slots: dict[str, int] = {}
         self._slots_ms = self._looked_ms = -math.inf
         self.next_s: float | None = None
@@ -60,6 +67,7 @@ class Gating:
     def begin(self) -> None:
         """A new term: what is known is void, and the store refuses what is still on its way."""
         self._gates = self._unanswered = None
+        self._looked_ms = -math.inf
         self._census = Census(self._store)
 
     @property
@@ -90,7 +98,6 @@ class Gating:
         if self._unanswered is not None:
             self._answered(self._unanswered)
             return 0, True
-        store = self._store
         # After the news: a node tells who has taken a key over before it tells of the end that freed it.
         successors = () if self._gates is None else self._gates.successors
         rows, now_ms = self._rows((*(one.job_id for one in news), *successors))
@@ -107,15 +114,14 @@ class Gating:
         steps += [] if steps or more else self._still_delayed(gates, now_ms)
         if steps:  # first by itself: who begins again just now keeps its keys
             return self._carry_out(gates, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
-        steps = _heard(gates, rows, news, now_ms)
+        steps = _heard(gates, rows, self._current(news, rows), now_ms)
         steps += [] if more else self._look(gates, steps, now_ms)
         steps += gates.promote(rows, now_ms)
         lines = gates.lines
         steps += self._admit(gates, steps, now_ms)
         steps += self._put_back(gates, steps, now_ms)
-        if idle := sorted(set(gates.idle()) - {step.row.id for step in steps})[:IDS_MAX]:
-            unheld = {job_id for job_id, state in store.job_states(idle).items() if state is JobState.READY}
-            steps += [gates.stand_back(row, now_ms) for row in store.holders(sorted(unheld))]
+        steps += self._stand_back(gates, steps, now_ms)
+        self.gather_s = 0.0 if more else _gather_s(gates, steps)
         ready = self._carry_out(gates, epoch, news, steps)
         if self._gates is not None and not more:
             self._census.note(gates, epoch, now_ms)
@@ -125,7 +131,20 @@ class Gating:
             self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
             return ready, True
         emptied = gates.lines < lines  # an empty line may have had others' turns
-        return ready, bool(steps or self._doubtful or self._delayed) or emptied
+        return ready, bool(steps or self._doubtful or self._delayed or self._unchecked) or emptied or gates.serial.has_more
+
+    def _current(self, news: Sequence[News], rows: Mapping[str, GatedRow]) -> Sequence[News]:
+        """Return the news without those of purged jobs whose ids belong to admitted jobs again."""
+        purged = [job_id for one in news
+                  if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(GATE)) in rows]
+        anew = {GATE + job_id for job_id, state in states_of(self._store, purged).items()
+                if state in LIVE and state is not JobState.WAITING}
+        return [one for one in news if one.state is not JobState.FORGOTTEN or one.job_id not in anew]
+
+    def _stand_back(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+        """Take the keys from ready jobs whose queues give nothing away."""
+        idle = sorted(set(gates.idle()) - {step.row.id for step in decided})[:IDS_MAX]
+        return [gates.stand_back(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
 
     def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Gates:
         """What is known; `anew`: an operator gave an order for a key. It is void until `_carry_out` has its answer."""
@@ -167,15 +186,22 @@ class Gating:
     def _admit(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
         """Decide on the first jobs of the lines that have room. The store does not know yet what this round decided."""
         steps: list[GateStep] = []
-        moved, joined = {step.row.id for step in decided}, {step.line for step in decided}
+        moved = {step.row.id for step in decided}
+        joined = _lowest_places({}, decided)
         for part in _requests(gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting))):
             for (line, jobs), rows in zip(part, fronts_of(self._store, part), strict=True):
                 if line not in joined:  # else some are on their way into it
                     gates.seen(line, jobs, len(rows))
-                due = [row.id for row in rows if row.place <= now_ms] if line == GATE_LATER else []
-                new = gates.admit([row for row in rows if row.id not in moved], now_ms, begun_among(self._store, due))
+                if (key := serial_of_line(line)) is not None:
+                    new = gates.give_turn(key, _settled(rows, moved, joined.get(line)), now_ms)
+                    if rows and (rows[0].id in moved or line in joined):
+                        gates.serial.reopen(key)
+                else:
+                    due = [row.id for row in rows if row.place <= now_ms] if line == GATE_LATER else []
+                    new = gates.admit([row for row in rows if row.id not in moved], now_ms,
+                                      begun_among(self._store, due))
                 moved.update(step.row.id for step in new)
-                joined.update(step.line for step in new)
+                _lowest_places(joined, new)
                 steps += new
         return steps
 
@@ -222,7 +248,15 @@ class Gating:
             self._doubtful = {row.id for row in _not_running(holders)}
             self._delayed = {row.id: due_ms for row, due_ms in self._due_times(holders)}
             self._check_claims(gates)
-        return steps
+            self._unchecked = [job_id for job_id in gates.serial.ids if job_id not in gates.inside]
+        return steps + self._check_tickets(gates)
+
+    def _check_tickets(self, gates: Gates) -> list[GateStep]:
+        """Pass on the turns of jobs that have ended without news. They may be many, so a round checks only some."""
+        ids = self._unchecked[-IDS_MAX:]
+        states = states_of(self._store, ids)
+        del self._unchecked[-IDS_MAX:]
+        return [step for job_id in ids if states.get(job_id) not in LIVE and (step := gates.pass_turn(job_id))]
 
     def _check_claims(self, gates: Gates) -> None:
         """Nothing is kept for one who is gone without a word."""
@@ -264,6 +298,24 @@ def _not_running(holders: Iterable[tuple[GatedRow, JobState]]) -> Iterator[Gated
     return (row for row, state in holders if state is JobState.WAITING or state not in LIVE)
 
 
+def _lowest_places(places: dict[str, int], steps: Iterable[GateStep]) -> dict[str, int]:
+    """Add to `places` the lowest position at which these steps join each line, and return it."""
+    for step in steps:
+        places[step.line] = min(step.place, places.get(step.line, step.place))
+    return places
+
+
+def _settled(rows: Iterable[GatedRow], moved: Container[str], joins_at: int | None) -> list[GatedRow]:
+    """Return a wait list's first jobs, up to where this round changes it."""
+    return list(takewhile(lambda row: row.id not in moved and (joins_at is None or row.place < joins_at), rows))
+
+
+def _gather_s(gates: Gates, steps: Iterable[GateStep]) -> float:
+    """Return how long news may gather. A round for each end of a batch would cost more than its jobs do."""
+    left = (gates.serial.left_in_batch(step.ticket.key) - 1 if step.ticket else 0 for step in steps)
+    return max(0.0, min(GATHER_S * min(left, default=0), GATHER_MAX_S))
+
+
 def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:
     """Split what is wanted of the lines into requests of about `READ_MAX` jobs."""
     part: list[tuple[str, int]] = []
@@ -298,7 +350,11 @@ def _heard(gates: Gates, rows: Mapping[str, GatedRow], news: Sequence[News], now
         row = rows.get(one.job_id.removeprefix(GATE))
         if _ended_in_line(one, rows):
             gates.ended_in_line(one.job_id.removeprefix(GATE))
-        if row is None or row.id in steps or one.state is JobState.RUNNING:
+            if step := gates.pass_turn(one.job_id.removeprefix(GATE)):
+                steps[step.row.id] = step
+        if row is None or one.state is JobState.RUNNING:
+            continue
+        if row.id in steps and (one.state in LIVE or steps[row.id].line == GONE):  # an end overrules a pause
             continue
         if one.state is STARTED:
             if step := gates.started(row, now_ms):

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.marks import AGE_S, LOOK_S
 from callboard.core.errors import QueueError
-from callboard.core.limits.handover import Handover, PoolKeys
+from callboard.core.limits.handover import Handover, PoolKeys, PoolTurns
 from callboard.core.messages import StartsAnswered
 from callboard.core.notes.gates import SUCCESSORS_TOPIC
 from callboard.core.notes.starts import give_leave_back, hand_over, take_leave, tell_started
 from callboard.core.notes.values import ABSENT
-from callboard.core.records import Step
+from callboard.core.records import Completed, OutcomeKind, Step
 from callboard.core.running.runs import EndKind
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from callboard.actors.io_thread import IoThread
     from callboard.core.ports import Bell, Executor, JobStore
-    from callboard.core.records import Hand, Held, TakenJob, Token
+    from callboard.core.records import Hand, Held, Outcome, TakenJob, Token
     from callboard.core.running.runs import RunEnd
 
 PAUSE_MAX_S: Final = 0.25
@@ -51,6 +51,7 @@ class Starts:
         self._pause_s = LOOK_S
         self._again_s = -math.inf
         self._keys = PoolKeys()
+        self._turns = PoolTurns()
         self._handovers: deque[Handover] = deque()  # that the store has to hear of; the I/O thread takes them
         self._bell: Bell | None = None
         self._reread_s = -math.inf  # when the successors' notes are due to be read again
@@ -58,7 +59,7 @@ class Starts:
     @property
     def successors(self) -> int:
         """How many jobs wait here for their keys."""
-        return len(self._keys)
+        return len(self._keys) + len(self._turns)
 
     def without_gated(self, hands: Sequence[Hand]) -> list[Hand]:
         """Keep those that need leave; returns the others. A failed() is no start."""
@@ -82,7 +83,7 @@ class Starts:
         # Not at once: a child may be put aside between its word and the job's first line.
         started = [held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S][:_PART]
         self._keys.keep(held)
-        overdue = set(self._keys.overdue(now_s))
+        overdue = {*self._keys.overdue(now_s), *self._turns.stranded(held, now_s)}
         asked = self._to_ask(now_s)
         if asked or started:
             self._busy = True
@@ -91,13 +92,13 @@ class Starts:
         pause_s = LOOK_S if self._begun_s else self._pause_s
         self._pause_s = min(2 * pause_s, PAUSE_MAX_S)
         if not self._keys:
-            return pause_s if self._untold else None
+            return pause_s if self._untold else PAUSE_MAX_S if self._turns else None
         reread_s = max(0.0, self._reread_s - now_s)
         return min(pause_s, reread_s) if self._untold else reread_s
 
     def _to_ask(self, now_s: float) -> list[TakenJob]:
         """Those that have come; and successors after a ring, or now and then, for that may be lost."""
-        asked = [token for token in self._waiting if token not in self._keys]
+        asked = [token for token in self._waiting if token not in self._keys and token not in self._turns]
         if now_s >= self._reread_s:
             self._reread_s = now_s + PAUSE_MAX_S
             asked += self._keys.successors
@@ -120,7 +121,7 @@ class Starts:
             return
         self._answer(StartsAnswered(
             tuple(leave.free), tuple(leave.counted), tuple(leave.refused), tuple(run.token for run in started),
-            holders=tuple(leave.holders), successors=tuple(leave.successors)))
+            holders=tuple(leave.holders), successors=tuple(leave.successors), serial=tuple(leave.serial)))
 
     def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[Hand], list[TakenJob]]:
         """Those that may start, in the order in which they came, and those that may not."""
@@ -143,6 +144,9 @@ class Starts:
         for token, key in message.successors:
             if token in self._waiting:
                 self._keys.follows(token, key, now_s)
+        for token, key, follows in message.serial:
+            if token in self._waiting:
+                self._turns.add(self._waiting[token].job.held, key, follows, now_s)
         if self._keys and self._bell is None:  # most pools never have one
             self._bell = self._store.listen(SUCCESSORS_TOPIC, self._rung)
             self._reread_s = -math.inf
@@ -153,6 +157,12 @@ class Starts:
                      if (taker := self._keys.completed(run.token)) is not None]
         self._handovers += handovers
         return self.withdraw([one.taker.token for one in handovers])
+
+    def confirmed(self, batch: Iterable[Outcome | Completed], stale: Container[Held]) -> list[Hand]:
+        """Return the followers that have their serial key's turn, now that the store has taken these outcomes."""
+        return self.withdraw([taker for end in batch if not isinstance(end, Completed)
+                              and end.kind is OutcomeKind.COMPLETED and end.held not in stale
+                              and (taker := self._turns.completed(end.held.token)) is not None])
 
     def tell_handovers(self) -> None:
         """On the I/O thread, before any outcome is sent. Raises as the store; then they are told the next time."""
@@ -176,6 +186,7 @@ class Starts:
         found = [token for token in (self._waiting if tokens is None else tokens) if token in self._waiting]
         for token in found:
             self._keys.waits_no_more(token)
+            self._turns.waits_no_more(token)
         return [self._waiting.pop(token) for token in found]
 
     def drop(self) -> None:
@@ -183,6 +194,7 @@ class Starts:
         self._waiting.clear()
         self._untold.clear()
         self._keys = PoolKeys()
+        self._turns = PoolTurns()
 
     def close(self) -> None:
         """The Worker ends: nothing starts any more."""

@@ -108,6 +108,11 @@ def push_key(numbers: list[int], group: str) -> None:
     _open[0].push(JOBS["noop"].bind(*numbers), limit=group)
 
 
+def push_serial(numbers: list[int], group: str) -> None:
+    """Push a job that runs after all earlier ones of its key."""
+    _open[0].push(JOBS["noop"].bind(*numbers), serial=group)
+
+
 def push_steps(numbers: list[int], _group: str) -> None:
     """Push a job with a step for each number."""
     _open[0].push(_steps.bind(numbers))

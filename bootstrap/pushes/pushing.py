@@ -149,9 +149,9 @@ class JobTemplate:
             bool(options.at_most_once),
             options.expires_s,
             RESULT_TTL_S if options.result_ttl_s is None else options.result_ttl_s,
-            None if options.limit is None and options.tenant is None else pack_about(
-                About(self._queue, options.limit or (), options.tenant, options.priority or 0,
-                      may_wait=bool(options.limit) and not options.at_most_once)),
+            None if options.limit is None and options.tenant is None and options.serial is None else pack_about(
+                About(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
+                      options.serial or "")),
         )
 
     @property
@@ -203,6 +203,14 @@ class JobTemplate:
         job = Debounced(job_id, self._name, self._queue, body, *self._rest)
         job.debounce_s = self.debounce_s
         return job
+
+
+def _may_wait(options: JobOptions) -> bool:
+    """Return whether a job may be sent to a node ahead of its key. There it would count as started."""
+    if options.serial is not None:
+        frees_key = options.unique is not None and options.unique.holds is UniqueUntil.STARTED
+        return not (options.at_most_once or frees_key or options.expires_s)
+    return bool(options.limit) and not options.at_most_once
 
 
 def _debounce_s(name: str, options: JobOptions) -> float | None:

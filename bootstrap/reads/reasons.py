@@ -8,13 +8,15 @@ from typing import TYPE_CHECKING
 
 from callboard.core.errors import CodecError, QueueError
 from callboard.core.leading.shelves import shelved
+from callboard.core.lifecycle import LIVE
 from callboard.core.limits.gates import BATCH
-from callboard.core.limits.gatewhy import InLine
-from callboard.core.limits.lines import about_of, key_of_line
+from callboard.core.limits.gatewhy import InLine, told_turn
+from callboard.core.limits.lines import about_of, key_of_line, serial_key, serial_of_line
 from callboard.core.limits.permits import SUCCESSOR
 from callboard.core.limits.successors import key_to_hand_over
 from callboard.core.notes.events import For
 from callboard.core.notes.hours import openings
+from callboard.core.notes.turns import job_with_turn
 from callboard.core.records import JobState, Shelves
 from callboard.core.storing.ids import FLOW_NAME, flow_of
 from callboard.core.storing.lines import FOR_GATE
@@ -55,6 +57,8 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
                           steps_asleep=tuple(steps_asleep), parent=parent_id(store, row.id) or "",
                           follows=_key_ahead_of(store, row), remedy=remedy_of(store, failed_flow or row))
     reason = why(row, around)
+    if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
+        return reason._replace(code="serial", sentence=told_turn(serial_key(row.gate) or "", holder))
     if reason.code == "no_leader" and around.sessions:
         with suppress(QueueError):  # the backend is away: the nodes tell of that
             if trouble := client.trouble():
@@ -82,6 +86,13 @@ def _key_ahead_of(store: JobStore, row: JobRecord) -> str:
     return next((key_to_hand_over(one.about) or "" for one in store.holders([row.id]) if one.place == SUCCESSOR), "")
 
 
+def _turn_before(store: JobStore, row: JobRecord) -> str:
+    """Return the id of another job that has the turn of this one's serial key; empty if there is none."""
+    key = serial_key(row.gate)
+    holder = None if key is None else job_with_turn(store, key)
+    return "" if holder is None or holder == row.id else holder
+
+
 def _line_of(store: JobStore, row: JobRecord) -> InLine | None:
     """Where it waits to be let in. A workflow's job first waits for its step: it is in the line of steps then."""
     if not row.line.startswith(FOR_GATE):
@@ -90,7 +101,8 @@ def _line_of(store: JobStore, row: JobRecord) -> InLine | None:
     ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
     own = about_of(first[ahead].about).keys if ahead < len(first) else ()
     keys = read_keys(store, filter(None, (key_of_line(row.line), *own)))
-    return InLine(row.line, row.place, list(keys.rows.values()), ahead, own)
+    return InLine(row.line, row.place, list(keys.rows.values()), ahead, own,
+                  _turn_before(store, row) if serial_of_line(row.line) else "")
 
 
 def _last_step_down(client: Client) -> str:

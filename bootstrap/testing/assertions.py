@@ -13,7 +13,7 @@ from callboard.core.defining.definition import BoundJob, JobDefinition
 from callboard.core.defining.instances import fields_of
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
-from callboard.core.limits.lines import tenant_and_keys
+from callboard.core.limits.lines import serial_key, tenant_and_keys
 from callboard.core.registry import arguments_of, registry
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of
@@ -40,6 +40,7 @@ class PushedJob:
         expires_s: seconds from the push; None: never.
         tenant: its tenant's name; None if it has none.
         keys: those of its `limit`, sorted.
+        serial: its serial key; None if it has none.
     """
 
     id: str
@@ -57,6 +58,7 @@ class PushedJob:
     expires_s: float | None = None
     tenant: str | None = None
     keys: tuple[str, ...] = ()
+    serial: str | None = None
 
     def __str__(self) -> str:
         """One line for a person."""
@@ -77,6 +79,8 @@ class PushedJob:
             parts.append(f"tenant {self.tenant!r}")
         if self.keys:
             parts.append(f"limit {', '.join(self.keys)}")
+        if self.serial is not None:
+            parts.append(f"serial {self.serial!r}")
         return ", ".join(parts)
 
 
@@ -180,7 +184,8 @@ def _pushed(job: NewJob) -> PushedJob:
     arguments, options = arguments_of(job.name, job.body), read_body(job.body).options
     headers, tags = options.get("headers", {}), options.get("tags", ())
     return PushedJob(job.id, job.name, job.queue, arguments, headers, job.delay_s, job.priority, job.unique,
-                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s, *tenant_and_keys(job.gate))
+                     job.max_attempts, job.timeout_s, tags, job.at_most_once, job.expires_s, *tenant_and_keys(job.gate),
+                     serial_key(job.gate))
 
 
 def _matching(everything: list[PushedJob], wanted: _Wanted | None) -> list[PushedJob]:

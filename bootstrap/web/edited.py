@@ -156,7 +156,7 @@ def _options(look: Look, job: JobRecord, body: Body) -> dict[str, Any]:
     if len(headers) > HEADERS_MAX:
         del headers[FROM]
     made = _made_of_arguments(look, job.name, body)
-    own = {name: value for name in ("tags", "limit", "tenant")
+    own = {name: value for name in ("tags", "limit", "tenant", "serial")
            if (value := body.options.get(name)) != getattr(made, name)}
     return {"queue": job.queue, "priority": job.priority, "at_most_once": job.at_most_once, "delay": 0,
             "max_attempts": job.max_attempts, "headers": headers, **own}

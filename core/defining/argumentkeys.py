@@ -1,4 +1,4 @@
-"""Keys that are made of a job's arguments: `limit="account:{customer}"`, and the same for `unique`, `tenant`, `tags`.
+"""Keys that are made of a job's arguments: `limit="account:{customer}"`, and so `unique`, `tenant`, `serial`, `tags`.
 
 Only what a class or a decorator says is such a pattern. What a push says is a key as it stands, braces and all.
 Keys are made of the arguments as they are sent, so a push by name gives the same ones as a push with the job's code.
@@ -76,12 +76,13 @@ def with_patterns(definition: JobDefinition) -> JobDefinition:
 
 
 def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callable[[str], str],
-          of_tenant: Callable[[str], str], of_tag: Callable[[str], str]) -> JobOptions:
+          of_name: Callable[[str], str], of_tag: Callable[[str], str]) -> JobOptions:
     """The options with another key for each."""
     limit, unique, tenant = options.limit, options.unique, options.tenant
     return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
                    unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
-                   tenant=None if tenant is None else replace(tenant, name=of_tenant(tenant.name)),
+                   tenant=None if tenant is None else replace(tenant, name=of_name(tenant.name)),
+                   serial=None if options.serial is None else of_name(options.serial),
                    tags=None if options.tags is None else tags_of([of_tag(one) for one in options.tags]))
 
 

@@ -21,7 +21,7 @@ from callboard.core.checks import (
     whole,
 )
 from callboard.core.errors import InvalidArgument, UnknownOption
-from callboard.core.limits.gatewords import HOW_TO_LIMIT, Tenant, keys_of, looks_like_rate, tenant_of
+from callboard.core.limits.gatewords import HOW_TO_LIMIT, KEY_MAX, Tenant, keys_of, looks_like_rate, tenant_of
 from callboard.core.records import Backoff, UniqueUntil
 from callboard.core.records.values import record
 from callboard.core.text.printable import quoted
@@ -115,6 +115,7 @@ class JobOptions:
     tags: tuple[str, ...] | None = None
     limit: tuple[str, ...] | None = None
     tenant: Tenant | None = None
+    serial: str | None = None
 
     def over(self, below: JobOptions) -> JobOptions:
         """These options, and those of `below` where these say nothing.
@@ -137,15 +138,15 @@ _values: Final[Callable[[JobOptions], tuple[Any, ...]]] = attrgetter(*(field.nam
 
 
 def keys_in(options: JobOptions) -> tuple[str, ...]:
-    """Its limit keys, its unique key, its tenant's name and its tags."""
+    """Return the limit keys, the unique key, the tenant's name, the tags and the serial key."""
     unique, tenant = options.unique, options.tenant
     return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []),
-            *(options.tags or ()))
+            *(options.tags or ()), *([options.serial] if options.serial else []))
 
 
 def has_patterns(own: JobOptions) -> bool:
     """Whether a job's own options have keys that are made of its arguments: `core/defining/argumentkeys.py`."""
-    if own.limit is None and own.unique is None and own.tenant is None and own.tags is None:
+    if own.limit is None and own.unique is None and own.tenant is None and own.tags is None and own.serial is None:
         return False
     return any("{" in key or "}" in key for key in keys_in(own))
 
@@ -155,7 +156,8 @@ def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
     if not has_patterns(own):
         return None
     left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
-                      tenant=None if given.tenant else own.tenant, tags=None if given.tags else own.tags)
+                      tenant=None if given.tenant else own.tenant, tags=None if given.tags else own.tags,
+                      serial=None if given.serial else own.serial)
     return left if has_patterns(left) else None
 
 
@@ -310,6 +312,9 @@ OPTIONS: Final = {option.name: option for option in (
            "l", flag="--limit", in_code="; one or a list, see [limits](limits.md)"),
     Option("tenant", "key", "whom the job is for: tenants get equal shares of a queue", tenant_of, "tenant", "n",
            takes="string, `Tenant`", in_code="; see [fair shares](limits.md#fair-shares)"),
+    Option("serial", "key", "a key whose jobs run one at a time, in the order of their pushes",
+           lambda v: text(v, "serial", KEY_MAX), "serial", "o", takes="string",
+           in_code="; see [entities](entities.md)"),
     Option("headers", "pairs", "up to 32 strings by name", headers_of, "headers", "h", flag="--header", of_job=False,
            in_code=", in `context.headers`"),
     Option("id", "name", "the job's id; pushing a known id makes no second job, until it is purged or forgotten",
@@ -319,10 +324,10 @@ OPTIONS: Final = {option.name: option for option in (
 PUSH_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_push)
 JOB_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_job)
 """What the decorator or a class's attributes may give."""
-NOT_RESERVED: Final = frozenset({"limit", "tenant"})
+NOT_RESERVED: Final = frozenset({"limit", "tenant", "serial"})
 """Options whose names a job class may use for itself: for a field, or for a value of another type, as `limit = 100`.
 
-Such a class says the option as `job_limit` or `job_tenant`.
+Such a class says the option as `job_limit` or `job_tenant`. Any class says `job_serial`.
 """
 STORED: Final = tuple(option for option in OPTIONS.values() if option.field and not option.body)
 CARRIED: Final = tuple(option for option in OPTIONS.values() if option.body)
@@ -345,6 +350,7 @@ class JobSettings(TypedDict, total=False):
     tags: Sequence[str]
     limit: str | Sequence[str] | None
     tenant: str | Tenant | None
+    serial: str | None
 
 
 class PushOptions(TypedDict, total=False):
@@ -365,6 +371,7 @@ class PushOptions(TypedDict, total=False):
     tags: Sequence[str] | None
     limit: str | Sequence[str] | None
     tenant: str | Tenant | None
+    serial: str | None
     headers: dict[str, str] | None
     id: str | None
 

@@ -7,6 +7,8 @@ leader does so at the beginning of its term, and whenever a step was not carried
 
 Under a key whose jobs are brief, some more are let in as successors. They don't hold it yet: see `successors.py`.
 
+A job with a serial key needs that key's turn before anything else: see `serial.py`.
+
 Who would only hold its keys, since its queue is paused or no node serves it, waits in a line of that queue.
 
 A tenant's jobs wait in a line of its own. Each queue has some jobs ready (`window.py`), and the next one is always
@@ -17,23 +19,25 @@ key, and the key's room is shared in the same way.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from itertools import islice
+from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.claims import Claims
-from callboard.core.limits.lines import KEY, RESTS, TENANT, about_of, key_of_line, line_of, place_of, queue_of_line
+from callboard.core.limits.lines import KEY, NO_TICKET, RESTS, SERIAL, TENANT, serial_of_line, about_of, key_of_line, line_of, place_of, queue_of_line
 from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
+from callboard.core.limits.gatewords import pack_about
+from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.shares import Shares
 from callboard.core.limits.spent import Spent
 from callboard.core.limits.stops import Stops
 from callboard.core.limits.successors import Successors, key_to_hand_over
-from callboard.core.limits.whereabouts import LetIn, Whereabouts
+from callboard.core.limits.whereabouts import LetIn, Whereabouts, spare_room
 from callboard.core.limits.window import Window
 from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
 from callboard.core.storing.lines import GATE_LATER
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.limits.gatewords import About
     from callboard.core.limits.lines import Joined
@@ -87,6 +91,7 @@ class Gates:
         self._key_shares: dict[str, Shares] = {}
         self._claims = Claims()
         self._successors = Successors()
+        self.serial = SerialKeys(view.tickets)
         self._has_nodes = successors
         self._whereabouts = Whereabouts()
         self._unplanned: list[LetIn] = []
@@ -112,7 +117,9 @@ class Gates:
                 wanted.setdefault(line, 1)
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
             wanted[GATE_LATER] = BATCH
-        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(now_ms)) if jobs > 0]
+        serial = [(SERIAL + key, jobs) for key, jobs in self.serial.wants(self._inside)]
+        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(now_ms), *serial)
+                if jobs > 0]
 
     @property
     def resting(self) -> bool:
@@ -179,12 +186,15 @@ class Gates:
             return None
         self._count(row, now_ms)
         self._time(row, state, now_ms)
-        window = self._windows.get(about_of(row.about).queue)
+        about = about_of(row.about)
+        if about.serial and state is JobState.COMPLETED:
+            self.serial.completed(row.id, about.serial, now_ms)
+        window = self._windows.get(about.queue)
         if self._has_nodes and window is not None and row.id in window.jobs and state in _RAN:
             window.ended(now_ms)
         self._leave(row)
         if state is not JobState.DELAYED:
-            return GateStep(row, GONE)
+            return GateStep(row, GONE, ticket=self.serial.release(row.id))
         return self._to_front(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
 
     def _keeps(self, row: GatedRow, pause_ms: int) -> bool:
@@ -215,7 +225,9 @@ class Gates:
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """What `decide` makes of a survey; but the successors that were let in last go to the holders of their keys."""
         let_in, self._unplanned = self._unplanned, []
-        if not let_in or not self._successors.keys:
+        if self.serial.ids:
+            self.serial.spare = spare_room(survey, let_in)
+        if not let_in or not (self._successors.keys or any(one.in_batch for one in let_in)):
             return decide(survey)
         lacking = {key: self._whereabouts.lacking(sorted(self._held.get(key, ())), self._successors.of(key))
                    for key in {one.follows for one in let_in} if key is not None}
@@ -225,6 +237,11 @@ class Gates:
         """A job that held no keys is over."""
         self._claims.drop(job_id)
         self.overcounts = True
+
+    def pass_turn(self, job_id: str) -> GateStep | None:
+        """Return the step that drops the ticket of a job which has ended while it was not admitted, if it has one."""
+        ticket = None if job_id in self._inside else self.serial.release(job_id)
+        return ticket and GateStep(GatedRow(job_id, LET_IN, FREE, b""), GONE, ticket=ticket)
 
     def recount(self, lengths: Mapping[str, int]) -> None:
         """The store has so many in each line. Where it has more, news of them are on their way."""
@@ -255,7 +272,7 @@ class Gates:
     @property
     def empty(self) -> bool:
         """Nobody waits, and nobody was let in."""
-        return not self._inside and not self._lines
+        return not self._inside and not self._lines and not self.serial.ids
 
     @property
     def lines(self) -> int:
@@ -326,6 +343,23 @@ class Gates:
             self._later_ms = self._later_ms if self._later_ms is None or self._lines[GATE_LATER] else None
         return steps
 
+    def give_turn(self, key: str, rows: Sequence[GatedRow], now_ms: int) -> list[GateStep]:
+        """Decide on the first jobs of a serial key's wait list: one gets the turn, and others may follow it."""
+        batch = self.serial.next_batch(key, rows, self._inside)
+        steps = [self._look(row, now_ms)._replace(ticket=ticket) for row, ticket in batch[:1]]
+        for (before, _), (row, ticket) in pairwise(batch):
+            about = about_of(row.about)
+            self._let_in(row, about, SUCCESSOR, now_ms)
+            follower = row._replace(about=pack_about(about._replace(follows=before.id)))
+            steps.append(GateStep(follower, LET_IN, SUCCESSOR, ticket))
+        if len(batch) > 1:
+            self._unplanned[-len(batch):] = [one._replace(in_batch=True) for one in self._unplanned[-len(batch):]]
+        return steps
+
+    def _await_turn(self, row: GatedRow, key: str, asked_ms: int) -> GateStep:
+        """Put a job into its serial key's wait list: by its ticket, or else behind those that came before."""
+        return self._line_up(row, SERIAL + key, self.serial.number_of(row.id, key) or NO_TICKET + asked_ms)
+
     def _fits_window(self, row: GatedRow, now_ms: int) -> bool:
         """Narrow the window for a tenant's job with keys: to take that back would break the order of its keys."""
         about = about_of(row.about)
@@ -337,6 +371,8 @@ class Gates:
     def _look(self, row: GatedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False) -> GateStep:
         """Let the job in, or into the line that it has to wait in."""
         about = about_of(row.about)
+        if about.serial and self.serial.first_of(about.serial) != row.id:
+            return self._await_turn(row, about.serial, row.place if row.line == GATE_LATER else now_ms)
         place = row.place if had_turn else place_of(about, 0 if begun else now_ms)
         if about.tenant is not None and not had_turn:
             return self._line_up(row, line_of(about, None), place)
@@ -358,9 +394,11 @@ class Gates:
         return self._let_in(row, about, PENDING if any(map(self._has_rate, about.keys)) else FREE, now_ms)
 
     def _let_in(self, row: GatedRow, about: About, flags: int, now_ms: int) -> GateStep:
-        if key_to_hand_over(row.about) is not None:
+        if (key := key_to_hand_over(row.about)) is not None:
             self._successors.let_in(row.id, now_ms)
-        self._unplanned.append(LetIn(row.id, about.queue, row.place, about.keys[0] if flags == SUCCESSOR else None))
+        if about.serial:
+            self.serial.admitted(row.id, about.serial, now_ms)
+        self._unplanned.append(LetIn(row.id, about.queue, row.place, key if flags == SUCCESSOR else None))
         self._claims.drop(row.id)
         self._out_of(row, let_in=True)
         self._enter(row.id, about, flags, row.place if row.line.startswith(TENANT) else None)
@@ -457,6 +495,8 @@ class Gates:
     def _to_front(self, row: GatedRow, now_ms: int) -> GateStep:
         """It was let in, and could not start: it has waited long enough."""
         about = about_of(row.about)
+        if about.serial and not about.keys:
+            return self._await_turn(row, about.serial, now_ms)
         key = self.stops.first(about.keys, now_ms) or next(iter(about.keys), None)
         return self._line_up(row, line_of(about, key), place_of(about, 0))
 
@@ -471,6 +511,8 @@ class Gates:
             return
         if line == GATE_LATER:
             self._later_ms = place if self._later_ms is None else min(place, self._later_ms)
+        elif (key := serial_of_line(line)) is not None:
+            self.serial.joined(key)
         elif line not in self._lines:
             self._begin(line)
         self._lines[line] += jobs
@@ -493,6 +535,8 @@ class Gates:
         self._rests.pop(line, None)
         if line.startswith(TENANT):
             self._queue_shares[queue_of_line(line)].ends(line)
+        elif (key := serial_of_line(line)) is not None:
+            self.serial.emptied(key)
         elif (key := key_of_line(line)) is not None:
             self._of_key[key].remove(line)
             self._key_shares[key].ends(line)
@@ -551,6 +595,8 @@ class Gates:
             return
         self._successors.left(row.id)
         self._whereabouts.left(row.id)
+        if about.serial:
+            self.serial.left(row.id, about.serial)
         _discard(self._of_queue, about.queue, row.id)
         if about.queue in self._windows:
             self._windows[about.queue].jobs.pop(row.id, None)

@@ -6,7 +6,7 @@ import shlex
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.gates import BATCH, limit_of
-from callboard.core.limits.lines import key_of_line, resting_queue, tenant_of_line
+from callboard.core.limits.lines import key_of_line, resting_queue, serial_of_line, tenant_of_line
 from callboard.core.limits.spent import Spent
 from callboard.core.limits.stops import Stops, told_stop
 from callboard.core.storing.lines import GATE_LATER
@@ -26,6 +26,7 @@ class InLine(NamedTuple):
         keys: those that have numbers or a stop, or have spent some.
         ahead: who is before it in its line, as far as was counted.
         own: the job's keys, where they are known.
+        turn: the job that has the turn of its serial key; empty: none.
     """
 
     line: str
@@ -33,6 +34,7 @@ class InLine(NamedTuple):
     keys: Sequence[KeyRow]
     ahead: int
     own: Sequence[str] = ()
+    turn: str = ""
 
 
 def told_limit(limit: KeyLimit | None) -> str:
@@ -43,8 +45,18 @@ def told_limit(limit: KeyLimit | None) -> str:
     return ", ".join([*parts, *([] if limit.rate is None else [f"{limit.rate:,} in {limit.per_s:g} s"])])
 
 
+def told_turn(key: str, holder: str) -> str:
+    """Return the sentence for a job that waits for the turn of a serial key."""
+    if not holder:
+        return f"it waits for the turn of serial key {key}, which the leader passes on within a second"
+    return (f"it waits for the turn of serial key {key}, which job {holder} has until it ends "
+            f"(`callboard why {shlex.quote(holder)}`)")
+
+
 def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
     """A word for scripts, and the sentence."""
+    if serial_of_line(where.line) is not None:
+        return _told_unstopped(where, now_ms)
     stops, key = Stops(where.keys), key_of_line(where.line)
     for one in (key, *where.own) if key is not None else where.own:
         if (stop := stops.last(one)) is None:
@@ -66,6 +78,8 @@ def _told_unstopped(where: InLine, now_ms: int) -> tuple[str, str]:
         left_ms = where.place - now_ms
         return "delayed", f"it may begin in {span(left_ms)}, and needs room under its keys then"
     before = f"{where.ahead:,}{' or more' if where.ahead >= BATCH else ''} wait before it"
+    if (serial := serial_of_line(line)) is not None:
+        return "serial", f"{told_turn(serial, where.turn)}; {before}"
     tenant = tenant_of_line(line)
     if tenant is not None:
         return "tenant", (f"it waits for the turn of tenant {tenant}: the tenants of a queue have equal shares of it, "

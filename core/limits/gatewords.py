@@ -58,6 +58,8 @@ class About(NamedTuple):
         tenant: whose it is; None: nobody's.
         priority: higher first, within its line.
         may_wait: on a node, for its key, and be put off there: it is not at_most_once. Older programs don't say so.
+        serial: its serial key; empty: none.
+        follows: only in the note of an admitted follower: the id of the job before it.
     """
 
     queue: str
@@ -65,6 +67,8 @@ class About(NamedTuple):
     tenant: Tenant | None = None
     priority: int = 0
     may_wait: bool = False
+    serial: str = ""
+    follows: str = ""
 
 
 def keys_of(value: object) -> tuple[str, ...] | None:
@@ -94,7 +98,7 @@ def tenant_of(value: object) -> Tenant:
 def pack_about(about: About) -> bytes:
     """As bytes."""
     tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
-    more = [True] if about.may_wait else []
+    more = [about.may_wait, about.serial, about.follows] if about.serial else [True] if about.may_wait else []
     return encode([about.queue, list(about.keys), tenant, about.priority, *more], max_bytes=_ABOUT_MAX_BYTES,
                   what="limits")
 
@@ -106,9 +110,17 @@ def unpack_about(data: bytes) -> About:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
                 return About(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
-                             bool(more) and more[0] is True)
+                             bool(more) and more[0] is True, *_serial_in(more))
             case _:
                 pass
     except (InvalidArgument, TypeError) as error:
         raise CodecError(f"what a job says of its keys can't be read: {error}", cause=error) from error
     raise CodecError("what a job says of its keys can't be read")
+
+
+def _serial_in(more: Sequence[object]) -> tuple[str, str]:
+    match more:
+        case [_, str(serial), str(follows), *_]:
+            return text(serial, "serial", KEY_MAX), follows
+        case _:
+            return "", ""

@@ -86,3 +86,55 @@ class PoolKeys:
     def keep(self, held: Container[Token]) -> None:
         """Forget the holders that the pool has no more."""
         self._holders = {token: key for token, key in self._holders.items() if token in held}
+
+
+class PoolTurns:
+    """A pool's jobs with serial keys. A follower starts when the store has confirmed its predecessor's completion."""
+
+    def __init__(self) -> None:
+        """Start without jobs."""
+        self._runs: dict[Token, tuple[str, str]] = {}  # each one's key and job id
+        self._followers: dict[Token, tuple[tuple[str, str], float]] = {}  # the same of its predecessor, and since when
+
+    def __len__(self) -> int:
+        """Return how many followers wait."""
+        return len(self._followers)
+
+    def __contains__(self, token: object) -> bool:
+        """Return whether a run is a follower that waits."""
+        return token in self._followers
+
+    def add(self, run: Held, key: str, follows: str, now_s: float) -> None:
+        """Note a run of a serial key; `follows` is its predecessor's id, or empty if it has the turn."""
+        self._runs[run.token] = key, run.id
+        if follows:
+            self._followers[run.token] = (key, follows), now_s
+
+    def completed(self, token: Token) -> Token | None:
+        """Return the follower that has the turn after this run, if it waits here."""
+        ended = self._runs.pop(token, None)
+        if ended is None:
+            return None
+        taker = next((one for one, (before, _) in self._followers.items() if before == ended), None)
+        if taker is not None:
+            del self._followers[taker]
+        return taker
+
+    def waits_no_more(self, token: Token) -> None:
+        """Forget a follower that was cancelled or recalled."""
+        if self._followers.pop(token, None) is not None:
+            del self._runs[token]
+
+    def stranded(self, held: Container[Token], now_s: float) -> list[Token]:
+        """Remove and return the followers that have waited too long, or whose predecessor is not in the pool."""
+        self._runs = {token: run for token, run in self._runs.items() if token in held or token in self._followers}
+        patient = {before: token for token, (before, since_s) in self._followers.items()
+                   if now_s - since_s < PATIENCE_S}
+        hopeful = [token for token in self._runs if token not in self._followers]
+        for token in hopeful:  # grows by each one's follower
+            if (follower := patient.pop(self._runs[token], None)) is not None:
+                hopeful.append(follower)
+        tokens = sorted(self._followers.keys() - hopeful)
+        for token in tokens:
+            self.waits_no_more(token)
+        return tokens

@@ -1,7 +1,7 @@
 """The lines in which jobs wait to be let in: their names, and where a job that is pushed stands.
 
-A line is that of a key, of a tenant in a queue, of a tenant under a key, of a queue that gives nothing away, or of
-those that wait for their time.
+A line is that of a key, of a tenant in a queue, of a tenant under a key, of a serial key, of a queue that gives
+nothing away, or of those that wait for their time.
 The store puts a new job into its line at once, and tells the leader how many joined which: a hundred thousand jobs
 are a few hundred pieces of news, so nobody waits behind them.
 """
@@ -25,6 +25,10 @@ SHARE: Final = f"{FOR_GATE}share "
 """Of a tenant under a key; what follows is the key's length, a space, the key and the tenant: both may have spaces."""
 _PRIORITY_MS: Final = 1 << 44
 """More than any instant; and no place is beyond 2^53, as Redis has to keep it."""
+SERIAL: Final = f"{FOR_GATE}serial "
+"""Followed by a serial key."""
+NO_TICKET: Final = _PRIORITY_MS
+"""Added to the time at which a job joins a serial key's line. Followers that return stand before it, by ticket."""
 
 
 @lru_cache(maxsize=4096)
@@ -39,6 +43,16 @@ def about_of(gate: bytes) -> About:
 def tenant_and_keys(gate: bytes | None) -> tuple[str | None, tuple[str, ...]]:
     """Return the name of a job's tenant, or None, and its keys."""
     return (None, ()) if gate is None else (_tenant_in(gate), about_of(gate).keys)
+
+
+def serial_key(gate: bytes | None) -> str | None:
+    """Return a job's serial key, if it has one."""
+    return None if gate is None else about_of(gate).serial or None
+
+
+def serial_of_line(line: str) -> str | None:
+    """Return the serial key whose wait list this is, if it is one."""
+    return line[len(SERIAL):] if line.startswith(SERIAL) else None
 
 
 def is_of_tenant(gate: bytes | None, tenant: str) -> bool:
@@ -107,6 +121,8 @@ def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
         delay_ms: until it may begin.
     """
     about = about_of(gate)
+    if about.serial and delay_ms <= 0:
+        return SERIAL + about.serial, NO_TICKET
     if delay_ms > 0 or not (about.keys or about.tenant):
         return GATE_LATER, delay_ms
     return line_of(about, None if about.tenant else about.keys[0]), place_of(about, 0)

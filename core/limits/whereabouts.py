@@ -8,7 +8,7 @@ where it is wrong, a successor gets its key from the leader, as quickly as any o
 from __future__ import annotations
 
 from collections import Counter
-from itertools import groupby
+from itertools import groupby, islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -31,12 +31,14 @@ class LetIn(NamedTuple):
     Attributes:
         place: that it had in its line.
         follows: the key that it is a successor for; None: it is none.
+        in_batch: it is one of several jobs of a serial key, which have to go to one pool.
     """
 
     id: str
     queue: str
     place: int
     follows: str | None
+    in_batch: bool = False
 
 
 class Whereabouts:
@@ -84,13 +86,30 @@ class Whereabouts:
         return pools
 
 
-def _wishes(survey: Survey, jobs: Iterable[LetIn], lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
+def spare_room(survey: Survey, let_in: Iterable[LetIn]) -> dict[str, int]:
+    """Return by queue the most jobs that one pool prefetches, less the backlog that was there before `let_in`."""
+    backlog = Counter(survey.ready) - Counter(one.queue for one in let_in)
+    spare: dict[str, int] = {}
+    for report in (pool.report for view in survey.sessions if not view.draining for pool in view.pools):
+        for queue, _ in report.queues:
+            spare[queue] = max(spare.get(queue, 0), report.capacity - report.slots - backlog[queue])
+    return spare
+
+
+def _wishes(survey: Survey, jobs: Sequence[LetIn], lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
     """None while a job is to run alone: the usual plan knows which nodes are kept free for it."""
     if survey.isolated or any(view.isolating for view in survey.sessions):
         return
     views = {(view.session, pool.report.name): pool for view in survey.sessions if not view.draining
              for pool in view.pools}
     room = {pool: min(view.report.capacity, _LEVEL_MAX * view.report.slots) - view.held for pool, view in views.items()}
+    # All batches of a queue go to one pool, for the store gives the jobs of several keys mixed.
+    for queue, batches in groupby((one for one in jobs if one.in_batch), attrgetter("queue")):
+        free = {pool: view.report.capacity - view.held for pool, view in views.items()
+                if any(queue == name for name, _ in view.report.queues)}
+        if free:
+            roomiest = max(free, key=free.__getitem__)
+            yield from ((one.id, roomiest) for one in islice(batches, max(0, free[roomiest])))
     for one in jobs:
         lacks = lacking.get(one.follows or "", Counter[Pool]())
         for pool, successors in lacks.items():

@@ -157,6 +157,7 @@ class StartsAnswered(Message, frozen=True):
         error: why the store could not say; it is asked again.
         holders: those of `free` that may hand their key over, with it.
         successors: these wait for this key.
+        serial: runs with a serial key, each with that key and the id of the job that it waits for, if any.
     """
 
     free: tuple[Token, ...] = ()
@@ -166,6 +167,7 @@ class StartsAnswered(Message, frozen=True):
     error: str = ""
     holders: tuple[tuple[Token, str], ...] = ()
     successors: tuple[tuple[Token, str], ...] = ()
+    serial: tuple[tuple[Token, str, str], ...] = ()
 
 
 @message(108)

@@ -19,6 +19,7 @@ from callboard.core.notes.jobstates import in_parts
 from callboard.core.notes.lines import LineStore
 from callboard.core.notes.runs import STEP
 from callboard.core.notes.store import NoteStore
+from callboard.core.notes.turns import TURN, put_ticket, read_tickets
 from callboard.core.notes.values import ABSENT, Change, Drop, Expect, InLine, Move, Put, These
 from callboard.core.records import (
     GONE,
@@ -71,9 +72,10 @@ class GateStore(NoteStore, LineStore, Protocol):
 
     def gates(self, epoch: Epoch) -> GateView:
         """Read who was let in, how long the lines are, and the keys' numbers: once a term."""
-        guard, let_in, *keys = self.notes([ask_guard(GATES), InLine(HOLDS), *_KEYS], epoch).notes
+        found = self.notes([ask_guard(GATES), InLine(HOLDS), *_KEYS], epoch, lengths_of=TURN)
+        guard, let_in, *keys = found.notes
         return GateView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), keys_in(*keys),
-                        hold_guard(GATES, guard).version)
+                        hold_guard(GATES, guard).version, read_tickets(self, found.lengths))
 
     def in_line(self, line: str, limit: int) -> tuple[GatedRow, ...]:
         """The first jobs of a line."""
@@ -184,6 +186,14 @@ def put_spent(key: str, spent: bytes) -> Put:
 
 
 def _change(step: GateStep, guard: Sequence[Expect]) -> Change:
+    change = _move(step, guard)
+    if step.ticket is None:
+        return change
+    ticket = Drop(TURN, step.row.id) if step.line == GONE else put_ticket(step.ticket)
+    return change._replace(writes=[*change.writes, ticket])
+
+
+def _move(step: GateStep, guard: Sequence[Expect]) -> Change:
     job_id, was, flags, about = step.row
     if step.line == GONE:
         return Change([Drop(HOLDS, job_id)], guard)

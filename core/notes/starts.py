@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.handover import chains_of
+from callboard.core.limits.lines import about_of
 from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, SUCCESSOR, USED, Start, start_of, without_leave
 from callboard.core.limits.successors import key_to_hand_over
 from callboard.core.notes.gates import HOLDS, STARTED, holds_of, put_flags
@@ -28,6 +29,7 @@ class Leave(NamedTuple):
     refused: list[Token]
     holders: list[tuple[Token, str]]
     successors: list[tuple[Token, str]]
+    serial: list[tuple[Token, str, str]]
 
 
 def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> Leave:
@@ -36,13 +38,16 @@ def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[To
     Those that are `overdue` are refused if they are successors still.
     """
     notes = holds_of(store, [job.id for job in jobs])
-    leave = Leave([], [], [], [], [])
+    leave = Leave([], [], [], [], [], [])
     asked: list[tuple[Token, Start, Change]] = []
     for job in jobs:
         note = notes.get(job.id)
         start = Start.NOW if note is None else start_of(note.place, once=job.at_most_once)
         key = None if note is None else key_to_hand_over(note.data)
-        if start is Start.FOLLOW and key is not None and job.token not in overdue:
+        about = about_of(b"" if note is None else note.data)
+        if start is Start.FOLLOW and about.follows and job.token not in overdue:
+            leave.serial.append((job.token, about.serial, about.follows))
+        elif start is Start.FOLLOW and key is not None and job.token not in overdue:
             leave.successors.append((job.token, key))
         elif note is not None and start is not Start.NOW:
             flags = put_flags(job.id, note.place | (USED if start is Start.TAKE else ASKS))
@@ -53,6 +58,7 @@ def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[To
         else:
             leave.free.append(job.token)
             leave.holders.extend([] if key is None else [(job.token, key)])
+            leave.serial.extend([(job.token, about.serial, "")] if about.serial else [])
     if asked:
         noted = store.note([change for _, _, change in asked])
         for (token, start, _), done in zip(asked, noted.done, strict=True):

@@ -68,6 +68,7 @@ if TYPE_CHECKING:
         KeyLimit,
         KeyRow,
         KeyStop,
+        Ticket,
     )
     from callboard.core.records.lines import (
         Front,

@@ -70,12 +70,25 @@ class GatedRow(NamedTuple):
     about: bytes
 
 
+class Ticket(NamedTuple):
+    """A job's position among those of a serial key that have left its wait list; the lowest number goes first."""
+
+    job_id: str
+    key: str
+    number: int
+
+
 class GateStep(NamedTuple):
-    """One job's next line, if it is still in that of its row; GONE: it has ended, and holds its keys no more."""
+    """One job's next line, if it is still in that of its row; GONE: it has ended, and holds its keys no more.
+
+    Attributes:
+        ticket: the one that the job gets with this step, or gives up if it is GONE.
+    """
 
     row: GatedRow
     line: str
     place: int = 0
+    ticket: Ticket | None = None
 
 
 class GateView(NamedTuple):
@@ -91,6 +104,7 @@ class GateView(NamedTuple):
     lines: dict[str, int]
     keys: tuple[KeyRow, ...]
     version: int = 0
+    tickets: tuple[Ticket, ...] = ()
 
 
 class GateReceipt(NamedTuple):

@@ -25,7 +25,7 @@ FEATURES = {
     "sessions": ("session", "heartbeat", "suspicion", "losses", "kills", "stale", "poison", "_once"),
     "executors": ("executor", "worker", "core/running", "verdict", "retry"),
     "limits": ("limits", "gates", "keyed", "keywaits", "_key.", "hours", "successors", "shares", "shops",
-               "recalls", "tenants"),
+               "recalls", "tenants", "serial", "turns", "entit"),
     "durable": ("days", "steps", "stepmemory", "jobwaits", "sleep", "waking", "await", "remember", "childjobs",
                 "saga", "stepcalls", "runstate", "childwaits", "eventwaits", "asyncwaits", "asynct",
                 "steptransactions", "stepresults"),

@@ -1,0 +1,169 @@
+"""Serial keys at the leader: which job of a key has the turn, and how many are sent ahead with it.
+
+A job gets a ticket when it leaves its key's wait list, and keeps it until its end is heard. The turn belongs to the
+first ticket whose job has not ended. Brief jobs are admitted in batches: each follower starts on its node when the
+store has confirmed that the one before it completed there (`handover.py`). Otherwise it returns to the wait list.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from itertools import islice
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.limits.lines import NO_TICKET, about_of
+from callboard.core.records import Ticket
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+
+    from callboard.core.records import GatedRow
+
+BATCH_MAX: Final = 200
+BATCH_MS: Final = 500
+"""The next batch of a key is sized to take about so long at most."""
+KEYS_MAX: Final = 1_000
+"""Keys whose turn is given in one round."""
+
+
+@dataclass(slots=True)
+class _Batch:
+    """The admitted jobs of one key."""
+
+    since_ms: int
+    left: set[str] = field(default_factory=set[str])
+    jobs: int = 0
+    completed: int = 0
+
+
+class SerialKeys:
+    """The tickets of all keys, in the leader's memory. The store has them too; batch sizes are learnt anew."""
+
+    def __init__(self, tickets: Iterable[Ticket]) -> None:
+        """Start with the stored tickets."""
+        self._tickets: dict[str, dict[str, int]] = {}  # by key, then by job, in the order of their numbers
+        self._keys: dict[str, str] = {}  # by job
+        self._waiting: dict[str, int] = {}  # keys whose wait lists have jobs, with the size of their next batch
+        self._open: dict[str, None] = {}  # those of them where a job may get the turn
+        self._later: list[str] = []  # and those that wait for news
+        self._batches: dict[str, _Batch] = {}
+        self.spare: Mapping[str, int] = {}
+        """By queue, how many followers one pool can hold without keeping a slot idle."""
+        for job_id, key, number in sorted(tickets, key=attrgetter("number")):
+            self._tickets.setdefault(key, {})[job_id] = number
+            self._keys[job_id] = key
+
+    @property
+    def ids(self) -> Collection[str]:
+        """The jobs that have tickets."""
+        return self._keys.keys()
+
+    @property
+    def has_more(self) -> bool:
+        """Whether keys are left for the next round."""
+        return bool(self._open)
+
+    def number_of(self, job_id: str, key: str) -> int | None:
+        """Return the number of a job's ticket for a key, if it has one."""
+        return self._tickets.get(key, {}).get(job_id)
+
+    def first_of(self, key: str) -> str | None:
+        """Return the job that has a key's turn, as far as ends were heard."""
+        return next(iter(self._tickets.get(key, ())), None)
+
+    def left_in_batch(self, key: str) -> int:
+        """Return how many admitted jobs of a key have yet to end."""
+        return len(self._batches[key].left) if key in self._batches else 0
+
+    def joined(self, key: str) -> None:
+        """Note that jobs have joined a key's wait list."""
+        self._waiting.setdefault(key, 1)
+        self._open[key] = None
+
+    def emptied(self, key: str) -> None:
+        """Note that a key's wait list is empty."""
+        self._waiting.pop(key, None)
+        self._open.pop(key, None)
+
+    def reopen(self, key: str) -> None:
+        """Have a key's wait list read in the next round."""
+        if key in self._waiting:
+            self._open[key] = None
+
+    def wants(self, admitted: Container[str]) -> list[tuple[str, int]]:
+        """Return the keys whose wait lists are to be read now, each with how many jobs."""
+        while self._later:
+            self.reopen(self._later.pop())
+        keys = list(islice(self._open, KEYS_MAX))
+        for key in keys:
+            del self._open[key]
+        keys = [key for key in keys if self.first_of(key) not in admitted]
+        share = max(self.spare.values(), default=0) // max(1, len(keys) + len(self._batches))
+        return [(key, min(self._waiting[key], 1 + share)) for key in keys]
+
+    def next_batch(self, key: str, rows: Sequence[GatedRow], admitted: Container[str]) -> list[tuple[GatedRow, Ticket]]:
+        """Return those of a wait list's first jobs that leave it now, with their tickets. The first has the turn."""
+        batch: list[tuple[GatedRow, Ticket]] = []
+        earlier = iter(list(self._tickets.get(key, ())))
+        for row in rows:
+            if row.id in admitted or (row.id in self._keys and row.place >= NO_TICKET):
+                self._later.append(key)  # it has the id of a purged job, whose end is yet to be heard
+                break
+            # Tickets are served in their order, and before any job that has none.
+            if next(earlier, None) != (row.id if row.id in self._keys else None):
+                break
+            if batch and not self._may_follow(batch[0][0], row, len(batch)):
+                break
+            batch.append((row, Ticket(row.id, key, self._issue(key, row))))
+        return batch
+
+    def _may_follow(self, first: GatedRow, row: GatedRow, followers: int) -> bool:
+        """Only jobs that need nothing else, and that are assigned together, form a batch."""
+        head, about = about_of(first.about), about_of(row.about)
+        return (about.may_wait and not (about.keys or about.tenant or head.keys or head.tenant)
+                and (about.queue, about.priority) == (head.queue, head.priority)
+                and followers <= self.spare.get(about.queue, 0))
+
+    def _issue(self, key: str, row: GatedRow) -> int:
+        """The number is near the time of the push, so that a follower which returns still shows its age."""
+        tickets = self._tickets.setdefault(key, {})
+        self._keys[row.id] = key
+        return tickets.setdefault(row.id, max(row.place - NO_TICKET, next(reversed(tickets.values()), 0) + 1))
+
+    def admitted(self, job_id: str, key: str, now_ms: int) -> None:
+        """Count a job into its key's batch."""
+        batch = self._batches.setdefault(key, _Batch(now_ms))
+        batch.left.add(job_id)
+        batch.jobs += 1
+
+    def completed(self, job_id: str, key: str, now_ms: int) -> None:
+        """Size the next batch: as many jobs as have completed of this one, and twice that if all have."""
+        batch = self._batches.get(key)
+        if batch is None or job_id not in batch.left or key not in self._waiting:
+            return
+        batch.completed += 1
+        in_time = batch.completed * BATCH_MS // max(1, now_ms - batch.since_ms)
+        self._waiting[key] = max(1, min(batch.completed * (1 + (batch.completed == batch.jobs)), in_time, BATCH_MAX))
+
+    def left(self, job_id: str, key: str) -> None:
+        """Note that a job is no longer admitted."""
+        self.reopen(key)
+        if (batch := self._batches.get(key)) is None:
+            return
+        batch.left.discard(job_id)
+        if not batch.left:
+            del self._batches[key]
+        if not batch.completed and key in self._waiting:
+            self._waiting[key] = 1
+
+    def release(self, job_id: str) -> Ticket | None:
+        """Remove and return the ticket of a job that has ended, if it had one."""
+        key = self._keys.pop(job_id, None)
+        if key is None:
+            return None
+        number = self._tickets[key].pop(job_id)
+        if not self._tickets[key]:
+            del self._tickets[key]
+        self.reopen(key)
+        return Ticket(job_id, key, number)

@@ -1,0 +1,158 @@
+"""Jobs of a serial key get the turn one at a time, in the order of their pushes, and keep it until they end."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from storekit import BOOM, Rig, ids, job
+from test_store_gates import Leader, limited
+
+from callboard.actors import flows
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.limits.permits import AGAIN_S
+from callboard.core.notes.starts import take_leave
+from callboard.core.notes.turns import job_with_turn
+from callboard.core.notes.values import Change
+from callboard.core.records import JobState, NewJob, OutcomeKind
+from callboard.reads.reasons import reason_of
+
+
+def serial(*job_ids: str, key: str = "k", keys: tuple[str, ...] = (), tenant: str | None = None,
+           may_wait: bool = True, **options: Any) -> list[NewJob]:
+    about = About(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait, key)
+    return [job(job_id, gate=pack_about(about), **options) for job_id in job_ids]
+
+
+class Cluster:
+    """A leader and a node, step by step."""
+
+    def __init__(self, rig: Rig) -> None:
+        self.rig, self.leader, self.session = rig, Leader(rig), rig.node()
+        self.runs = {}
+
+    def take(self) -> str:
+        """Let the leader decide, and return the ids that the node gets."""
+        self.leader.settle()
+        self.rig.store.promote_due(self.rig.epoch, 100)
+        self.rig.assign(self.session, 10)
+        taken = self.rig.take(self.session)
+        self.runs |= {one.id: one for one in taken}
+        return "".join(ids(taken))
+
+    def end(self, job_ids: str, kind: OutcomeKind = OutcomeKind.COMPLETED, **more: Any) -> None:
+        for one in job_ids:
+            self.rig.succeed(self.session, self.runs[one], kind, **more)
+
+    def drain(self) -> str:
+        """Complete all jobs, and return them as they came together."""
+        batches = []
+        while taken := self.take():
+            batches.append(taken)
+            self.end(taken)
+        return " ".join(batches)
+
+    def elect(self) -> None:
+        self.rig.depose()
+        self.leader.gating.begin()
+
+    def allow_batches(self) -> None:
+        self.leader.settle()
+        self.leader.gating._gates.serial.spare = {"q": 5}
+
+    def why(self, job_id: str):
+        store = self.rig.store
+        return reason_of(SimpleNamespace(store=store, living=store.sessions, trouble=str), self.rig.record(job_id))
+
+
+@pytest.fixture
+def cluster(rig: Rig) -> Cluster:
+    rig.node("leader", "other", boot_id="boot-1")
+    return Cluster(rig)
+
+
+def test_the_order_is_that_of_the_pushes_within_a_millisecond_whatever_ids_and_priorities(rig: Rig, cluster: Cluster):
+    rig.store.push([*serial(*"zbyaq"), *serial("x", priority=9), *serial(*"cw")])
+    for one in "vdut":
+        rig.store.push(serial(one))
+    assert cluster.drain() == " ".join("zbyaqxcwvdut")
+    assert (rig.store.gates(rig.epoch).tickets, cluster.leader.gating.rests) == ((), True)
+
+
+def test_a_pause_keeps_the_turn_across_leaders_and_frees_the_limit_keys(rig: Rig, cluster: Cluster):
+    rig.store.push([*serial("a", keys=("api",), tenant="t"), *serial("b"), *serial("x", key="other")])
+    assert sorted(cluster.take()) == ["a", "x"]
+    rig.store.push(limited("p", keys=("api",)))
+    cluster.end("a", OutcomeKind.RETRY, delay_s=3.0, error=BOOM)
+    assert cluster.drain() == "p"
+    reason = cluster.why("b")
+    assert (reason.code, "serial key k, which job a has" in reason.sentence) == ("serial", True)
+    cluster.elect()
+    assert cluster.take() == ""
+    rig.clock.advance(3.0)
+    assert cluster.drain() == "a b"
+
+
+@pytest.mark.parametrize("how", ["purge", "cancel", "expire", "no news"])
+def test_the_turn_goes_on_when_its_job_ends_during_a_pause(rig: Rig, cluster: Cluster, how: str):
+    rig.store.push([*serial("a", tenant="t", expires_s=1.0 if how == "expire" else None), *serial("b")])
+    cluster.end(cluster.take(), OutcomeKind.RETRY, delay_s=600.0, error=BOOM)
+    assert cluster.take() == ""
+    if how == "purge":
+        rig.store.purge("q", tenant="t")
+    elif how == "expire":
+        rig.clock.advance(2.0)
+        rig.store.promote_due(rig.epoch, 100)
+    else:
+        rig.store.cancel("a")
+    if how == "no news":
+        rig.store.note([Change(hears=[one.n for one in rig.store.notes([], news_max=10).news])])
+        cluster.elect()
+    assert cluster.drain() == "b"
+
+
+def test_a_retried_job_joins_the_back_and_a_delayed_one_when_it_is_due(rig: Rig, cluster: Cluster):
+    rig.store.push([*serial("e", delay_s=2.5), *serial("d", delay_s=2.0), *serial("a", "b")])
+    cluster.end(cluster.take(), OutcomeKind.FAILED, error=BOOM)
+    rig.clock.advance(1.0)
+    rig.store.retry_failed("a", None)
+    assert cluster.drain() == "b a"
+    rig.clock.advance(2.0)
+    rig.store.push(serial("f"))
+    assert cluster.drain() == "d e f"
+
+
+def test_the_end_of_a_purged_job_takes_no_turn_from_a_new_one_with_its_id(rig: Rig, cluster: Cluster):
+    rig.store.push(serial("a"))
+    rig.store.purge("q")
+    rig.store.push(serial("a", "b"))
+    assert flows.advance(rig.store, rig.epoch, 1, gating=cluster.leader.gating).ready == 1
+    assert cluster.drain() == "a b"
+
+
+@pytest.mark.parametrize("odd", [{"may_wait": False}, {"priority": 1}, {"keys": ("api",)}, {"tenant": "t"}])
+def test_batches_grow_and_end_before_a_job_that_cannot_follow(rig: Rig, cluster: Cluster, odd: dict[str, Any]):
+    cluster.allow_batches()
+    rig.store.push([*serial(*"abcdef"), *serial("g", **odd)])
+    assert cluster.drain() == "a bc def g"
+
+
+def test_followers_that_return_keep_their_order_across_leaders(rig: Rig, cluster: Cluster):
+    cluster.allow_batches()
+    rig.store.push(serial(*"abcdefgh"))
+    for _ in range(2):
+        cluster.end(cluster.take())
+    assert cluster.take() == "defg"
+    leave = take_leave(rig.store, [cluster.runs[one] for one in "defg"])
+    assert (len(leave.free), [follows for *_, follows in leave.serial]) == (1, ["", "d", "e", "f"])
+    assert "which job d has" in cluster.why("f").sentence
+    cluster.end("d", OutcomeKind.FAILED, error=BOOM)
+    assert job_with_turn(rig.store, "k") == "e"
+    for one in "gfe":
+        assert cluster.take() == ""
+        assert take_leave(rig.store, [cluster.runs[one]], {cluster.runs[one].token}).refused
+        cluster.end(one, OutcomeKind.SNOOZED, delay_s=AGAIN_S)
+    cluster.elect()
+    assert cluster.drain() == "e f g h"
+    assert (rig.state("g"), rig.record("g").attempts) == (JobState.COMPLETED, 1)
