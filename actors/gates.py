@@ -131,7 +131,8 @@ class Gating:
             self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
             return ready, True
         emptied = gates.lines < lines  # an empty line may have had others' turns
-        return ready, bool(steps or self._doubtful or self._delayed or self._unchecked) or emptied or gates.serial.has_more
+        looks = self._doubtful or self._delayed or self._unchecked
+        return ready, bool(steps or looks) or emptied or gates.serial.has_more
 
     def _current(self, news: Sequence[News], rows: Mapping[str, GatedRow]) -> Sequence[News]:
         """Return the news without those of purged jobs whose ids belong to admitted jobs again."""
@@ -196,10 +197,11 @@ class Gating:
                     new = gates.give_turn(key, _settled(rows, moved, joined.get(line)), now_ms)
                     if rows and (rows[0].id in moved or line in joined):
                         gates.serial.reopen(key)
+                elif line == GATE_LATER:  # the first that is not due says when to look again, so none is left out
+                    begun = begun_among(self._store, [row.id for row in rows if row.place <= now_ms])
+                    new = gates.admit(_settled(rows, moved, joined.get(line)), now_ms, begun)
                 else:
-                    due = [row.id for row in rows if row.place <= now_ms] if line == GATE_LATER else []
-                    new = gates.admit([row for row in rows if row.id not in moved], now_ms,
-                                      begun_among(self._store, due))
+                    new = gates.admit([row for row in rows if row.id not in moved], now_ms)
                 moved.update(step.row.id for step in new)
                 _lowest_places(joined, new)
                 steps += new

@@ -23,9 +23,21 @@ from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.limits.claims import Claims
-from callboard.core.limits.lines import KEY, NO_TICKET, RESTS, SERIAL, TENANT, serial_of_line, about_of, key_of_line, line_of, place_of, queue_of_line
-from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
 from callboard.core.limits.gatewords import pack_about
+from callboard.core.limits.lines import (
+    KEY,
+    NO_TICKET,
+    RESTS,
+    SERIAL,
+    TENANT,
+    about_of,
+    key_of_line,
+    line_of,
+    place_of,
+    queue_of_line,
+    serial_of_line,
+)
+from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
 from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.shares import Shares
 from callboard.core.limits.spent import Spent
@@ -97,6 +109,7 @@ class Gates:
         self._unplanned: list[LetIn] = []
         self._slots: Mapping[str, int] = {}
         self._later_ms: int | None = None
+        self._retried: set[str] = set()  # admitted jobs that were found in a line: their ends may be lost news
         self.overcounts = True
         """Lines may be shorter than `lengths` says: see `join` and `seen`."""
         for line, jobs in sorted(view.lines.items()):
@@ -332,6 +345,7 @@ class Gates:
                 self._later_ms = row.place
                 break
             if row.id in self._inside:  # it was retried, and the news of its end are yet to be heard
+                self._retried.add(row.id)
                 continue
             if not self._fits_window(row, now_ms):
                 break
@@ -383,6 +397,10 @@ class Gates:
             self._claims.drop(row.id)
             line = line_of(about, stopped)
             return GateStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
+        return self._try_keys(row, about, place, now_ms)
+
+    def _try_keys(self, row: GatedRow, about: About, place: int, now_ms: int) -> GateStep:
+        """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
         lacks = [key for key in about.keys if self._room(key, now_ms) <= self._claims.kept(key, place)]
         if key_of_line(row.line) in lacks:
             follows = key_to_hand_over(row.about) is not None and self._room_to_follow(lacks[0], now_ms) > 0
@@ -593,6 +611,9 @@ class Gates:
         about = self._inside.pop(row.id, None)
         if about is None:
             return
+        if row.id in self._retried:
+            self._retried.remove(row.id)
+            self._later_ms = 0
         self._successors.left(row.id)
         self._whereabouts.left(row.id)
         if about.serial:

@@ -130,10 +130,12 @@ class PoolTurns:
         self._runs = {token: run for token, run in self._runs.items() if token in held or token in self._followers}
         patient = {before: token for token, (before, since_s) in self._followers.items()
                    if now_s - since_s < PATIENCE_S}
-        hopeful = [token for token in self._runs if token not in self._followers]
-        for token in hopeful:  # grows by each one's follower
-            if (follower := patient.pop(self._runs[token], None)) is not None:
-                hopeful.append(follower)
+        hopeful: set[Token] = set()
+        for token in self._runs.keys() - self._followers.keys():
+            last = token
+            while (follower := patient.pop(self._runs[last], None)) is not None:
+                hopeful.add(follower)
+                last = follower
         tokens = sorted(self._followers.keys() - hopeful)
         for token in tokens:
             self.waits_no_more(token)

@@ -2,25 +2,26 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 from zlib import crc32
 
 from callboard.core.lifecycle import LIVE
-from callboard.core.notes.jobstates import states_of
+from callboard.core.notes.jobstates import TellsStates, states_of
+from callboard.core.notes.store import NoteStore
 from callboard.core.notes.values import InLine, Put
 from callboard.core.records import Ticket
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from callboard.core.notes.store import NoteStore
-    from callboard.core.ports import JobStore
-
 TURN: Final = "turn"
-"""A ticket. Its id is the job's, its data are the key, its place is its number. A job that runs with one has the
-turn."""
+"""A ticket. Its id is the job's, its data are the key, its place is its number."""
 _LINES: Final = 256
 """Tickets are spread over so many lines by their keys: a reader of one key reads one, and a new leader all."""
+
+
+class _Store(NoteStore, TellsStates, Protocol):
+    """A store that reads notes and the states of jobs."""
 
 
 def put_ticket(ticket: Ticket) -> Put:
@@ -34,7 +35,7 @@ def read_tickets(store: NoteStore, lines: Collection[str]) -> tuple[Ticket, ...]
     return tuple(Ticket(note.id, note.data.decode(errors="replace"), note.place) for notes in found for note in notes)
 
 
-def job_with_turn(store: JobStore, key: str) -> str | None:
+def job_with_turn(store: _Store, key: str) -> str | None:
     """Return the id of the job that has a key's turn, or None between two jobs."""
     ids = [ticket.job_id for ticket in read_tickets(store, [_line_of(key)]) if ticket.key == key]
     states = states_of(store, ids)

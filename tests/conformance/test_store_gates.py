@@ -383,3 +383,16 @@ def flow_outcome(found):
     from callboard.core.records import Outcome  # noqa: PLC0415
 
     return Outcome(held(found), OutcomeKind.COMPLETED)
+
+
+@pytest.mark.parametrize("news_max", [500, 1])
+def test_a_job_that_is_retried_at_once_does_not_wait_for_the_next_delayed_one(rig: Rig, leader: Leader, news_max: int):
+    rig.store.push([*limited("a"), *limited("later", delay_s=600.0)])
+    leader.settle()
+    session = rig.node()
+    rig.store.push(limited("soon", keys=("other",), delay_s=1.0))
+    rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
+    rig.store.retry_failed("a", None)
+    rig.clock.advance(1.0)
+    flows.settle(rig.store, rig.epoch, news_max, leader.gating)
+    assert rig.state("a") is S.READY

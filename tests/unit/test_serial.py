@@ -13,6 +13,7 @@ ran: list[str] = []
 
 @callboard.job(name="serialtest.op", serial="account:{account}", retry_after=30)
 def op(what: str, account: int = 1) -> None:
+    del account
     job = callboard.current_job()
     if what == "retries" and job.attempt == 1:
         raise ValueError(what)
@@ -94,7 +95,9 @@ def test_ticks_of_a_schedule_wait_for_their_turn():
     clock = testing.FakeClock()
     queue = testing.memory_queue(clock=clock)
     first = queue.push(op.bind("waits"))
-    queue.schedules.add("ticks", op.bind("tick"), "* * * * *")
+    scheduler = callboard.Scheduler(queue)
+    scheduler.add(op.bind("tick"), "* * * * *")
+    scheduler.sync("serialtest")
     clock.advance(120)
     testing.drain(queue)
     queue.send(first, "go")
