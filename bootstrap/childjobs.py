@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeGuard
 
 from callboard.backends.executors.stepmemory import store_of_jobs
 from callboard.core.defining.definition import BoundJob
-from callboard.core.errors import InvalidArgument, JobFailed
+from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
 from callboard.core.job import Job
+from callboard.core.limits.lines import serial_key
 from callboard.core.notes.children import parent_of
 from callboard.core.notes.events import CHILD
 from callboard.core.notes.sagas import undo_workflow_id
@@ -70,6 +71,7 @@ class _Linked(NamedTuple):
 
     flow: JobsTogether
     link: Callable[[str], None]
+    serial: str | None
 
     @property
     def definitions(self) -> list[JobDefinition]:
@@ -77,6 +79,9 @@ class _Linked(NamedTuple):
 
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
         jobs = self.flow.jobs(flow_id, queue, given)
+        if self.serial is not None and any(serial_key(job.gate) == self.serial for job in jobs):
+            raise PermanentError(f"a job can't wait for a child with its own serial key {self.serial!r}, which would "
+                                 "never get the turn: call its code directly, or push it without waiting")
         last = first_plan(jobs[0].body).last
         self.link("" if last is None else last.name)
         return jobs
@@ -87,7 +92,7 @@ def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, 
     """Push a child, unless it is there. `link` gets the name of its last step first. Raises as `Queue.push`."""
     flow, given = _as_workflow(what, parent, options, "job.run")
     given["id"] = child_id
-    Queue(store_of_jobs(), "", parent.queue).push(_Linked(flow, link), **given)
+    Queue(store_of_jobs(), "", parent.queue).push(_Linked(flow, link, parent.serial), **given)
 
 
 def compensation(what: object, parent: JobContext, options: Mapping[str, Any]) -> NewJob:

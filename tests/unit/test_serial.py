@@ -24,6 +24,24 @@ def op(what: str, account: int = 1) -> None:
     ran.append(what)
 
 
+@callboard.job(name="serialtest.count", serial="account:1", retry_after=30)
+def count(how: str = "") -> int:
+    job = callboard.current_job()
+    total = job.state["total"] = job.state.get("total", 0) + 1
+    if how == "retries" and job.attempt == 1:
+        raise ValueError(how)
+    if how == "sleeps":
+        job.sleep("nap", 60)
+    if how.endswith("key"):
+        job.run("child", op.bind("child", 1 if how == "own key" else 2))
+    if how == "in a step":
+        job.step("change", lambda: job.state.update(total=99))
+    job.state.update({"too large": {"x": bytes(600_000)}, "not plain": {"x": object()}}.get(how, {}))
+    if how == "clears":
+        job.state.clear()
+    return total
+
+
 class Device(callboard.Job):
     serial: str
     job_name = "serialtest.device"
@@ -108,3 +126,25 @@ def test_ticks_of_a_schedule_wait_for_their_turn():
 @pytest.mark.parametrize("options", [{}, {"at_most_once": True}, {"expires": 5}, {"unique": Unique("u", "started")}])
 def test_a_job_is_not_sent_ahead_if_that_would_count_as_its_start(queue, options):
     assert about_of(queue.store.job(queue.push(op.bind("a"), **options)).gate).may_wait == (not options)
+
+
+def test_each_job_changes_the_state_once(queue):
+    ids = queue.push_many([count.bind(how) for how in ("retries", "sleeps", "other key", "clears", "")])
+    testing.drain(queue, delayed=True)
+    assert (queue.results(ids, timeout=0), queue.state("account:1")) == ([1, 2, 3, 4, 1], {"total": 1})
+
+
+@pytest.mark.parametrize(("how", "said"), [("own key", "its own serial key"), ("in a step", "step"),
+                                           ("too large", "the old state stays"), ("not plain", "the old state stays")])
+def test_a_misuse_fails_the_job_at_once_and_leaves_the_state(queue, how, said):
+    _, bad, last = queue.push_many([count.bind(), count.bind(how), count.bind()])
+    testing.drain(queue)
+    with pytest.raises(callboard.JobFailed, match=said):
+        queue.result(bad, timeout=0)
+    assert (queue.result(last, timeout=0), ran) == (2, [])
+
+
+def test_an_inline_queue_keeps_the_state():
+    with testing.inline() as queue:
+        queue.push_many([count.bind(), count.bind()])
+        assert queue.state("account:1") == {"total": 2}

@@ -17,6 +17,7 @@ from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step
 from callboard.core.running.runs import EndKind
 from callboard.core.storing.ids import FLOW_NAME, is_member
 
+from .entitychecks import EntityChecks
 from .flowchecks import FlowChecks
 from .gatechecks import GateChecks
 from .seen import Seen, seen, touched
@@ -75,6 +76,7 @@ class Checks:
         self._nodes: dict[SessionId, str] = {}
         self.flows = FlowChecks(store, self.rows, self.need)
         self.gates = GateChecks(store, self.rows, self.need)
+        self.entities = EntityChecks(store, self.rows, self.need)
         self.sleepers = SleeperChecks(world, self.need)
 
     def fail(self, what: str) -> None:
@@ -147,6 +149,7 @@ class Checks:
         marked = row is not None and row.started
         self.need(marked or not job.careful, "{} starts {} before the store has its mark", node, job.id)
         self.gates.started(job.id)
+        self.entities.started(job.id)
         self.starts[job.token] = job.id
         self.runs[job.id] += 1
         self.handles[job.id] += 1
@@ -252,6 +255,7 @@ class Checks:
                 self._isolating_s = min(self._isolating_s, self.world.now)
             self.flows.changed(job_id, old, new)
             self.gates.changed(job_id, old, new)
+            self.entities.changed(job_id, old, new)
         if len(table) != len(rows):
             self.fail(f"{name} lost {rows.keys() - {row.job.id for row in table.values()}}")
         if changed or name == "advance_gates":
@@ -259,6 +263,7 @@ class Checks:
         self._touched.clear()
         self.flows.after_act()
         self.gates.after_act()
+        self.entities.after_act()
         return changed
 
     def _held(self) -> None:
@@ -299,6 +304,7 @@ class Checks:
         """What waits for others, and will not for ever."""
         yield from self.flows.unsettled()
         yield from self.gates.unsettled()
+        yield from self.entities.unsettled()
 
     def final(self) -> None:
         """After all faults were mended and everything has settled."""

@@ -10,7 +10,8 @@ from callboard.core.records import ErrorRecord
 from callboard.core.running.runs import EndKind, RunEnd
 from callboard.core.storing.ids import is_member
 
-from . import flows, gated, sleepers
+from . import entities, flows, gated, sleepers
+from .entitychecks import ENTRY
 from .world import Call, Sleep
 
 if TYPE_CHECKING:
@@ -33,8 +34,8 @@ QUICK = "quick"
 def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
     """The job's own code; `alive` says whether its child still is. Returns its end, unless it was killed."""
     rng = node.world.random
-    if job.name == sleepers.SLEEPER:
-        return (yield from sleepers.run(node, job, alive))
+    if code := {sleepers.SLEEPER: sleepers.wait_and_nap, ENTRY: entities.add_entry}.get(job.name):
+        return (yield from sleepers.run(node, job, alive, code))
     short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,), gated.BRIEF: (0.0, 0.02, 0.05, 0.1)}.get(
         job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))

@@ -69,14 +69,17 @@ class _Far:
         return ask
 
 
-def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Generator[Wait, Any, RunEnd | None]:
+def run(node: Home, job: TakenJob, alive: Callable[[], bool],
+        code: Callable[[Home, TakenJob, JobStore], RunEnd]) -> Generator[Wait, Any, RunEnd | None]:
     """The job's code, on a thread of the world's. Returns its end, unless it was killed."""
     ended, ends = Signal(), list[RunEnd | None]()
 
     def work() -> None:
         store = cast("JobStore", _Far(node.world, node.children, node.store_server, node.store, alive))
-        with running_jobs_of(Queue(store, "memory://simulation")):
-            ends.append(_end_of(node, job))
+        try:
+            ends.append(code(node, job, store))
+        except _Killed:
+            ends.append(None)
         ended.ring()
 
     node.world.begin(node.children, work)
@@ -85,7 +88,13 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Generator[Wait,
     return ends[0] if alive() else None
 
 
-def _end_of(node: Home, job: TakenJob) -> RunEnd | None:
+def wait_and_nap(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
+    """Run a sleeper."""
+    with running_jobs_of(Queue(store, "memory://simulation")):
+        return _end_of(node, job)
+
+
+def _end_of(node: Home, job: TakenJob) -> RunEnd:
     world, checks = node.world, node.checks.sleepers
     context = JobContext(job.id, job.token, job.name, job.queue, job.attempt, job.losses, 0.0, 0.0, {}, lambda _: None)
     steps = JobSteps(context)  # it has no time left, so a store that is away ends the attempt
@@ -104,8 +113,6 @@ def _end_of(node: Home, job: TakenJob) -> RunEnd | None:
         return RunEnd(job.token, EndKind.ASLEEP, snooze_s=after_s)
     except QueueError as error:
         return RunEnd(job.token, EndKind.RAISED, ErrorRecord(type(error).__name__, ""), retry_after_s=0.2)
-    except _Killed:
-        return None
     return RunEnd(job.token, EndKind.COMPLETED)
 
 

@@ -1,0 +1,58 @@
+"""Jobs with serial keys. Some add themselves to their key's state, by the real reads and writes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import QueueError
+from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.notes import state
+from callboard.core.records import ErrorRecord, NewJob
+from callboard.core.running.runs import EndKind, RunEnd
+
+from .entitychecks import ENTRY, KEYS, RUNS
+from .gated import BRIEF
+from .world import Sleep
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Iterator
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import TakenJob
+
+    from .home import Home
+
+_KINDS: Final = (ENTRY,) * 8 + (BRIEF,) * 5 + ("flaky", "flaky", "once", "bad")
+
+
+def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
+    """Yield the pushes. Most jobs can form batches; their ids say nothing of their order."""
+    for burst in range(4):
+        jobs: list[NewJob] = []
+        for number in rng.sample(range(100), rng.choice((8, 16))):
+            kind, delay_s = rng.choice(_KINDS), 0.0
+            about = About("a", may_wait=kind != "once", serial=KEYS[rng.random() < 0.15])
+            if rng.random() < 0.15:
+                about = about._replace(queue=rng.choice("ab"), keys=rng.choice(((), ("one",), ("rate",))),
+                                       tenant=rng.choice((None, Tenant("big"))), priority=rng.choice((0, 5)))
+                delay_s = rng.choice((0.0, 1.5))
+            jobs.append(NewJob(f"e{burst}-{number}", kind, about.queue, b"", about.priority, delay_s,
+                               at_most_once=kind == "once", gate=pack_about(about)))
+        yield jobs
+
+
+def add_entry(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
+    """Run a job that appends its id and token to the state."""
+    world, key = node.world, node.checks.gates.about[job.id].serial
+    try:
+        loaded = state.load(store, job.id, key)
+        if loaded.result is None:
+            if world.chance(0.1):
+                return RunEnd(job.token, EndKind.ASLEEP, snooze_s=2.5)
+            runs = [*state.decode_state(key, loaded.data).get(RUNS, ()), [job.id, *job.token]]
+            world.wait(node.children, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.3))))
+            state.save(store, (job.id, job.token), loaded, state.encode_state(key, {RUNS: runs}), b"")
+    except QueueError as error:
+        return RunEnd(job.token, EndKind.RAISED, ErrorRecord(type(error).__name__, ""), retry_after_s=0.2)
+    return RunEnd(job.token, EndKind.NEIGHBOUR_DIED if world.chance(0.05) else EndKind.COMPLETED)
