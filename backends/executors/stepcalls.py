@@ -146,7 +146,7 @@ class StepCall(Checkpoint):
 
         return Transaction(self.call, partial(encode_value, self.name, self._function))
 
-    def _transact(self) -> bytes:
+    def _transact(self) -> Any:
         transaction = self._transaction()
         self.state.until_back(transaction.prepare)
         if transaction.committed is None:
