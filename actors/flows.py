@@ -92,7 +92,7 @@ def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowNews) 
         moves = decide(fit_for_anew(cast("JobStore", store), asked))
     receipt = store.advance_flows(epoch, _keeping_results(store, found, moves))
     if found.saga_ms is not None:
-        check_now(store, [job_id for move in moves for job_id in move.cancel])
+        check_now(store, [job_id for move in moves for job_id in move.cancel], epoch)
     unfinished = frozenset(move.flow for move in moves if move.look_s == AGAIN_S)
     ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
     return Advanced(receipt.ready, unfinished, goes_on=True, ended=ended)

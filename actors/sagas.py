@@ -8,7 +8,7 @@ from callboard.core.errors import CodecError, QueueFull
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.notes import sagas, tags
 from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.runs import DATA, SAGA, UNDO, put_saga, undone_id
+from callboard.core.notes.runs import DATA, SAGA, SAGA_CHECK_MS, UNDO, put_saga, undone_id
 from callboard.core.notes.values import Change, Drop, Expect, InLine, Move, Put, Sweep
 from callboard.core.records import JobState
 from callboard.core.workflows.flowplan import At
@@ -84,4 +84,4 @@ def _stop_children(store: JobStore, saga: Note, children: Sequence[str]) -> Chan
         return _later(saga, 0)._replace(moves=[Move(child, Event.CANCEL) for child in next(in_parts(live))])
     started = [step.job_id(row.flow, place) for part in in_parts(children) for row in store.flows(part)
                for step in plan_of(row).steps for place in step.places(At.OPEN, At.STOPS)]
-    return None if LIVE.isdisjoint(states_of(store, started).values()) else _later(saga, sagas.RUNNING_MS)
+    return None if LIVE.isdisjoint(states_of(store, started).values()) else _later(saga, SAGA_CHECK_MS)

@@ -14,6 +14,7 @@ from callboard.core.notes.runs import (
     DATA,
     RETURNED,
     SAGA,
+    SAGA_CHECK_MS,
     STEP,
     TOPIC,
     UNDO,
@@ -26,7 +27,7 @@ from callboard.core.notes.runs import (
     watched_id,
 )
 from callboard.core.notes.values import ABSENT, Change, Expect, InLine, Move, Put, These
-from callboard.core.running.memory import DONE_AT, Begun, numbers_of, whole, with_entries
+from callboard.core.running.memory import DONE_AT, Begun, numbers_of, reads_small_pages, whole, with_entries
 from callboard.core.running.result import RESULT_MAX_BYTES
 from callboard.core.running.steps import OURS, pack_steps, told_compensated
 from callboard.core.storing.ids import flow_of
@@ -38,8 +39,6 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import Token
 
-_CHECK_MS: Final = 1_000
-"""After so long the leader first checks a saga that runs."""
 _own: Final[list[JobStore]] = []
 
 
@@ -90,7 +89,7 @@ class StepMemory:
         self._with: list[Put | Move] = []
         self._refused: dict[str, QueueError] = {}
         self.boxes = [flow_of(job_id)]
-        self.is_read = self.is_saga = False
+        self.is_read = self.is_saga = self._saw_old_node = False
         self.refusal = ""
         self.stream_head: Sequence[Note] = ()
         self.before_write: Callable[[], None] | None = None
@@ -120,7 +119,8 @@ class StepMemory:
                         raise StaleToken(f"job {job_id} runs elsewhere by now")
                     # Either this write or the leader's start of the compensations is refused.
                     refused = saga[0].version
-                    change = Change([put_saga(job_id, _CHECK_MS, b"")], [Expect(SAGA, job_id, refused)], run=self.run)
+                    change = Change([put_saga(job_id, SAGA_CHECK_MS, b"")], [Expect(SAGA, job_id, refused)],
+                                    run=self.run)
                     self.is_saga = store.note([change]).done[0]
                 self.is_read = self.is_saga or not saga
 
@@ -214,13 +214,13 @@ class StepMemory:
 
     def _write_pages(self, new: dict[str, bytes], also: Sequence[Put | Move]) -> bool:
         """Write over the last page as this run knows it, so that a copy which arrives late changes nothing."""
-        job_id, last, pages = self._job_id, len(self._pages) - 1, with_entries(self._pages, new)
-        puts = [put_steps(job_id, pack_steps(page, next(reversed(new))), number)
+        job_id, last, pages = self._job_id, len(self._pages) - 1, with_entries(self._pages, new, self._all_read_small)
+        puts = [put_steps(job_id, None if page is self._pages[-1] else pack_steps(page, next(reversed(new))), number)
                 for number, page in enumerate(pages, last)] + [one for one in also if isinstance(one, Put)]
         if begins_saga := not self.is_saga and any(put.kind == UNDO for put in puts):
-            puts.append(put_saga(job_id, _CHECK_MS, b""))
+            puts.append(put_saga(job_id, SAGA_CHECK_MS, b""))
         change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
-                        moves=[one for one in also if isinstance(one, Move)], rings=[TOPIC] * begins_saga)
+                        moves=tuple(one for one in also if isinstance(one, Move)), rings=(TOPIC,) * begins_saga)
         unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])
         noted = store_of_jobs().note([change, unwatched], durable=True)
         if not noted.done[1]:
@@ -230,9 +230,14 @@ class StepMemory:
             self.is_saga |= begins_saga
         return noted.done[0]
 
+    def _all_read_small(self) -> bool:
+        self._saw_old_node = self._saw_old_node or not all(
+            reads_small_pages(view.info.version) for view in store_of_jobs().sessions())
+        return not self._saw_old_node
+
     def tell_leader(self, *, returned: bool) -> None:
         """Have the leader check a saga whose run is ending. It hears of no plain job's end by itself."""
-        put = put_saga(self._job_id, _CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
+        put = put_saga(self._job_id, SAGA_CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
         store_of_jobs().note([Change([put], run=self.run, rings=[] if returned else [TOPIC])])
 
     def _put_aside(self, name: str, new: dict[str, bytes]) -> None:

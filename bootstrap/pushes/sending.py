@@ -7,6 +7,10 @@ from typing import TYPE_CHECKING
 from callboard.core.codec import SEALED
 from callboard.core.errors import NotFound, UsageError
 from callboard.core.notes import debounce, events
+from callboard.core.notes.children import ask_links
+from callboard.core.notes.runs import AWAITS
+from callboard.core.notes.values import These
+from callboard.core.records import JobState
 from callboard.core.storing.ids import FLOW_NAME, flow_of
 from callboard.core.text.printable import span
 from callboard.core.workflows.flowplan import At
@@ -29,7 +33,19 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
         raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
                          "has not the payload key that the job was pushed with, or has one and the job has none "
                          "(CALLBOARD_PAYLOAD_KEY)")
+    if job is not None and job.id == job_id and connection is None and _woke(store, job, name, value):
+        return True
     return events.send(store, job_id, name, value, connection)
+
+
+def _woke(store: JobStore, job: JobRecord, name: str, value: object) -> bool:
+    """Send the event and make a sleeping job ready in one write, which saves the leader a round. False: not sent."""
+    if job.state is not JobState.DELAYED or job.gate is not None or getattr(store, "is_stand_in", False):
+        return False
+    found = store.notes([These(AWAITS, [job.id]), ask_links(job.id, 1)])
+    awaits, children = found.notes
+    change = events.send_and_wake(awaits[0], name, value, found.now_ms) if awaits and not children else None
+    return change is not None and store.note([change], durable=True).done[0]
 
 
 def _one_of(store: JobStore, box: str) -> JobRecord | None:

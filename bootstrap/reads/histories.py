@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
 from callboard.core.notes.events import answer_in
-from callboard.core.notes.runs import EVENT
+from callboard.core.notes.runs import EVENT, read_memory
 from callboard.core.notes.values import InLine
-from callboard.core.running.memory import deeds, read_pages, whole
+from callboard.core.running.memory import deeds
 from callboard.core.storing.ids import flow_of
 from callboard.core.watching.history import History, history_of
 
@@ -24,7 +24,7 @@ EVENTS_MAX: Final = 500
 
 def read_deeds(store: JobStore, job_id: str) -> list[Did]:
     """Return a job's steps and waits. Raises CodecError."""
-    return deeds(whole(read_pages(lambda page: store.remembered(job_id, page))))
+    return deeds(read_memory(store, job_id))
 
 
 def read_history(store: JobStore, job: JobRecord) -> History:

@@ -8,8 +8,8 @@ from callboard.backends.executors.stepvalues import decode_untyped
 from callboard.core.errors import NotFound
 from callboard.core.lifecycle import LIVE
 from callboard.core.notes.large import whole
-from callboard.core.notes.runs import STEP, memory_in, watched_id
-from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.notes.runs import STEP, read_memory, watched_id
+from callboard.core.notes.values import Change, Put
 from callboard.core.records import JobState
 from callboard.core.running import memory
 from callboard.core.running.steps import OURS, pack_steps, step_name
@@ -55,7 +55,7 @@ class StepResult:
         if not self._is_watched and record.state in LIVE:
             put = Put(STEP, watched_id(job_id), pack_steps({}, ""), job_id)
             self._is_watched = store.note([Change([put], owner=job_id)]).done[0]
-        entries = memory.whole(memory_in(job_id, store.notes([InLine(STEP, job_id)]).notes[0]))
+        entries = read_memory(store, job_id)
         if self.name in entries:
             self.value = decode_untyped(whole(store, entries[self.name]))
             if memory.CHILD + self.name in entries:

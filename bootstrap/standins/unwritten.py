@@ -50,6 +50,8 @@ class Left:
 class _Unwritten:
     """Before any store. What is neither read nor answered here is refused: a replay must not do it."""
 
+    is_stand_in = True
+
     def __init__(self, inner: JobStore, left: Left) -> None:
         self._inner = inner
         self._left = left
@@ -184,8 +186,6 @@ class _Unwritten:
 
 class _Joining(_Unwritten):
     """Before a store that can push in a caller's transaction."""
-
-    is_stand_in = True
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
         del connection

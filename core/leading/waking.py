@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.lines import Joined
 from callboard.core.notes.events import CHILD, Call, For, awaited_in, put_call, waiter_of
-from callboard.core.notes.runs import AWAITS, EVENT, WAKES, put_saga
+from callboard.core.notes.runs import AWAITS, EVENT, SAGA_CHECK_MS, WAKES, put_saga
 from callboard.core.notes.values import Change, Drop, Expect, Move, Put, Sweep
 from callboard.core.records import JobState
 from callboard.core.storing.ids import is_member
@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from callboard.core.notes.values import Note
     from callboard.core.records import News
 
-_SAGA_MS: Final = 1_000
-"""A saga that is woken is checked after so long: its run may end before it reaches a step."""
 FIRST_PAUSE_MS: Final = 10
 _DOUBLINGS_MAX: Final = 7
 """A call for one who runs is put off for longer and longer, up to 1.3 s: it may take long to come to its wait."""
@@ -66,7 +64,7 @@ def is_on_its_way(job_id: str, seen: Seen) -> bool:
 def wake_up(note: Note, seen: Seen) -> Change | None:
     """What wakes the job of this note; None: nothing does now, or it is to run anyway."""
     job_id = waiter_of(note)
-    writes: list[Put | Drop] = [Drop(AWAITS, note.id), put_saga(job_id, _SAGA_MS)]
+    writes: list[Put | Drop] = [Drop(AWAITS, note.id), put_saga(job_id, SAGA_CHECK_MS)]
     state, told = seen.states.get(job_id), (writes, [Expect(AWAITS, note.id, note.version)])
     if state is JobState.WAITING:  # it has keys or a tenant, and asks to be let in from now on
         move = Move(job_id, Event.STAND_BACK, needed=True, leaves=GATE_LATER, line=GATE_LATER, place=seen.now_ms)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import FINISHED
 from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.runs import STEP
+from callboard.core.notes.runs import STEP, read_memory
 from callboard.core.notes.values import These
-from callboard.core.running.memory import read_pages, whole
 from callboard.core.running.steps import ADDED
 
 if TYPE_CHECKING:
@@ -33,7 +31,7 @@ def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
 
 def names_of(store: JobStore, job_id: str) -> list[str]:
     """The names of all that a job remembers. Raises CodecError."""
-    return list(whole(read_pages(partial(store.remembered, job_id))))
+    return list(read_memory(store, job_id))
 
 
 def has_added(names: Iterable[str]) -> bool:

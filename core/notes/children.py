@@ -61,7 +61,12 @@ def parent_of(store: NoteStore, job_id: str) -> Link | None:
 
 def children_of(store: NoteStore, job_id: str, limit: int) -> list[Link]:
     """Return the links to a job's children, oldest first."""
-    return list(map(_link_in, store.notes([InLine(DATA, job_id, limit, _PLACE, _PLACE)]).notes[0]))
+    return list(map(_link_in, store.notes([ask_links(job_id, limit)]).notes[0]))
+
+
+def ask_links(job_id: str, limit: int) -> InLine:
+    """Return the request for those links."""
+    return InLine(DATA, job_id, limit, _PLACE, _PLACE)
 
 
 def _link_in(note: Note) -> Link:

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, NotFound
-from callboard.core.lifecycle import LIVE
+from callboard.core.lifecycle import LIVE, Event
 from callboard.core.notes.jobstates import in_parts
-from callboard.core.notes.runs import AWAITS, EVENT, TOPIC, WAKES
-from callboard.core.notes.values import ABSENT, NUMBER_MAX, Change, Expect, InLine, Put, These
+from callboard.core.notes.runs import AWAITS, EVENT, SAGA_CHECK_MS, TOPIC, WAKES, put_saga
+from callboard.core.notes.values import ABSENT, NUMBER_MAX, Change, Drop, Expect, InLine, Move, Put, These
 from callboard.core.records import JobState
 from callboard.core.running.result import RESULT_MAX_BYTES, decode_result, encode_result
 from callboard.core.running.steps import step_name
@@ -247,6 +247,22 @@ def send(store: NoteStore, job_id: str, name: str, value: object, connection: ob
         return store.note([change], durable=True).done[0] and not late
     puts = [one for one in change.writes if isinstance(one, Put)]
     return cast("Joining", store).claim_within(puts, connection, rings=TOPIC) and not late
+
+
+def send_and_wake(note: Note, name: str, value: object, now_ms: int) -> Change | None:
+    """Return the change that writes an event and wakes the job of this note, if that still waits for it alone.
+
+    It leaves no call for the leader. So it is not for a job with keys, or with children that may wait for the event.
+    """
+    job_id = note.id
+    match _plain(note):
+        case [For.EVENT, awaited, _, 1] if awaited == name and note.line == job_id and note.place > now_ms:
+            sent = answer(job_id, name, encode_result(value, f"the value of the event {name!r}"))
+            return Change([sent.writes[0], Drop(AWAITS, job_id), put_saga(job_id, SAGA_CHECK_MS)],
+                          [*sent.expects, Expect(AWAITS, job_id, note.version)],
+                          moves=[Move(job_id, Event.WAKE, needed=True)], owner=job_id)
+        case _:
+            return None
 
 
 def _nobody(box: str, name: str, state: JobState | None) -> NotFound:

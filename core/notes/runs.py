@@ -8,9 +8,9 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.notes.store import NoteStore
-from callboard.core.notes.values import Change, Put, These
+from callboard.core.notes.values import Change, InLine, Put, These
 from callboard.core.records import ProgressView, Token
-from callboard.core.running.memory import read_pages
+from callboard.core.running.memory import read_pages, whole
 from callboard.core.storing.history import has_slept
 
 if TYPE_CHECKING:
@@ -38,6 +38,8 @@ SAGA: Final = "saga"
 UNDO: Final = "undo"
 RETURNED: Final = b"returned"
 """See `core/notes/sagas.py`."""
+SAGA_CHECK_MS: Final = 1_000
+"""The longest time between two checks of a saga that runs, or was just woken."""
 STATE: Final = "state"
 """See `core/notes/state.py`."""
 TOPIC: Final = "flows"
@@ -96,6 +98,11 @@ def memory_in(job_id: str, notes: Sequence[Note]) -> list[dict[str, bytes]]:
     return read_pages(lambda page: data.get(page_id(job_id, page)))
 
 
+def read_memory(store: NoteStore, job_id: str) -> dict[str, bytes]:
+    """Return all that a job remembers, with one request. Raises CodecError."""
+    return whole(memory_in(job_id, store.notes([InLine(STEP, job_id)]).notes[0]))
+
+
 def watched_id(job_id: str) -> str:
     """Return the id of the `step` note that says that somebody waits for one of the job's steps."""
     return f"{job_id} watched"
@@ -106,8 +113,8 @@ def stream_id(job_id: str) -> str:
     return f"stream {job_id}"
 
 
-def put_steps(job_id: str, data: bytes, page: int = 0) -> Put:
-    """The note of such a page."""
+def put_steps(job_id: str, data: bytes | None, page: int = 0) -> Put:
+    """Return the note of such a page. Without data, it only gets a new version."""
     return Put(STEP, page_id(job_id, page), data, job_id, from_now=True)
 
 

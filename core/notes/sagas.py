@@ -19,7 +19,7 @@ from callboard.core.lifecycle import HELD, LIVE
 from callboard.core.notes.cron import job_data, job_in
 from callboard.core.notes.events import event_id
 from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.runs import DATA, RETURNED, SAGA, TOPIC, UNDO, put_saga, undone_id
+from callboard.core.notes.runs import DATA, RETURNED, SAGA, SAGA_CHECK_MS, TOPIC, UNDO, put_saga, undone_id
 from callboard.core.notes.values import Change, InLine, Put, These
 from callboard.core.records import JobState, NewJob
 from callboard.core.storing.ids import FLOW_NAME, MEMBER
@@ -32,11 +32,9 @@ if TYPE_CHECKING:
     from callboard.core.notes.store import NoteStore
     from callboard.core.notes.values import Note
     from callboard.core.ports import JobStore
-    from callboard.core.records import JobRecord
+    from callboard.core.records import Epoch, JobRecord
 
 COMPENSATIONS_MAX: Final = 100
-RUNNING_MS: Final = 1_000
-"""Longest time between two checks of a job that runs."""
 _SOON_MS: Final = 50
 _READY_MS: Final = 60_000
 _ASLEEP_MS: Final = 3_600_000
@@ -70,12 +68,12 @@ def next_check_ms(job: JobRecord, now_ms: int) -> int:
     """Return the time until a live job is checked again: longer, the longer nothing has happened to it."""
     quiet_ms = now_ms - max(job.taken_ms or 0, job.history[-1].ended_ms if job.history else 0)
     if job.state in HELD:
-        return max(_SOON_MS, min(quiet_ms, RUNNING_MS))
+        return max(_SOON_MS, min(quiet_ms, SAGA_CHECK_MS))
     # A run may fail before it reaches a step, and so tell nobody: check when it is due, too.
     due_ms = job.place if job.state is JobState.WAITING else job.due_ms
     instants = [abs(at_ms - now_ms) for at_ms in (due_ms, job.expires_ms) if at_ms]
     longest_ms = _READY_MS if job.state is JobState.READY else _ASLEEP_MS
-    return max(_SOON_MS, min(max(quiet_ms, RUNNING_MS), longest_ms, *instants))
+    return max(_SOON_MS, min(max(quiet_ms, SAGA_CHECK_MS), longest_ms, *instants))
 
 
 def undo_workflow_id(job_id: str, salt: int = 0) -> str:
@@ -102,11 +100,11 @@ def undone_by(store: NoteStore, job_ids: Sequence[str]) -> dict[str, str]:
     return {note.line: note.data.decode() if note.data.isascii() else "" for note in notes}
 
 
-def check_now(store: NoteStore, job_ids: Sequence[str]) -> None:
+def check_now(store: NoteStore, job_ids: Sequence[str], epoch: Epoch | None = None) -> None:
     """Have the leader check at once those of these jobs that have something to undo."""
     for part in in_parts(job_ids):
         if found := store.notes([These(SAGA, part)]).notes[0]:
-            store.note([Change([put_saga(note.id, 0) for note in found], rings=[TOPIC])])
+            store.note([Change([put_saga(note.id, 0) for note in found], rings=[TOPIC])], epoch)
 
 
 def check_ended(store: JobStore) -> None:

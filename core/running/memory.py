@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.codec import ARRAY_MAX, decode, encode
 from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost
 from callboard.core.running.result import decode_result
-from callboard.core.running.steps import OURS, pack_steps, steps_of
+from callboard.core.running.steps import OURS, SMALL_PAGES, pack_steps, steps_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -46,7 +46,8 @@ LAST_WAIT: Final = f"{OURS}last wait"
 """The name of the wait from which the attempts count."""
 _KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo"}
 _ROOMY_BYTES: Final = 64 << 10
-"""No entry is so large that it would not fit into a page of this size: behind such a page there is no other."""
+"""Version 0.2 takes a page of up to this size for the last one."""
+_SMALL_BYTES: Final = 1 << 10
 
 
 class Begun(NamedTuple):
@@ -117,8 +118,6 @@ def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]
     pages: list[dict[str, bytes]] = []
     while (data := page_of(len(pages))) is not None:
         pages.append(steps_of(data))
-        if len(data) <= _ROOMY_BYTES and len(pages[-1]) < ARRAY_MAX:
-            break
     return pages or [{}]
 
 
@@ -133,10 +132,22 @@ def has_only_slept(names: Sequence[str], since: str) -> bool:
                                   for name in names[names.index(since) + 1 :])
 
 
-def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes]) -> list[dict[str, bytes]]:
-    """The last page and those that follow it, once these are added."""
-    if len(pack_steps(pages[-1], "")) > _ROOMY_BYTES:  # each further step would write all of it again
+def reads_small_pages(version: str) -> bool:
+    """Return True if a node of this version reads beyond a page of less than 64 KiB."""
+    return not version.startswith(("0.1.", "0.2."))
+
+
+def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes],
+                 all_read_small: Callable[[], bool] = bool) -> list[dict[str, bytes]]:
+    """Return the last page and those that follow it, once these are added. An unchanged page is the same object.
+
+    Each write has the whole last page, so that is closed early if `all_read_small` says that all nodes can read on.
+    """
+    size_bytes = len(pack_steps(pages[-1], ""))
+    if size_bytes > _ROOMY_BYTES or (size_bytes > _SMALL_BYTES and any(SMALL_PAGES in page for page in pages)):
         return [pages[-1], *with_entries([{}], new)]
+    if size_bytes > _SMALL_BYTES and len(pages[-1]) < ARRAY_MAX and all_read_small():
+        return [{**pages[-1], SMALL_PAGES: b""}, *with_entries([{}], new)]
     if _fits(both := {**pages[-1], **new}):
         return [both]
     made = [dict(pages[-1])]

@@ -23,6 +23,9 @@ OURS: Final = "\0"
 """Begins the names of what is remembered beside steps, such as what a job has added to its workflow."""
 ADDED: Final = f"{OURS}added "
 """Begins the names of those."""
+SMALL_PAGES: Final = f"{OURS}small pages"
+"""Marks the first page that was closed below 64 KiB. Version 0.2 would take that for the last one and repeat the later
+steps, so this entry is stored as True, for which that version refuses the page."""
 _NAME_MAX: Final = 200
 _NAMES_TOLD: Final = 5
 
@@ -114,7 +117,8 @@ def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
 
 def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
     """What all steps returned, as stores keep it. Raises PayloadTooLarge, which names the newest."""
-    return encode(done, max_bytes=MEMORY_MAX_BYTES, what=f"what the job's steps returned, with {newest!r},")
+    stored: Mapping[str, object] = {**done, SMALL_PAGES: True} if SMALL_PAGES in done else done
+    return encode(stored, max_bytes=MEMORY_MAX_BYTES, what=f"what the job's steps returned, with {newest!r},")
 
 
 def steps_of(data: bytes | None) -> dict[str, bytes]:
@@ -122,6 +126,8 @@ def steps_of(data: bytes | None) -> dict[str, bytes]:
     if data is None:
         return {}
     found: Any = decode(data, max_bytes=MEMORY_MAX_BYTES)
+    if found.__class__ is dict and SMALL_PAGES in found:
+        found[SMALL_PAGES] = b""
     if isinstance(found, dict) and all(isinstance(name, str) and isinstance(value, bytes)
                                        for name, value in found.items()):
         return found

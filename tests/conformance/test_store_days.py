@@ -19,6 +19,7 @@ from callboard.core.notes import events
 from callboard.core.notes.runs import AWAITS, EVENT, STEP, WAKES
 from callboard.core.records import JobState, OutcomeKind
 from callboard.core.running.memory import deeds, read_pages, whole
+from callboard.pushes import sending
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -27,7 +28,8 @@ DONE: list[object] = []
 
 
 @pytest.fixture
-def days(rig: Rig) -> Days:
+def days(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> Days:
+    monkeypatch.setattr(sending, "_woke", lambda *_: False)  # these are the rules by which the leader wakes
     DONE.clear()
     return Days(rig)
 

@@ -105,7 +105,7 @@ def test_why_says_what_is_awaited_since_when_and_until_when(days: Shown, options
         "`callboard send order:17 approved` sends it"))
     assert timeline(days.rig.record("order:17"))[-1].what == "due"
     days.queue.send("order:17", "approved")
-    assert days.why("order:17").code in {"waking", "no_leader"}
+    assert days.why("order:17").code in ({"waking", "no_leader"} if options else {"next"})
     assert buttons(days.page("job", id="order:17")) == []
     days.work()
     assert days.why("order:17").code == "completed"

@@ -30,3 +30,17 @@ WHERE g.id = t.id AND g.kind || '' = t.kind
 
 -- name: drop
 DELETE FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
+
+-- See lone_note.py. The page is there, so its job is flagged already. The lock keeps the job from moving until the commit.
+-- name: update_step
+WITH run AS MATERIALIZED (
+    SELECT x.pack FROM {part by_ids} CROSS JOIN LATERAL (
+        SELECT pack FROM callboard_hands WHERE pack = j.pack AND till > j.place AND first <= j.place
+            AND epoch = ?2::bigint AND hand = ?3::bigint AND taken_ms IS NOT NULL {lock}) AS x
+    WHERE j.place = ?4::bigint)
+UPDATE callboard_notes SET version = ?10::bigint, data = ?7::bytea,
+    place = coalesce(?11::bigint, (extract(epoch FROM clock_timestamp()) * 1000)::bigint)
+WHERE id = ?5::text AND kind || '' = 'step' AND line || '' = ?9::text AND version = ?6::bigint
+    AND EXISTS (SELECT 1 FROM run)
+    AND EXISTS (SELECT 1 FROM callboard_store s WHERE s.one = 1 AND s.store_id = ?12::text AND s.schema_version <= ?13::bigint)
+RETURNING place, (SELECT o.version FROM callboard_notes o WHERE o.id = ?8::text AND o.kind || '' = 'step')
