@@ -1,0 +1,114 @@
+"""The state of a serial key is saved once, with its job's result, on each store."""
+
+from __future__ import annotations
+
+import pytest
+from dayskit import Days
+
+import callboard
+from callboard import current_job
+from callboard.core.notes import state
+from callboard.core.notes.values import Change
+from callboard.core.records import Outcome, OutcomeKind
+
+RUNS = []
+THEN = []
+
+
+@pytest.fixture
+def days(rig):
+    RUNS.clear()
+    THEN.clear()
+    return Days(rig)
+
+
+@callboard.job(name="state.add", serial="sum", max_attempts=2, retry_after=0)
+def add(number):
+    job = current_job()
+    RUNS.append(number)
+    job.state["sum"] = total = job.state.get("sum", 0) + number
+    return (THEN.pop()(job) if THEN else None) or total
+
+
+@callboard.job(name="state.aadd", serial="sum")
+async def aadd(number):
+    return add(number)
+
+
+@pytest.mark.parametrize(("job", "result"), [(add, 5), (aadd, 5), (add, bytes(100_000))],
+                         ids=["plain", "async", "large"])
+def test_after_a_crash_between_state_and_finish_nothing_is_called(days, job, result):
+    THEN.append(lambda _: result)
+    ids = days.queue.push_many([job.bind(5), job.bind(7)])
+    days.lead()
+    first = days.take()
+    days.execute(first)
+    days.finish(Outcome(first.held, OutcomeKind.SNOOZED))
+    days.work()
+    assert (days.queue.results(ids, 0), RUNS) == ([result, 12], [5, 7])
+    days.rig.clock.advance(90 * 86_400)
+    days.rig.store.prune(days.rig.epoch, 100)
+    assert days.queue.state("sum") == {"sum": 12}
+
+
+def test_runs_that_fail_sleep_or_are_stale_save_nothing(days):
+    THEN.extend([lambda job: job.sleep("nap", 60), lambda _: 1 / 0])
+    days.queue.push(add.bind(5))
+    days.lead()
+    first = days.take()
+    days.finish(days.execute(first))
+    days.work()
+    assert b"StaleToken" in days.execute(first).error
+    assert days.queue.state("sum") == {}
+    days.work(60)
+    assert days.queue.state("sum") == {"sum": 5}
+
+
+@pytest.mark.parametrize(("then", "why"), [
+    (lambda job: job.state.update(big=bytes(600_000)), "the old state stays"),
+    (lambda job: job.state.update(odd=object()), "the old state stays"),
+    (lambda job: job.step("read", lambda: job.state), "uses job.state"),
+    (lambda job: job.step("change", job.state.update, more=1), "uses job.state"),
+    (lambda job: job.run("own key", add.bind(1)), "serial key"),
+])
+def test_misuse_fails_the_job_at_once(days, then, why):
+    THEN.append(then)
+    job_id = days.queue.push(add.bind(5), max_attempts=1)
+    days.work()
+    with pytest.raises(callboard.JobFailed, match=why):
+        days.result(job_id)
+    assert days.queue.state("sum") == {}
+
+
+@pytest.mark.parametrize(("what", "total", "runs"), [("forgets", 7, 2), ("reseals", 12, 1)])
+def test_an_operator_acts_while_a_job_runs(days, what, total, runs):
+    store = days.rig.store
+    days.queue.push(add.bind(5))
+    days.work()
+    THEN.append(lambda _: state.forget(store, "sum") if what == "forgets"
+                else state.reseal(store, *state.all_states(store)))
+    days.queue.push(add.bind(7), max_attempts=1)
+    assert (days.work(), days.queue.state("sum")) == (runs, {"sum": total})
+
+
+def test_a_lost_answer_saves_once_and_a_saved_job_is_not_compensated(days, monkeypatch):
+    save = state.save
+    monkeypatch.setattr(state, "save", lambda *args, **kwargs: (save(*args, **kwargs), save(*args, **kwargs)))
+    THEN.append(lambda job: job.compensate("undo", add.bind(-5)))
+    days.queue.push(add.bind(5))
+    days.lead()
+    outcome = days.execute(days.take())
+    assert outcome.kind is OutcomeKind.COMPLETED
+    days.finish(Outcome(outcome.held, OutcomeKind.CANCELLED))
+    days.work(3_600)
+    assert (days.queue.state("sum"), RUNS) == ({"sum": 5}, [5])
+
+
+def test_states_are_listed_in_pages_and_a_cleared_one_is_gone(days):
+    keys = [f"account:{number}" for number in range(120)]
+    days.rig.store.note([Change([state._put(key, state.encode_state(key, {"sum": 1})) for key in (*keys, "sum")])])
+    THEN.append(lambda job: job.state.clear())
+    days.queue.push(add.bind(5))
+    days.work()
+    assert sorted(note.id for note in state.all_states(days.rig.store)) == sorted(keys)
+    assert [state.forget(days.rig.store, keys[0]) for _ in range(2)] == [True, False]
