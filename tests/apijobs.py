@@ -55,6 +55,16 @@ def person(who: Person) -> Person:
     return who
 
 
+@dataclass
+class Price:
+    cents: pydantic.PositiveInt
+
+
+@callboard.job(name="http.pay", serial="pay:{shop}", tenant="{shop}")
+def pay(cents: pydantic.PositiveInt, to: Literal["me"] | Person = "me", price: Price | None = None, shop: str = "a"):
+    return [cents, str(to), price and price.cents, shop]
+
+
 @callboard.job(name="http.ask", tenant="{shop}", tags=["shop:{shop}"])
 def ask(shop: str = "acme", event: str = "approved"):
     job = callboard.current_job()

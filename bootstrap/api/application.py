@@ -20,7 +20,9 @@ from callboard.api.page import POLICY, page
 from callboard.api.problems import TEMPORARY, Refusal, refusal_of
 from callboard.api.service import TICK_S, Call, Service
 from callboard.client import Client
-from callboard.config.settings import DEFAULT_STORE
+from callboard.config.beside import cluster_beside
+from callboard.config.settings import DEFAULT_STORE, Unnamed
+from callboard.connections import connect, queue_of_test
 from callboard.core.checks import several, whole
 from callboard.core.errors import InvalidArgument
 from callboard.core.grants import ApiToken, Link, matches
@@ -70,7 +72,7 @@ def api(store: str = DEFAULT_STORE, cluster: str | None = None, *, jobs: Iterabl
     """Return the HTTP API as an ASGI application, to mount or to serve. It needs `CALLBOARD_API_KEY`.
 
     Args:
-        store: The store's address, as for `callboard.Client`. It is opened at the first request.
+        store: The store's address; by default that of `callboard.connect()`. It is opened at the first request.
         cluster: The cluster backend's address, if it is not the store.
         jobs: The jobs that tokens can push: functions, classes or names. By default, all that this process defines.
         origins: Other sites whose pages may call it (CORS), such as "https://shop.example.org".
@@ -87,14 +89,23 @@ def api(store: str = DEFAULT_STORE, cluster: str | None = None, *, jobs: Iterabl
     Example:
         Mount it in FastAPI or Starlette: `app.mount("/api", callboard.web.api(jobs=[send_receipt]))`.
     """
-    return Api(Client(store, cluster, cluster_key=cluster_key), jobs, origins, rate_per_s, streams_max)
+    named = None if isinstance(store, Unnamed) else Client(store, cluster, cluster_key=cluster_key)
+    return Api(lambda: named or _default_client(cluster, cluster_key), jobs, origins, rate_per_s, streams_max)
+
+
+def _default_client(cluster: str | None, cluster_key: str | None) -> Client:
+    """Return a client of the default queue. `Client()` would overlook `callboard.configure` and Django's settings."""
+    if queue_of_test() is not None:
+        return Client(cluster=cluster, cluster_key=cluster_key)
+    url = connect().url
+    return Client(url, cluster_beside(url, cluster), cluster_key=cluster_key)
 
 
 class Api:
     """The HTTP API of one store."""
 
-    def __init__(self, client: Client, jobs: Iterable[object] | None, origins: Iterable[str], rate_per_s: int,
-                 streams_max: int) -> None:
+    def __init__(self, client: Callable[[], Client], jobs: Iterable[object] | None, origins: Iterable[str],
+                 rate_per_s: int, streams_max: int) -> None:
         """Check the settings, as `api` describes them."""
         self._keys = api_keys()
         base_url()

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from dataclasses import is_dataclass
+from types import UnionType
+from typing import TYPE_CHECKING, Annotated, Any, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 import msgspec
 
 from callboard.api.bodies import FieldError
 from callboard.api.problems import LOG, Refusal, field_errors, invalid
 from callboard.core.checks import did_you_mean
-from callboard.core.defining.annotations import label, members
+from callboard.core.defining.annotations import label
 from callboard.core.defining.definition import BoundJob
 from callboard.core.errors import InvalidJob
 from callboard.core.registry import registry
@@ -35,11 +37,12 @@ class Offer:
             raise InvalidJob(f"job {definition.name!r} can't be pushed by HTTP: it is a Celery or Django task, or "
                              "callboard's own; offer a @callboard.job that calls it")
         self.types: dict[str, list[Any]] = {}
+        self._wrapped: set[str] = set()
         for name in self.spec.fields:
             annotation = definition.annotations.types.get(name, Any)
-            # msgspec refuses some unions as a whole, such as one of two dataclasses.
-            kinds = [annotation] if _has_schema(annotation) else list(filter(_has_schema, members(annotation)))
-            if kinds:
+            if _has_pydantic_rules(annotation):
+                self._wrapped.add(name)
+            if kinds := _root_model(name, annotation) if name in self._wrapped else _alternatives(annotation):
                 self.types[name] = kinds
             elif name in self.spec.required:
                 raise InvalidJob(f"job {definition.name!r} can't be pushed by HTTP: its argument {name} is a "
@@ -58,7 +61,8 @@ class Offer:
             misfits: list[FieldError] = []
             for decoder in self._decoders[name]:
                 try:
-                    arguments[name] = decoder.decode(given[name])
+                    value = decoder.decode(given[name])
+                    arguments[name] = value.root if name in self._wrapped else value
                     break
                 except (msgspec.ValidationError, TypeError) as error:  # TypeError: an unhashable member of a set
                     misfits += field_errors(f"args.{name}", error)
@@ -114,7 +118,8 @@ class Offers:
 
 def _is_internal(definition: JobDefinition) -> bool:
     """Return whether the job's arguments are callboard's own: those of a Celery task can name other tasks to run."""
-    return definition.calls is not None or definition.origin[0].startswith("callboard.")
+    module = definition.target.handle.__module__ if definition.is_class else definition.origin[0]
+    return str(module).startswith("callboard.")
 
 
 def _definition_of(job: object) -> JobDefinition:
@@ -125,6 +130,43 @@ def _definition_of(job: object) -> JobDefinition:
     elif isinstance(given := getattr(job, "job_name", job), str):
         return registry.get(given)
     raise InvalidJob(f"jobs must list @callboard.job functions, Job classes or their names, not {job!r}")
+
+
+def _alternatives(annotation: Any) -> list[Any]:
+    """Return the types to try in turn. msgspec refuses some unions as a whole, such as one of two dataclasses."""
+    if _has_schema(annotation):
+        return [annotation]
+    return list(filter(_has_schema, get_args(annotation))) if get_origin(annotation) in (Union, UnionType) else []
+
+
+def _has_pydantic_rules(annotation: Any, outer: tuple[Any, ...] = ()) -> bool:
+    """Return whether it has constraints outside a model, such as `PositiveInt`, which msgspec would ignore."""
+    if annotation in outer:
+        return False
+    inner = get_args(annotation)
+    if get_origin(annotation) is Annotated:
+        if any(type(one).__module__.startswith(("pydantic", "annotated_types")) for one in inner[1:]):
+            return True
+        inner = inner[:1]
+    elif is_dataclass(annotation) or is_typeddict(annotation):
+        if hasattr(annotation, "__pydantic_validator__"):
+            return True
+        try:
+            inner = tuple(get_type_hints(annotation, include_extras=True).values())
+        except (NameError, TypeError):  # msgspec can't read it either, and says so
+            return False
+    return any(_has_pydantic_rules(one, (*outer, annotation)) for one in inner)
+
+
+def _root_model(name: str, annotation: Any) -> list[Any]:
+    """Return a pydantic model around the annotation as its only alternative, or none if that can't be made."""
+    try:
+        import pydantic  # noqa: PLC0415 - the application's dependency, not ours
+
+        generic: Any = pydantic.RootModel
+        return _alternatives(type(name, (generic[annotation],), {"__module__": __name__}))
+    except (ImportError, AttributeError, TypeError, RuntimeError):
+        return []
 
 
 def _has_schema(annotation: Any) -> bool:

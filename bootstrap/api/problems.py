@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import re
+import time
+from functools import lru_cache
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
@@ -84,12 +86,18 @@ def refusal_of(error: Exception) -> Refusal:
             return _server_error(error)
 
 
+@lru_cache(maxsize=16)
+def _warn(name: str, message: str, _second: int) -> None:
+    """Log the same error once a second: in an outage, every open stream meets it."""
+    LOG.warning("a request failed: %s: %s", name, message)
+
+
 def _server_error(error: Exception) -> Refusal:
     name = type(error).__name__
     if not isinstance(error, errors.QueueError):
         LOG.error("a request failed", exc_info=error)
         return Refusal(500, "InternalError", "the request failed: the server's log has the cause")
-    LOG.warning("a request failed: %s: %s", name, error.message)
+    _warn(name, error.message, int(time.monotonic()))
     if isinstance(error, errors.PushOutcomeUnknown):
         return Refusal(503, name, "the job may have been written: repeat the request with the same Idempotency-Key, "
                                   "or else with this id", id=error.job_id)

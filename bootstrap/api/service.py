@@ -6,7 +6,7 @@ import asyncio
 import math
 import time
 from collections import Counter
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 
 from starlette.requests import ClientDisconnect
@@ -68,15 +68,20 @@ class Service:
         closing: The server is about to stop, so open requests end.
     """
 
-    def __init__(self, client: Client, offers: Offers, quotas: Quotas) -> None:
+    def __init__(self, client: Callable[[], Client], offers: Offers, quotas: Quotas) -> None:
         """Open nothing until the first request."""
-        self.client, self.offers, self.quotas = client, offers, quotas
+        self._make_client, self.offers, self.quotas = client, offers, quotas
         self.changes = ChangeCounter()
         self.streamed = Counter[str]()
-        self.waits = SharedRead(lambda: self.run(partial(read_waits, client.store, list(self.streamed))), TICK_S)
+        self.waits = SharedRead(lambda: self.run(partial(read_waits, self.client.store, list(self.streamed))), TICK_S)
         self.closing = False
-        self._opened = SharedRead(lambda: asyncio.to_thread(lambda: client.store), math.inf)
-        self._revoked = SharedRead(lambda: self.run(lambda: read_revocations(client.store)), REVOCATIONS_S)
+        self._opened = SharedRead(lambda: asyncio.to_thread(lambda: self.client.store), math.inf)
+        self._revoked = SharedRead(lambda: self.run(lambda: read_revocations(self.client.store)), REVOCATIONS_S)
+
+    @cached_property
+    def client(self) -> Client:
+        """The cluster's client. Its first use may block, so `run` sees to that in a thread."""
+        return self._make_client()
 
     async def run(self, call: Callable[[], T]) -> T:
         """Run a blocking call in one of the store's threads."""

@@ -57,7 +57,7 @@ def _serve(config: Config) -> None:
     logging.getLogger("callboard.api").setLevel(logging.INFO)
     client, rate, streams = client_of(config, create=True), config.get("api_rate"), config.get("api_streams_max")
     streams = STREAMS_MAX if streams is None else streams
-    app = Api(client, config.get("api_jobs") or None, config.get("api_origins") or (),
+    app = Api(lambda: client, config.get("api_jobs") or None, config.get("api_origins") or (),
               RATE_PER_S if rate is None else rate, streams)
     client.store.store_now_ms()  # a wrong address fails the start, not the first request
     raise_file_limit()  # each stream has a socket, and the usual limit is 1,024

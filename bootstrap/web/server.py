@@ -36,6 +36,8 @@ class WebServer:
             self._socket = socket.create_server((host, port), family=family)
         except OSError as error:
             raise Unavailable(f"{address} can't be listened on: {error.strerror or error}", cause=error) from error
+        # asyncio sets this only on sockets that it makes. Without it, each response's body waits 40 ms for an ACK.
+        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         self.host, self.port = host, int(self._socket.getsockname()[1])
         config = uvicorn.Config(app, lifespan="off", log_level="warning", access_log=False, server_header=False,
                                 proxy_headers=False, timeout_graceful_shutdown=1,

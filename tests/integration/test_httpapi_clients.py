@@ -168,7 +168,7 @@ def test_schemathesis_finds_no_server_error_and_no_undocumented_response(place, 
     fixed, options = {}, ["--phases", "coverage,fuzzing" + ",stateful" * (job == "generated")]
     if job != "generated":
         link = queue.link(job, send="approved", cancel=True).rpartition("/")[2]
-        fixed = {"path.id": job, "path.link": link}
+        fixed = {"path.id": job, "path.link": link, "path.name": "approved"}
         options += ["--exclude-path", "/v1/jobs"]
     if job in ("generated", "asleep"):  # these jobs do not end, so neither would a stream or a wait
         fixed["query.wait"] = "0"
@@ -178,6 +178,7 @@ def test_schemathesis_finds_no_server_error_and_no_undocumented_response(place, 
     with served(place, "--app", "offered") as server:
         report = run(place, schemathesis, "run", f"{server.url}/v1/openapi.json", "--url", server.url, *options,
                      "--header", f"Authorization: {bearer()['Authorization']}", "--request-timeout", "120",
+                     "--header", "Connection: close",  # a reuse would race the server's idle timeout
                      "--checks", "not_a_server_error,status_code_conformance,content_type_conformance,"
                                  "response_headers_conformance,response_schema_conformance",
                      "--seed", os.environ.get("CALLBOARD_TEST_SEED", "1"), "--suppress-health-check", "all",

@@ -7,7 +7,7 @@ import asyncio
 import json
 import logging
 import re
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import apijobs
 import pytest
@@ -20,8 +20,10 @@ import callboard
 from callboard import testing
 from callboard.api import limits
 from callboard.api.problems import Refusal
+from callboard.celery.jobs import declare
 from callboard.core.grants import ApiToken, Link
 from callboard.core.notes.changes import read_changes
+from callboard.core.registry import registry
 from callboard.core.watching.changewords import words_of
 
 
@@ -68,10 +70,12 @@ def test_arguments_arrive_as_their_types(shop, queue):
                          "at": "2030-01-01T08:00:00+02:00", "price": "1.10", "path": "a/b", "anything": [{}]}, id="a")
     push(shop, "person", {"who": who}, id="b")
     push(shop, "resize@2", {"width": 4}, bearer(push=["http.resize"]), id="c")
+    push(shop, "pay", {"cents": 1, "price": {"cents": 2}}, bearer(tenant="a"))
     testing.drain(queue)
     assert [shop.get(f"/v1/jobs/{one}/result").json()["value"] for one in "abc"] == [
         ["[Item(count=2, size=<Size.LARGE: 'l'>)]", "Person(homes=[Address(zip=1)])", "Problem(text='x')",
          r"b'\x00\xff'", "'2030-01-01T08:00:00+02:00'", "Decimal('1.10')", "'b'", "[{}]"], who, 4]
+    assert queue.jobs(name="http.pay")[0].result == [1, "me", 2, "a"]
 
 
 @pytest.mark.parametrize(("job", "args", "more", "fields"), [
@@ -79,6 +83,8 @@ def test_arguments_arrive_as_their_types(shop, queue):
     ("typed", {"items": [{"count": 1}, {"count": 0}]}, {}, ["args.items[1].count"]),
     ("typed", {"items": [{}], "path": 1}, {}, ["args.items[0].count", "args.path"]),
     ("person", {"who": {"homes": [{"zip": "x"}]}}, {}, ["args.who.homes[0].zip"]),
+    ("pay", {"cents": -1, "price": {"cents": 0}}, {}, ["args.cents", "args.price.cents"]),
+    ("pay", {"cents": 1, "to": "you"}, {}, ["args.to", "args.to"]),
     ("resize@2", {"width": 3}, {}, ["args"]),
     ("ask", {}, {"queue": "vip"}, ["queue"]),
     ("ask", {}, {"id": "a~b"}, ["id"]),
@@ -163,8 +169,8 @@ def test_the_document_has_the_jobs_that_are_offered_to_the_token(make_api):
         return {name.removeprefix("Push.http."): one["properties"]["args"] for name, one in schemas.items()
                 if name.startswith("Push.")}
 
-    assert set(offered(None)) == {"add", "typed", "person", "ask", "fail", "single", "calm", "resize_2"}
-    assert set(offered(None, tenant="a")) == {"ask", "single", "calm"}
+    assert set(offered(None)) == {"add", "typed", "person", "pay", "ask", "fail", "single", "calm", "resize_2"}
+    assert set(offered(None, tenant="a")) == {"pay", "ask", "single", "calm"}
     assert set(offered([apijobs.add, apijobs.Resize, "http.ask"])) == {"add", "resize_2", "ask"}
     assert offered([]) == offered(None, push=["callboard.*"]) == {}
     assert offered(None, push=["http.add"]) == {"add": {
@@ -173,6 +179,20 @@ def test_the_document_has_the_jobs_that_are_offered_to_the_token(make_api):
     assert push(Http(make_api(jobs=[apijobs.add]), bearer()), "ask").json()["error"] == "UnknownJob"
     with pytest.raises(callboard.InvalidJob, match="peer is a socket"):
         make_api(jobs=[apijobs.needs_socket])
+
+
+def test_a_celery_task_is_not_offered_since_its_arguments_can_name_other_tasks(shop, monkeypatch):
+    monkeypatch.setattr(registry, "_jobs", dict(registry._jobs))
+    declare("http.task", __name__, None, ())
+    assert "Celery" in push(shop, "task", {"args": [], "kwargs": {}, "more": {}}).json()["detail"]
+
+
+def test_the_default_store_is_that_of_the_default_queue(make_api, monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("callboard.connections._default", None)
+    api = make_api()
+    with closing(callboard.configure("sqlite:///configured.db")) as queue:
+        assert Http(api).get(queue.link(apijobs.add.push(1))).status_code == 200
 
 
 def test_who_did_what_is_in_the_audit_trail(queue, make_api, caplog):

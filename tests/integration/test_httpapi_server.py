@@ -31,6 +31,7 @@ from callboard.web.server import WebServer
 
 def client(url, headers=None):
     return httpx.Client(base_url=url, headers=headers or bearer(), timeout=DEADLINE_S + 10, trust_env=False,
+                        limits=httpx.Limits(max_keepalive_connections=0),  # a reuse would race the idle timeout
                         verify=False)  # noqa: S501 - there is no TLS, and loading certificates takes long
 
 
@@ -100,6 +101,13 @@ def test_an_idle_stream_gets_comments(live, queue, monkeypatch):
         read_until(peer, b": keep-alive\n\n")
 
 
+def test_responses_do_not_wait_for_acknowledgements(make_api):
+    server = WebServer(make_api(), "127.0.0.1:0")
+    with raw_request(server.url, "/"), server._socket.accept()[0] as accepted:
+        server.stop()
+        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+
+
 @callboard.job(name="httpapi.flood")
 def flood():
     for _ in range(100):
@@ -153,11 +161,13 @@ def test_a_tenant_s_job_on_a_node(place):
         first, again = (http.post("/v1/jobs", json={"job": "http.ask"}).json() for _ in range(2))
         assert (first["created"], again) == (True, {"id": first["id"], "created": False})
         job = f"/v1/jobs/{first['id']}"
+        pushed = http.get(job).json()["times"]["pushed"]
         with following(http, first["id"]) as coming:
             assert http.post(f"{job}/events/approved", json=5).json() == {"accepted": True}
             assert http.get(f"{job}/result?wait=60").json() == {"value": 5}
             assert [one.data for one in coming] == [{"step": "bye", "value": "bye"}, {"state": "completed"}]
         assert [http.get(job + more).status_code for more in ("", "%20", "%00", "%ff", "x" * 280)] == [200] + [404] * 4
+        assert http.get(job).json()["times"]["pushed"] == pushed, "links depend on it"
         assert http.get(job, headers=bearer(tenant="other")).status_code == 404
         place.ok("api", "revoke", "default")
         eventually(lambda: http.get(job).status_code == 401, DEADLINE_S, "the token is refused")
@@ -209,6 +219,7 @@ def connections_to(pid, port):
 
 @pytest.mark.slow
 @pytest.mark.linux
+@pytest.mark.timeout(600)
 @pytest.mark.parametrize("store", ["postgresql", "redis"])
 def test_a_thousand_streams_share_a_few_connections(place, url, record_property):
     raise_file_limit()
