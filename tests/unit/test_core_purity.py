@@ -46,6 +46,7 @@ PURE = {
     "typing",
     "unicodedata",
     "warnings",  # of a job as it is defined
+    "zlib",  # checksums
     "zoneinfo",  # reads the time zone's rules, which change with releases, not with time
 }
 IMPURE_BUILTINS = {"open", "print", "input", "exec", "eval", "__import__", "breakpoint"}
