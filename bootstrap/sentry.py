@@ -1,4 +1,4 @@
-"""Errors of jobs to Sentry.
+"""Reporting of job errors to Sentry.
 
     from callboard import sentry
 
@@ -22,13 +22,16 @@ if TYPE_CHECKING:
     from callboard.core.context import JobContext
 
 FLUSH_S: Final = 2.0
-"""How long a child that ends may take to send what it has: less than its hooks may."""
+"""Timeout for the flush when a worker process exits. Shorter than the timeout of its stop hooks."""
 reported_elsewhere: Final[list[type]] = []
-"""Classes of jobs whose errors others report, by rules of their own."""
+"""Job classes whose errors another integration reports by its own rules."""
 
 
 def instrument() -> None:
-    """Report each attempt of a job that raises, with the job's name, id, queue and attempt. Harmless when repeated."""
+    """Report each attempt that raises to Sentry, with the job's name, id, queue and attempt. Idempotent.
+
+    Call it in a module that defines jobs. Your program must call `sentry_sdk.init` itself.
+    """
     if _around not in hooks.around:
         around_job(_around)
         on_child_stop(flush)
@@ -52,7 +55,7 @@ def _around(job: JobContext) -> Generator[None]:
 
 @contextmanager
 def scope_of(name: str) -> Generator[None]:
-    """Keep the tags, the user and the breadcrumbs of one run from those of the next."""
+    """Isolate one run's Sentry tags, user and breadcrumbs from the next run's."""
     isolated = getattr(sys.modules.get("sentry_sdk"), "isolation_scope", None)  # since its version 2
     if isolated is None:
         yield
@@ -64,7 +67,7 @@ def scope_of(name: str) -> Generator[None]:
 
 
 def report(error: BaseException, kind: str, tags: Mapping[str, Any], about: Mapping[str, Any]) -> None:
-    """Tell Sentry, where the program has it, of an exception that nobody handled; `kind` names the context `about`."""
+    """Report an unhandled exception, if the Sentry SDK is loaded. `about` is attached as the context `kind`."""
     sdk = sys.modules.get("sentry_sdk")
     if sdk is not None:
         event, hint = sdk.utils.event_from_exception(error, mechanism={"type": kind, "handled": False})
@@ -72,7 +75,7 @@ def report(error: BaseException, kind: str, tags: Mapping[str, Any], about: Mapp
 
 
 def flush() -> None:
-    """A child ends: send what it has."""
+    """Send pending events before a worker process exits."""
     sdk = sys.modules.get("sentry_sdk")
     if sdk is not None:
         sdk.flush(timeout=FLUSH_S)

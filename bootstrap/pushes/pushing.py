@@ -1,4 +1,4 @@
-"""Pushing a job by its name: checked by its definition, or by what live nodes tell of it."""
+"""Building job records for a push, from a local definition or from the spec that a live node reports."""
 
 from __future__ import annotations
 
@@ -35,20 +35,20 @@ if TYPE_CHECKING:
 def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
                 texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None,
                 *, original: Body | None = None) -> NewJob:
-    """A checked job for the store, by what a node tells of it; as `Queue.prepare` does by a definition.
+    """Validate a job against a node's spec and build its record, as `Queue.prepare` does with a definition.
 
     Args:
-        spec: what the node tells.
-        arguments: by name; plain data.
-        given: the push's options, after `due_in`.
-        texts: further arguments, as typed into a shell.
-        definition: where this process has the code: it can say what is wrong before a node has to.
-        original: the body of a job whose arguments stand in for those that are not given.
+        spec: The job's spec, as reported by a node.
+        arguments: Keyword arguments, as plain data.
+        given: The push's options, after `due_in`.
+        texts: Further arguments, as typed into a shell.
+        definition: The local definition, if any. It lets type errors surface before the job reaches a node.
+        original: The body of a job that supplies the arguments that are not given.
 
     Raises:
-        InvalidArgument: Raised when an argument is missing, unknown or no plain data, or an option is out of range: a
-            node may tell what it likes.
-        UnknownOption: Raised when an option has no such name.
+        InvalidArgument: An argument is missing, unknown or not plain data, or an option is out of range. The spec's own
+            options are untrusted, and checked too.
+        UnknownOption: An option's name is not known.
     """
     original = original or Body({})
     kept = original.arguments.keys() - {*arguments, *texts}
@@ -81,27 +81,27 @@ def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str,
 
 @runtime_checkable
 class JobsTogether(Protocol):
-    """What is pushed as a whole; see `callboard.Workflow`."""
+    """A set of jobs that is pushed atomically. See `callboard.Workflow`."""
 
     @property
     def definitions(self) -> list[JobDefinition]:
-        """Of its jobs, one for each."""
+        """The definition of each job."""
         ...
 
     def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
-        """What a push writes: the workflow's own job, and behind it all others."""
+        """Build the records that a push writes: the root job, then all others."""
         ...
 
 
 class Debounced(NewJob):
-    """A job that no store may be given as it is: `push_debounced` takes it. Its key is in `unique`."""
+    """A job that must go through `push_debounced`, never directly to a store. Its key is in `unique`."""
 
     __slots__ = ("debounce_s",)
     debounce_s: float
 
 
 def push_debounced(store: JobStore, job: Debounced) -> str:
-    """Make it the last of the pushes with its key; the id that all of them get."""
+    """Record the job as the latest push for its key, and return the id that these pushes share."""
     from callboard.core.notes.debounce import push  # noqa: PLC0415 - for such jobs alone
 
     plain = NewJob(**{one.name: getattr(job, one.name) for one in fields(NewJob) if one.name != "unique"})
@@ -109,26 +109,26 @@ def push_debounced(store: JobStore, job: Debounced) -> str:
 
 
 def refuse_debounced(job: str, where: str, remedy: str) -> InvalidArgument:
-    """What is raised where a debounced job can't be pushed."""
+    """Return the error for a debounced job in a context that does not support debouncing."""
     return InvalidArgument(f"job {job!r} is debounced, which does not work {where}: {remedy}", job=job)
 
 
 def refuse_id(job: str) -> InvalidArgument:
-    """The same for a push that gives it an id."""
+    """Return the error for a debounced job that is pushed with an id."""
     return refuse_debounced(job, "with id=", "all its pushes get one id, and to push it again does no harm")
 
 
 _NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
 _spare_packers: Final[list[Packer]] = []
-"""To make one takes longer than to pack a job."""
+"""Reusable packers: creating one takes longer than encoding a job."""
 
 
 class JobTemplate:
-    """What all jobs of one name and the same options have in common: worked out once, however many are pushed."""
+    """The fields shared by all jobs with the same name and options, computed once for any number of pushes."""
 
     def __init__(self, name: str, options: JobOptions, queue: str, *, has_failed_hook: bool,
                  annotations: Annotations | None = None) -> None:
-        """Of options that were merged and checked. `queue` where they name none; `annotations` of the job's code."""
+        """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
         unique = options.unique
         self._name = name
         self._queue = options.queue or queue
@@ -136,7 +136,7 @@ class JobTemplate:
         self._annotations = annotations
         self.delay_s = options.delay_s or 0.0
         self.debounce_s = None if unique is None or unique.debounce is None else _debounce_s(name, options)
-        self._rest = (  # in the order of NewJob's fields: by name they take twice as long
+        self._rest = (  # in the order of NewJob's fields: keyword arguments take twice as long
             options.priority or 0,
             self.delay_s,
             options.max_attempts,
@@ -156,17 +156,17 @@ class JobTemplate:
 
     @property
     def gated(self) -> bool:
-        """Its jobs must be let in."""
+        """True if the jobs need admission, because they have a limit key or a tenant."""
         return self._rest[-1] is not None
 
     @cached_property
     def packable(self) -> bool:
-        """Its jobs may share a pack."""
+        """True if the jobs may share a stored batch."""
         return packable(self.job("", b""))
 
     def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
-        """The `body` of each. Raises InvalidArgument."""
-        bodies = [self.body(jobs[0], packer)]  # which shows what arguments of its kind need
+        """Encode each job's body. Raises InvalidArgument."""
+        bodies = [self.body(jobs[0], packer)]  # the first job shows how such arguments must be encoded
         others = jobs[1:]
         if others and len(bodies[0]) <= SHARES_MAX_BYTES:  # the quick way copies each body twice
             plain = [job.arguments for job in others if not job.by_place and job.first is None]
@@ -175,7 +175,7 @@ class JobTemplate:
         return bodies + [self.body(job, packer) for job in others]
 
     def body(self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = _NOTHING) -> bytes:
-        """The body of one job, and what `also` stands in it; see `encode_body`. Raises InvalidArgument."""
+        """Encode one job's body, with the extra fields `also`. See `encode_body`. Raises InvalidArgument."""
         more = {**self._carried, "c": job.by_place, **also} if job.by_place or also else self._carried
         if job.definition.positional and job.arguments.get("args"):
             more = {**more, "p": list(job.definition.positional)}
@@ -184,20 +184,20 @@ class JobTemplate:
         return encode_instance(self._name, job.arguments, job.first, more, self._annotations, packer)
 
     def lone(self, job: BoundJob, job_id: str) -> NewJob:
-        """A job that is pushed by itself. Raises InvalidArgument."""
+        """Build the record for a single push. Raises InvalidArgument."""
         try:
             packer = _spare_packers.pop()
-        except IndexError:  # others have them just now
+        except IndexError:  # all are in use
             packer = body_packer()
         body = self.body(job, packer)
-        if len(body) <= SHARES_MAX_BYTES:  # a packer keeps the room that it has needed
+        if len(body) <= SHARES_MAX_BYTES:  # a packer never shrinks its buffer
             _spare_packers.append(packer)
         if self.debounce_s is not None:
             return self.job(job_id, body)
         return NewJob(job_id, self._name, self._queue, body, *self._rest)
 
     def job(self, job_id: str, body: bytes) -> NewJob:
-        """A job for the store."""
+        """Build a job's record from its encoded body."""
         if self.debounce_s is None:
             return NewJob(job_id, self._name, self._queue, body, *self._rest)
         job = Debounced(job_id, self._name, self._queue, body, *self._rest)
@@ -222,5 +222,5 @@ def _debounce_s(name: str, options: JobOptions) -> float | None:
 
 
 def id_of(given: object) -> str:
-    """The id that a push gave its job, checked; None: a new one. Raises InvalidArgument."""
+    """Validate a given job id, or generate one for None. Raises InvalidArgument."""
     return new_job_id() if given is None else name_of(given, "id")

@@ -1,4 +1,4 @@
-"""An event on its way into the store."""
+"""The write path of an event for a job or workflow."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
         due = f"in {span(left_ms)}" if left_ms > 0 else "now, and waits for a leader to enqueue it"
         raise NotFound(f"the event {name!r} was not sent: job {job.id} is still being debounced, and takes events once "
                        f"it is enqueued. It is due {due}; send the event after that", job.id)
-    if job is not None and job.body.startswith(SEALED):  # the first answer holds: no later one would mend it
+    if job is not None and job.body.startswith(SEALED):  # the first event wins: a later one could not repair it
         raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
                          "has not the payload key that the job was pushed with, or has one and the job has none "
                          "(CALLBOARD_PAYLOAD_KEY)")
@@ -49,10 +49,10 @@ def _woke(store: JobStore, job: JobRecord, name: str, value: object) -> bool:
 
 
 def _one_of(store: JobStore, box: str) -> JobRecord | None:
-    """The job; of a workflow, whose own job is never sealed, one that has not ended."""
+    """Return the job or, for a workflow, one of its unfinished jobs: the root job is never encrypted."""
     try:
         job = debounce.find_job(store, box)
-    except NotFound:  # a replay says so of what it has pushed itself
+    except NotFound:  # raised in a replay for jobs that it pushed itself
         return None
     row = store.flow(box) if job is not None and job.name == FLOW_NAME else None
     if row is None:

@@ -1,4 +1,4 @@
-"""A job's steps, sleeps, runs and events, as the store tells them: for commands and pages."""
+"""A job's stored steps, sleeps, runs and events, for commands and pages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.running.memory import Did
 
 EVENTS_MAX: Final = 500
-"""Of one job or workflow: each may have 64 KiB."""
+"""The maximum events read for one job or workflow. Each may have 64 KiB."""
 
 
 def read_deeds(store: JobStore, job_id: str) -> list[Did]:
@@ -28,7 +28,7 @@ def read_deeds(store: JobStore, job_id: str) -> list[Did]:
 
 
 def read_history(store: JobStore, job: JobRecord) -> History:
-    """What is sealed or damaged is left out, and said. Raises StoreUnavailable."""
+    """Read a job's history. Encrypted or damaged parts are left out and reported. Raises StoreUnavailable."""
     left_out: list[str] = []
     did: list[Did] | None = None
     try:

@@ -1,4 +1,4 @@
-"""The notes and files of a replayed job: held in this process, and read as if the store had them."""
+"""In-memory overlays for the key-value entries and files that a replayed job writes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def is_of_a_run(change: Change) -> bool:
-    """Whether it only says what a job waits for, sends an event, keeps a result or tags: no order, and no push."""
+    """Return True if a change only records waits, events, results or tags, unlike an admin command or a push."""
     if (change.moves and change.run is None) or change.tells or change.jobs or change.hears:
         return False
     kinds = (*OF_A_JOB, WAKES, LARGE, TAG, TAGGED, SAGA, UNDO, STATE)
@@ -29,21 +29,21 @@ def is_of_a_run(change: Change) -> bool:
 
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:
-    """The events that it writes, each with its box."""
+    """Return the events that a change writes, each with its recipient's id."""
     return [(one.line, answer_in(Note(one.id, ABSENT, one.line, one.place, one.data))) for one in change.writes
             if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)]
 
 
 class HeldNotes:
-    """Over those of a store, which is only read."""
+    """An overlay on a store's key-value entries. The store is only read."""
 
     def __init__(self, store: NoteStore) -> None:
-        """None so far."""
+        """Start with an empty overlay."""
         self._store = store
         self._held: dict[tuple[str, str], Note | None] = {}  # None: dropped
 
     def hold(self, change: Change, now_ms: int) -> bool:
-        """Carry it out here, if the notes are as it expects. A replay has no run, so that is no condition."""
+        """Apply a change to the overlay if its expected versions match. Its run is not checked: a replay has none."""
         asks = [These(one.kind, [one.id]) for one in change.expects]
         found = self.over(asks, self._store.notes(asks)).notes if asks else ()
         if any(one.version != (there[0].version if there else ABSENT)
@@ -58,7 +58,7 @@ class HeldNotes:
         return True
 
     def over(self, asks: Sequence[Ask], found: Found) -> Found:
-        """What the store found, with what is held here."""
+        """Merge the overlay into the result of a store read."""
         return found._replace(notes=tuple(self._with_held(ask, notes, found.now_ms)
                                           for ask, notes in zip(asks, found.notes, strict=True)))
 
@@ -73,10 +73,10 @@ class HeldNotes:
 
 
 class HeldFiles:
-    """Over the files of large results, which are only read: those of the job's real runs stay."""
+    """An overlay on the files of large results. The files of real runs are only read."""
 
     def __init__(self, files: ResultFiles) -> None:
-        """None so far."""
+        """Start with an empty overlay."""
         self._files = files
         self._held: dict[str, bytes] = {}
 
@@ -85,7 +85,7 @@ class HeldFiles:
         return uuid.uuid4().hex
 
     def write(self, name: str, data: bytes) -> None:
-        """Here alone."""
+        """Write to the overlay only."""
         self._held[name] = data
 
     def read(self, name: str, max_bytes: int) -> bytes | None:
@@ -93,5 +93,5 @@ class HeldFiles:
         return self._held[name][:max_bytes] if name in self._held else self._files.read(name, max_bytes)
 
     def remove(self, name: str) -> None:
-        """Here alone."""
+        """Remove from the overlay only."""
         self._held.pop(name, None)

@@ -1,4 +1,4 @@
-"""A store as a replay sees it: what a job reads is real, and what it would write is told and left out."""
+"""A store wrapper for replays: reads are real, and writes are reported and skipped."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ READS: Final = frozenset({
     "minutes", "opens", "records", "remembered", "rings_surely", "schedules", "sealing", "shelves", "step_results",
     "store_now_ms", "waiting", "workflows",
 })
-"""What goes through to the store as it is."""
+"""The attributes that are passed through to the store."""
 
 
 @dataclass(slots=True)
 class Left:
-    """What a replayed job would have written, over all stores that it came to.
+    """The writes that a replayed job would have made, across all stores it used.
 
     Attributes:
-        tell: called with a line for a person, as it happens.
-        pushed: jobs, in the order of their pushes, without those whose id the store knew.
-        steps: names of the steps that were done here.
-        sent: events, each as the id that it was for and its name.
+        tell: Called with a message for each skipped write.
+        pushed: Jobs in push order, except those whose id the store already had.
+        steps: The names of the steps that the replay ran.
+        sent: Events, each as its recipient's id and its name.
     """
 
     tell: Callable[[str], None]
@@ -48,7 +48,7 @@ class Left:
 
 
 class _Unwritten:
-    """Before any store. What is neither read nor answered here is refused: a replay must not do it."""
+    """A wrapper for any store. It refuses every operation that is neither a read nor emulated here."""
 
     is_stand_in = True
 
@@ -60,7 +60,7 @@ class _Unwritten:
         self.result_files = None if (files := files_of(inner)) is None else HeldFiles(files)
 
     def __getattr__(self, name: str) -> Any:
-        if name == "push_in_turn":  # a store need not have it, and `push` does
+        if name == "push_in_turn":  # optional for stores: callers fall back to `push`
             raise AttributeError(name)
         found = getattr(self._inner, name)
         if name in READS:
@@ -86,7 +86,7 @@ class _Unwritten:
         return True
 
     def ring(self, topic: str) -> None:
-        """Nobody has anything to look for."""
+        """Send no notification, since nothing was written."""
 
     def throttle(self, job_id: str, after_s: float) -> None:
         del job_id
@@ -111,7 +111,7 @@ class _Unwritten:
         return self._inner.await_end(job_id)
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """What was pushed here waits for ever: so it takes events, and who runs it goes to sleep."""
+        """Report jobs pushed by the replay as waiting, so that they accept events and their parent goes to sleep."""
         pushed = {job.id for job in self._left.pushed}.intersection(job_ids)
         return {**self._inner.job_states(job_ids), **dict.fromkeys(pushed, JobState.WAITING)}
 
@@ -162,7 +162,7 @@ class _Unwritten:
 
     def _tell_done(self, job_id: str, page: bytes) -> None:
         for name in self._unseen(job_id, page):
-            if not name.startswith(OURS):  # its jobs were told of
+            if not name.startswith(OURS):  # an internal step's jobs are reported as pushes
                 self._left.steps.append(name)
                 self._left.tell(f"step {name!r} was done here, and is not remembered")
 
@@ -171,7 +171,7 @@ class _Unwritten:
         self._steps.update((job_id, name) for name in names)
         return names
 
-    # Programs declare cron entries when they are imported; and nodes, if there were any, could be asked to write
+    # Ignore the cron entries that programs declare at import. Hide nodes, which could be asked to write.
 
     def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
         del program, rows
@@ -185,7 +185,7 @@ class _Unwritten:
 
 
 class _Joining(_Unwritten):
-    """Before a store that can push in a caller's transaction."""
+    """A wrapper for a store that can push in a caller's transaction."""
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
         del connection
@@ -205,5 +205,5 @@ def _refuse(name: str) -> NoReturn:
 
 
 def unwritten(store: JobStore, left: Left) -> JobStore:
-    """The store, with all that would be written to it left out."""
+    """Wrap a store so that all writes are skipped and recorded in `left`."""
     return cast("JobStore", (_Joining if hasattr(store, "push_within") else _Unwritten)(store, left))

@@ -17,7 +17,8 @@ import callboard
 from callboard import testing
 from callboard.core.registry import Registry, registry
 
-MODULES = ("client", "connections", "distributed.cluster", "failed", "healthcheck", "jobs", "scheduler", "workflows")
+MODULES = ("client", "connections", "distributed.cluster", "failed", "healthcheck", "jobs", "queue", "scheduler",
+           "workflows")
 EXAMPLES = {found.name: found for module in MODULES
             for found in doctest.DocTestFinder().find(import_module(f"callboard.{module}"), globs={}) if found.examples}
 
@@ -54,5 +55,5 @@ def test_an_example_prints_what_it_shows(name, names, capsys):
 
 
 def test_the_names_in_daily_use_have_an_example():
-    daily = {"connect", "Client", "Scheduler", "Workflow", "chain", "group", "chord"}
+    daily = {"job", "connect", "bind", "push", "later", "Client", "Scheduler", "Workflow", "chain", "group", "chord"}
     assert daily <= {name.rpartition(".")[2] for name in EXAMPLES}
