@@ -311,7 +311,7 @@ OPTIONS: Final = {option.name: option for option in (
     Option("limit", "words", "keys that bound how many of their jobs run at once, or begin in a time", keys_of, "limit",
            "l", flag="--limit", in_code="; one or a list, see [limits](limits.md)"),
     Option("tenant", "key", "whom the job is for: tenants get equal shares of a queue", tenant_of, "tenant", "n",
-           takes="string, `Tenant`", in_code="; see [fair shares](limits.md#fair-shares)"),
+           takes="string, `Tenant`", in_code="; see [fair shares](limits.md#multi-tenant-fairness)"),
     Option("serial", "key", "a key whose jobs run one at a time, in the order of their pushes",
            lambda v: text(v, "serial", KEY_MAX), "serial", "o", takes="string",
            in_code="; see [entities](entities.md)"),
