@@ -16,18 +16,18 @@ if TYPE_CHECKING:
 
 
 _CHECKS_SINCE: Final = 140_000
-"""PostgreSQL's version."""
+"""The first PostgreSQL version with client_connection_check_interval."""
 _CHECK_EVERY: Final = "2s"
 
 
 def uses_django() -> bool:
-    """Returns True if the app has loaded Django's database layer."""
+    """Return True if the app has loaded Django's database layer."""
     return "django.db" in sys.modules
 
 
 @contextmanager
 def django_connections(_job: object) -> Generator[None]:
-    """Close those of this thread that are broken, or older than CONN_MAX_AGE: before a job, and after it."""
+    """Close this thread's connections that are broken or older than CONN_MAX_AGE, before and after a job."""
     _begin_request()
     try:
         yield
@@ -37,7 +37,7 @@ def django_connections(_job: object) -> Generator[None]:
 
 @asynccontextmanager
 async def django_async_connections(_job: object) -> AsyncGenerator[None]:
-    """The same for those that `await` uses: they belong to the thread in which Django runs its blocking parts."""
+    """Close stale connections for an async job. They belong to the thread in which Django runs blocking code."""
     from asgiref.sync import sync_to_async  # noqa: PLC0415 - it comes with Django, which the app has loaded
 
     await sync_to_async(_begin_request)()
@@ -59,7 +59,7 @@ async def in_database_thread(function: Callable[[], Any]) -> Any:
 
 
 def django_hook(job: JobContext) -> Any:
-    """The one of the two that fits the job, where everything async shares a loop."""
+    """Return the sync or async connection hook that fits the job, for a child with one shared event loop."""
     definition = registry.find(job.name)
     return (django_async_connections if definition and definition.is_async else django_connections)(job)
 
@@ -70,7 +70,7 @@ def watch_connections() -> None:
 
 
 def _notice_death(connection: Any, **_: object) -> None:
-    """Unless the project has its own interval, or the server's system can't tell."""
+    """Enable the server's client check, unless the project sets its own interval or the server's OS lacks it."""
     if connection.vendor != "postgresql" or connection.pg_version < _CHECKS_SINCE:
         return
     with suppress(sys.modules["django.db"].DatabaseError), connection.cursor() as cursor:
@@ -97,6 +97,6 @@ def _end_request() -> None:
 
 
 def _database() -> Any:
-    """`django.db`, once the app's settings are known."""
+    """Return `django.db`, or None until the settings are configured."""
     configured = sys.modules["django.conf"].settings.configured
     return sys.modules["django.db"] if configured else None

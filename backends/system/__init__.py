@@ -1,4 +1,4 @@
-"""What differs between Linux, macOS and Windows: the one place that asks which of them this is.
+"""Platform differences between Linux, macOS and Windows. Only this package checks the platform.
 
 `linux`, `macos` and `windows` each have the names that are listed here; type checkers see to that, as they are run for
 all three. `posix` has what the first two share.
@@ -33,12 +33,12 @@ NS: Final = 1_000_000_000
 
 
 def known(module: ModuleType, *names: str) -> dict[str, Any]:
-    """What a module of Python's has of these names here."""
+    """Return those of the named attributes that a standard module has on this platform."""
     return {name: getattr(module, name) for name in names if hasattr(module, name)}
 
 
 def at_fork(**calls: Callable[[], Any]) -> None:
-    """os.register_at_fork; where there is no fork, nothing."""
+    """Call os.register_at_fork, on platforms that can fork."""
     for register in known(os, "register_at_fork").values():
         register(**calls)
 
@@ -57,9 +57,9 @@ SOFT_SIGNAL: Final[int] = _own.SOFT_SIGNAL
 OWN_GROUP: Final = _family.OWN_GROUP
 """Arguments of Popen: Ctrl-C in the terminal does not reach the new process."""
 OWN_SESSION: Final = _family.OWN_SESSION
-"""The same, and where that can be had nothing else of the terminal does."""
+"""The same, and also detached from the terminal where the platform allows."""
 WAIT_MAX_S: Final[float | None] = 0.25 if WINDOWS else None
-"""For a main thread that waits for a lock, an event or a queue: Windows lets no Ctrl-C in until such a wait is over."""
+"""The longest wait of the main thread on a lock, event or queue. Windows delivers no Ctrl-C during such a wait."""
 process_space: Final = _own.process_space
 process_start: Final = _own.process_start
 resident_bytes: Final = _own.resident_bytes
@@ -78,7 +78,7 @@ peer_uid: Final = _own.peer_uid
 locked_folder: Final = _family.locked_folder
 true_path: Final = _own.true_path
 FULL_SYNC: Final[bool] = _own.FULL_SYNC
-"""Whether fsync leaves data in the disk's cache, so that SQLite has to be told to ask for more."""
+"""True if fsync leaves data in the disk's cache, so that SQLite must request a full sync."""
 
 # Descriptors ----------------------------------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Windows."""
+"""The Windows implementation."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ boot_ns: Final[Callable[[], int]] = time.perf_counter_ns
 
 
 class _Times(ctypes.Structure):
-    """SYSTEM_TIMEOFDAY_INFORMATION. Who sets the clock moves `boot` and `boot_moved` by the same amount."""
+    """SYSTEM_TIMEOFDAY_INFORMATION. Setting the clock moves `boot` and `boot_moved` by the same amount."""
 
     _fields_ = (("boot", ctypes.c_int64), ("others", ctypes.c_int64 * 3), ("boot_moved", ctypes.c_int64),
                 ("slept", ctypes.c_int64))
@@ -72,7 +72,7 @@ class _Counters(ctypes.Structure):
 
 
 def boot_id() -> str:
-    """Names this boot of the machine by the time that its clock showed then; "" where it tells none."""
+    """Return an id made of this boot's original time, or an empty string if unavailable."""
     times = _Times()
     failed = ctypes.WinDLL("ntdll").NtQuerySystemInformation(_TIME_OF_DAY, ctypes.byref(times), ctypes.sizeof(times),
                                                              None)
@@ -80,7 +80,7 @@ def boot_id() -> str:
 
 
 def machine_memory() -> int:
-    """Bytes."""
+    """Return the physical memory in bytes."""
     memory = _Memory(length=ctypes.sizeof(_Memory))
     KERNEL.GlobalMemoryStatusEx(ctypes.byref(memory))
     return int(memory.total)
@@ -91,7 +91,7 @@ def machine_memory() -> int:
 
 @contextmanager
 def _opened(pid: int) -> Generator[ctypes.c_void_p]:
-    """A process's handle; false where there is none to be had."""
+    """Open a process handle, which is falsy on failure."""
     process = ctypes.c_void_p(KERNEL.OpenProcess(_MAY_ASK_AND_WAIT, 0, pid))
     try:
         yield process
@@ -101,17 +101,17 @@ def _opened(pid: int) -> Generator[ctypes.c_void_p]:
 
 
 def real_python() -> str:
-    """The interpreter itself. A virtual environment's python.exe only starts it, as a process with another pid."""
+    """Return the base interpreter. A virtual environment's python.exe only launches it, under another pid."""
     return str(getattr(sys, "_base_executable", sys.executable))
 
 
 def process_space() -> list[str] | None:
-    """Nothing but the machine and its boot gives pids a meaning."""
+    """Return no namespaces: pids are scoped only by the machine and its boot."""
     return []
 
 
 def process_start(pid: int) -> int | None:
-    """When the process with this pid started; GONE; None if it can't be told. Others may keep a dead one's handle."""
+    """Return a process's start time, GONE if it has exited (even with handles open), or None if unknown."""
     with _opened(pid) as process:
         if not process:
             return GONE if ctypes.get_last_error() == _NO_SUCH_PID else None
@@ -122,7 +122,7 @@ def process_start(pid: int) -> int | None:
 
 
 def resident_bytes(pid: int) -> int:
-    """Memory of a process, with what it shares; 0 when it has just died."""
+    """Return a process's resident memory, including shared pages, or 0 if it has just died."""
     counters = _Counters(size=ctypes.sizeof(_Counters))
     with _opened(pid) as process:
         if process:
@@ -131,24 +131,24 @@ def resident_bytes(pid: int) -> int:
 
 
 def limit_own_memory(max_bytes: int, threads: int) -> None:
-    """Nothing: the node sets it, on the child's job object."""
+    """Do nothing: the node sets the limit on the child's job object."""
     del max_bytes, threads
 
 
 def signal_self(number: int) -> None:
-    """As if it had come from outside; from any thread. os.kill would end the process at once."""
+    """Raise a signal as if from outside, from any thread. os.kill would end the process at once."""
     signal.raise_signal(number)
 
 
 @contextmanager
 def outlast_console() -> Generator[None]:
-    """A console that is closed is a SIGTERM, and this process has the five seconds that Windows gives.
+    """Turn the closing of the console into SIGTERM, and use the five seconds that Windows allows.
 
-    Else it would be ended as soon as it had heard of it.
+    Otherwise the process would be terminated as soon as the handler returns.
     """
     left = threading.Event()
 
-    def hear(event: int) -> bool:  # in a thread of Windows'
+    def hear(event: int) -> bool:  # runs in a thread that Windows creates
         if event != _CONSOLE_CLOSES:
             return False
         signal.raise_signal(signal.SIGTERM)
@@ -165,16 +165,16 @@ def outlast_console() -> Generator[None]:
 
 
 _handlers: Final[list[object]] = []
-"""They must outlive their calls, of whose end nobody is told."""
+"""References that keep handlers alive, as there is no way to know when their calls have ended."""
 
 
 def input_until_end() -> Iterator[bytes]:
-    """What the parent says on standard input, until it closes that or ends: it has no forks that would keep it open."""
+    """Return an iterator over standard input. It ends with the parent, which has no forks to hold it open."""
     return chunks(take_input())
 
 
 def global_barrier() -> tuple[Callable[[], object], Callable[[], int]] | None:
-    """None reaches other processes."""
+    """Return None: Windows has no cross-process memory barrier."""
     return None
 
 
@@ -186,31 +186,31 @@ def raise_file_limit() -> None:
 
 
 def user_id() -> int:
-    """What `os.stat` says of every file. The rights of a profile's folders keep other users out."""
+    """Return 0, which `os.stat` reports for every file. The profile's permissions keep other users out."""
     return 0
 
 
 def user_name(number: int) -> str:
-    """Who runs this process, with the domain or machine that knows the name: there are no numbers."""
+    """Return this process's user with its domain or machine. Windows has no numeric user ids."""
     del number
     return f"{os.environ.get('USERDOMAIN', '.')}\\{os.getlogin()}"
 
 
 def peer_uid(connection: socket.socket) -> int:
-    """Ours: it has read the secrets in the socket's file."""
+    """Return our own user id, since the peer could read the secrets in the socket's file."""
     del connection
     return user_id()
 
 
 @contextmanager
 def locked_folder(folder: Path) -> Generator[None]:
-    """Nothing to lock: a socket's file appears whole, and names its process."""
+    """Do nothing: a socket's file appears atomically, and names its process."""
     del folder
     yield
 
 
 def true_path(path: str) -> str:
-    """The one name of a file, however it was reached and spelt."""
+    """Return a file's canonical path and spelling."""
     return stored_spelling(os.path.realpath(path))
 
 
@@ -218,7 +218,7 @@ def true_path(path: str) -> str:
 
 
 def new_memory(size: int) -> str:
-    """Where so many bytes are that a child can share: a name that nobody guesses. Who maps it first makes it."""
+    """Return an unguessable name for memory to share with a child. The first mapping creates it."""
     del size
     return f"callboard-{secrets.token_hex(16)}"
 
@@ -229,12 +229,12 @@ def map_memory(place: int | str, size: int) -> mmap.mmap:
 
 
 def never_block(pipe: int) -> None:
-    """Raises OSError: a pipe can only be waited for by a thread of its own."""
+    """Raise OSError: on Windows, only a dedicated thread can wait on a pipe."""
     raise OSError(errno.ENOTSUP, f"Windows can't watch the pipe {pipe}")
 
 
 def send_parts(sock: socket.socket, parts: Sequence[bytes | memoryview]) -> int:
-    """Send of the first piece as much as fits now; how many bytes. Raises OSError."""
+    """Send as much of the first buffer as fits now, and return the number of bytes. Raises OSError."""
     return sock.send(parts[0])
 
 
@@ -244,12 +244,12 @@ def readable(within_s: float | None, *descriptors: int) -> set[int]:
 
 
 def waiting_for(*sources: Source) -> Callable[[], Collection[int]]:
-    """A function that waits until some of these can be read, and returns their numbers."""
+    """Return a function that waits until some sources are readable and returns their descriptors."""
     return partial(readable, None, *(source.fileno() for source in sources))
 
 
 def is_console(fd: int) -> bool:
-    """Whether bytes that are written there are read by a code page, so that text has to go through Python's stream."""
+    """Return True if the descriptor decodes bytes by a code page, so text must go through Python's stream."""
     return os.isatty(fd)
 
 
@@ -259,5 +259,5 @@ def show_colours() -> None:
 
 
 def reader_left(error: OSError) -> bool:
-    """Whether a write failed because nobody reads the pipe any more: "invalid argument" says so, too."""
+    """Return True if a write failed because the pipe's reader has gone, which Windows may report as EINVAL."""
     return error.errno == errno.EPIPE or (error.errno == errno.EINVAL and not (error.filename or error.winerror))

@@ -10,21 +10,21 @@ from callboard.core.records import FinishReceipt, Hand, SessionId, Token
 
 @message(60)
 class Rung(Message, frozen=True):
-    """A bell of the store rang: jobs may be ready (to Dispatcher), or rows assigned (to Workers)."""
+    """A store notification: jobs may be ready (to Dispatcher) or assigned (to Workers)."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(61)
 class Round(Message, frozen=True):
-    """Dispatcher to itself: look again at once; more may be ready."""
+    """Dispatcher to itself: run another round at once, as more jobs may be ready."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(62)
 class PollDue(Message, frozen=True):
-    """Timer to Dispatcher or Worker: the slow poll that backs up every bell."""
+    """Timer to Dispatcher or Worker: the slow poll that backs up notifications."""
 
     coalesced: ClassVar[bool] = True
 
@@ -53,7 +53,7 @@ class Freed(Message, frozen=True):
 
 @message(66)
 class EndsReady(Message, frozen=True):
-    """Executor's thread to its Worker: ends of runs wait to be fetched. Bells' thread: a job that it brought runs."""
+    """To Worker: outcomes can be collected (from the executor), or a directly dispatched job runs (from a listener)."""
 
     coalesced: ClassVar[bool] = True
 
@@ -96,7 +96,7 @@ class FlushDue(Message, frozen=True):
 
 @message(106)
 class GatheredDue(Message, frozen=True):
-    """Timer to Worker: ends have waited long enough for others."""
+    """Timer to Worker: outcomes have been batched long enough."""
 
     coalesced: ClassVar[bool] = True
 
@@ -115,7 +115,7 @@ class ReportDue(Message, frozen=True):
 
 @message(73)
 class Adjust(Message, frozen=True):
-    """The node's owner to a Worker: other slots, another time limit for jobs that name none; for the node's life."""
+    """The node's owner to a Worker: change the slots or the default time limit until the node stops."""
 
     control: ClassVar[bool] = True
 
@@ -125,7 +125,7 @@ class Adjust(Message, frozen=True):
 
 @message(74)
 class MarkDue(Message, frozen=True):
-    """Timer to Worker: have the store note which runs have begun."""
+    """Timer to Worker: record in the store which jobs have started."""
 
     coalesced: ClassVar[bool] = True
 
@@ -147,17 +147,18 @@ class Marked(Message, frozen=True):
 
 @message(107)
 class StartsAnswered(Message, frozen=True):
-    """Worker's store thread to the Worker: which of the jobs with keys may start.
+    """Worker's store thread to the Worker: start decisions for jobs with limit keys.
 
     Attributes:
-        free: these may, and nobody has to hear of it.
-        counted: these may, and count for a rate: each with the version of its note, or 0 where that is as it was.
-        refused: these have to be let in anew.
-        told: the leader hears that these have started.
-        error: why the store could not say; it is asked again.
-        holders: those of `free` that may hand their key over, with it.
-        successors: these wait for this key.
-        serial: runs with a serial key, each with that key and the id of the job that it waits for, if any.
+        free: Jobs that may start without reporting it.
+        counted: Jobs that may start and count against a rate limit, each with the version of its key-value entry, or 0
+            if that is unchanged.
+        refused: Jobs that must be admitted again.
+        told: Jobs whose start was reported to the leader.
+        error: The reason why the store did not answer. The request is retried.
+        holders: Jobs in `free` that may pass their key on, each with the key.
+        successors: Prefetched jobs, each with the key that it waits for.
+        serial: Jobs with a serial key, each with that key and the id of the job that it waits for, if any.
     """
 
     free: tuple[Token, ...] = ()
@@ -172,7 +173,7 @@ class StartsAnswered(Message, frozen=True):
 
 @message(108)
 class StartsDue(Message, frozen=True):
-    """Timer or bell to Worker: see which jobs under a rate have started, and what has become of successors."""
+    """Timer or notification to Worker: check on the starts of rate-limited jobs, and on prefetched jobs."""
 
     coalesced: ClassVar[bool] = True
 
@@ -201,35 +202,35 @@ class RecallsRead(Message, frozen=True):
 
 @message(77)
 class DueSoon(Message, frozen=True):
-    """The store's bell to Dispatcher: a job was written that is soon due."""
+    """Store notification to Dispatcher: a job was written that is due soon."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(78)
 class PruneDue(Message, frozen=True):
-    """Timer to Dispatcher: remove what is over."""
+    """Timer to Dispatcher: prune finished jobs."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(76)
 class ProgressDue(Message, frozen=True):
-    """Timer and executor's thread to Worker: jobs said how far they are."""
+    """Timer or executor's thread to Worker: jobs have reported progress."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(98)
 class FlowsDue(Message, frozen=True):
-    """The store's bell and a timer to Dispatcher: something happened to jobs of workflows."""
+    """Notification or timer to Dispatcher: jobs of workflows have changed."""
 
     coalesced: ClassVar[bool] = True
 
 
 @message(99)
 class HoursDue(Message, frozen=True):
-    """The store's bell and a timer to Dispatcher: a queue's opening hours have changed, or it opens or closes."""
+    """Notification or timer to Dispatcher: a queue's opening hours have changed, or it opens or closes."""
 
     coalesced: ClassVar[bool] = True
 

@@ -1,4 +1,4 @@
-"""What the jobs of a workflow have left in the store that matters when they are done once more."""
+"""Checks of the stored state that decides whether a workflow's jobs can be rerun."""
 
 from __future__ import annotations
 
@@ -20,27 +20,27 @@ _PART: Final = 200  # each may have a page of steps
 
 
 def ended(store: JobStore, job_ids: Sequence[str]) -> set[str]:
-    """Those that are over, and not pruned."""
+    """Return the jobs that have finished and are not pruned."""
     return {job_id for job_id, state in states_of(store, job_ids).items() if state in FINISHED}
 
 
 def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
-    """Those that have done something under a name."""
+    """Return the jobs that have recorded durable steps."""
     return [note.id for part in in_parts(job_ids, _PART) for note in store.notes([These(STEP, part)]).notes[0]]
 
 
 def names_of(store: JobStore, job_id: str) -> list[str]:
-    """The names of all that a job remembers. Raises CodecError."""
+    """Return the names of all of a job's recorded steps. Raises CodecError."""
     return list(read_memory(store, job_id))
 
 
 def has_added(names: Iterable[str]) -> bool:
-    """Whether a job with this memory has added to its workflow: without it, it would add the same again."""
+    """Return True if these step names show that the job added to its workflow. A rerun would add the same again."""
     return any(name.startswith(ADDED) for name in names)
 
 
 def fit_for_anew(store: JobStore, job_ids: Sequence[str]) -> dict[str, bool]:
-    """Whether each can be done once more. One whose memory can't be read may have added, and can't."""
+    """Return whether each job can be rerun. One with unreadable steps can't, as it may have added jobs."""
     fit = ended(store, job_ids)
     for job_id in remembering(store, sorted(fit)):
         try:

@@ -1,8 +1,8 @@
-"""What is kept of workflows; `core/workflows/flows.py` decides what becomes of them.
+"""Storage of workflow plans and results. The decisions are in `core/workflows/flows.py`.
 
-Whatever changes whether a workflow's job is over writes news of it, in the same act, and rings the topic "flows". So
-does the push of a workflow. A push writes a workflow's jobs only where it writes the workflow itself, or where that is
-not among the jobs pushed.
+Any transaction that finishes or restarts a workflow's job, or pushes a workflow, also writes to the change feed and
+notifies the topic "flows". A push writes a workflow's jobs only if it also writes the workflow's own job, or if that is
+not part of the push.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, FlowMove, JobRecord, NewJob, Token
 
 PLAN: Final = "plan"
-"""A workflow's plan; its place is when it is to be looked at."""
+"""The entry kind for a workflow's plan. Its position is the time of the next check."""
 RESULT: Final = "result"
-"""What a workflow's job returned; its line is the step, `FLOW~step`, and its place the job's in it."""
+"""The entry kind for a workflow job's result. Its list is the step, `FLOW~step`, and its position the job's index."""
 LOOKS_MAX: Final = 10
-"""Workflows that one read names because they are to be looked at."""
+"""The maximum number of workflows due for a check that one read returns."""
 CALLS_MAX: Final = 200
 _RECORDS_MAX: Final = 1_000
 _ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP, FlowEnd.REOPEN: Event.REOPEN,
@@ -40,18 +40,18 @@ class FlowStore(NoteStore, Protocol):
     """Plans and results of workflows, and the moves of their jobs."""
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
-        """The store's own: `OperatorStore.records`."""
+        """See `OperatorStore.records`, which the store implements."""
         ...
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """The store's own: `OperatorStore.job_states`."""
+        """See `OperatorStore.job_states`, which the store implements."""
         ...
 
     def flow_news(self, epoch: Epoch, limit: int, also: Sequence[str] = ()) -> FlowNews:
-        """Read up to `limit` news, the workflows that they are about, and `also` these.
+        """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
-        With them come up to `LOOKS_MAX` workflows whose time to be looked at has come, and the first calls for
-        sleepers (`core/notes/events.py`).
+        The result also has up to `LOOKS_MAX` workflows that are due for a check, and the first wake-up requests for
+        sleeping jobs (`core/notes/events.py`).
         """
         asks = [InLine(PLAN, limit=LOOKS_MAX, last=None), InLine(WAKES, limit=CALLS_MAX), InLine(SAGA, limit=1)]
         found = self.notes(asks, epoch, news_max=limit + 1)
@@ -61,17 +61,17 @@ class FlowStore(NoteStore, Protocol):
                         calls, found.now_ms, sagas[0].place if sagas else None)
 
     def flow(self, flow_id: str) -> FlowRow | None:
-        """A workflow as the leader last wrote it, or as it was pushed; None: there is none."""
+        """Return a workflow as the leader last wrote it or as it was pushed, or None if it does not exist."""
         return next(iter(self.flows([flow_id])), None)
 
     def flows(self, flow_ids: Sequence[str]) -> tuple[FlowRow, ...]:
-        """The same of many; those that are gone are left out."""
+        """Return several workflows as `flow` does, omitting those that are gone."""
         return tuple(row for row in _rows(self, flow_ids) if row.version != ABSENT or row.body is not None)
 
     def advance_flows(self, epoch: Epoch, moves: Sequence[FlowMove]) -> FlowReceipt:
-        """Carry out each move whose workflow has the version that it was decided by, whole; leave out the others.
+        """Atomically apply each update whose workflow still has the expected version, and skip the others.
 
-        A job that is not in the state that a move takes it to be in is left as it is.
+        A job that is not in the state that an update expects is left unchanged.
         """
         found = _records(self, [job_id for move in moves for job_id in move.found])
         noted = self.note([_change(move, found) for move in moves], epoch)
@@ -79,14 +79,14 @@ class FlowStore(NoteStore, Protocol):
 
     def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
                   fresh: bool = False) -> bool:
-        """Push jobs that wait for the run of a workflow's job, and write them into the news. Durable.
+        """Durably push waiting jobs on behalf of a running workflow job, and announce them in the change feed.
 
         Args:
-            job_id: the job that runs.
-            token: its run's.
-            jobs: what to push.
-            data: of `core.workflows.flows.pack_addition`.
-            fresh: all of it, or nothing: else jobs whose ids are known are left as they are.
+            job_id: The running job.
+            token: Its fencing token.
+            jobs: The jobs to push.
+            data: The output of `core.workflows.flows.pack_addition`.
+            fresh: Require all ids to be new. Otherwise jobs with known ids are left unchanged.
 
         Returns:
             False where the token is not the job's any more, or it does not run: nothing was written.
@@ -102,26 +102,26 @@ class FlowStore(NoteStore, Protocol):
             raise Conflict(f"a job of those that {job_id} adds is there already", job=job_id) from error
 
     def step_results(self, step_id: str) -> Mapping[int, bytes]:
-        """What the jobs of a step, `FLOW~step`, returned, as far as they completed; empty bytes: nothing.
+        """Return the results of the completed jobs of a step, `FLOW~step`. Empty bytes mean no result.
 
-        They are by their place; that of an only job is `core.storing.ids.LONE`.
+        They are keyed by index, which is `core.storing.ids.LONE` in a single-job step.
         """
         (results,) = self.notes([InLine(RESULT, step_id)]).notes
         return {note.place: note.data for note in results}
 
 
 def put_plan(flow: str, plan: bytes, look_ms: int) -> Put:
-    """The note of a plan that is to be looked at then."""
+    """Return the write that stores a plan, with its next check at `look_ms`."""
     return Put(PLAN, flow, plan, place=look_ms)
 
 
 def put_result(job_id: str, result: bytes | Heard) -> Put:
-    """The note of what a workflow's job returned."""
+    """Return the write that stores a workflow job's result."""
     return Put(RESULT, job_id, result, *step_of(job_id))
 
 
 def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[Note] = ()) -> tuple[FlowRow, ...]:
-    """A workflow that has no plan yet has one in the body of its own job."""
+    """Read workflow rows. One without a stored plan gets the body of its own job, which has the initial plan."""
     plans = {note.id: note for note in known}
     if unread := [flow for flow in flows if flow not in plans]:
         plans.update((note.id, note) for note in store.notes([These(PLAN, unread)]).notes[0])

@@ -1,14 +1,14 @@
-"""The values that pass between the parts: what a job, a token, a session, an assignment is.
+"""Value types that all layers share: jobs, tokens, sessions and assignments.
 
 Durations are seconds (float) and end in `_s`; instants are milliseconds of the store's clock since 1970 (int) and end
 in `_ms`. Values that are made once per job on the hot path are NamedTuples (half the cost of a frozen dataclass).
 
-Modules that consist of NamedTuples leave out `from __future__ import annotations`: making one takes twice as long where
-its types are strings, and each process makes them all.
+Modules of NamedTuples omit `from __future__ import annotations`: defining a NamedTuple takes twice as long with string
+annotations, and every process defines them all.
 """
 
 # pyright: reportUnusedImport=false
-# It gathers names for others, each of which stands here once.
+# This module only re-exports names, and lists each once.
 
 from __future__ import annotations
 
@@ -124,8 +124,8 @@ _LATER = ("nodes", "operators", "terms", "board", "flows", "gates", "lines")
 
 
 def __getattr__(name: str) -> Any:
-    """Load the other records when one is first asked for: the processes that run jobs do without."""
-    if name.startswith("_") or name in _LATER:  # these as they are imported
+    """Import the remaining records on first use. Worker processes don't need them."""
+    if name.startswith("_") or name in _LATER:  # the submodules are looked up here while they are imported
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from callboard.core.records import board, flows, gates, lines, nodes, operators, terms  # noqa: PLC0415 - on demand
 
