@@ -139,6 +139,8 @@ def page(look: Look) -> dict[str, Any]:
         "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
         "left_out": [*([f"{earlier:,} earlier lines are left out"] if earlier > 0 else []), *history.left_out],
         "arguments": _arguments(look, record), **said_of(look, job_id), **_editing(look, found),
+        "stream": look.reads.get(("stream", job_id), lambda: look.kept.streams.read(
+            look.client.store, job_id, look.masks)) if look.person.sees else None,
         "job_keys": [(key, look.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
         "tags": [(tag, look.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
     }

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.text.printable import span
 from callboard.core.watching.minutes import MINUTE_MS, History
 from callboard.web.failed import PAST_MINUTES, Failures
+from callboard.web.streamtail import StreamTails
 from callboard.web.veil import NodeNames
 
 if TYPE_CHECKING:
@@ -90,6 +91,7 @@ class Kept:
         self.past = Past()
         self.failures = Failures()
         self.task_names = NodeNames()
+        self.streams = StreamTails()
         self.searching = threading.Lock()
 
 

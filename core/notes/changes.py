@@ -50,6 +50,7 @@ _OTHERS: Final = "orders"
 _LINE_OF: Final = {
     DEPLOY: "deploys", LEADER: "leaders", "Scale": "slots", "SetLimits": "limits", "SetKeyLimit": "limits",
     API_PUSH: _API, API_SEND: _API,
+    "ForgetState": "states",
     **dict.fromkeys(("CancelJob", "RetryFailed", "RetryJobs", "ForgetFailed", "RunSchedule", "RunEdited"), _JOBS)}
 """Each sort has a line, so that an autoscaler's orders can't push out who paused a queue."""
 _LINES: Final = tuple(sorted({*_LINE_OF.values(), _OTHERS}))

@@ -75,6 +75,7 @@ def did_of(what: str, fields: Fields) -> str:
         "SetHours": f"set the opening hours of {{}} to {value}" if value else "lifted the opening hours of {}",
         SAVED: f"saved the cron entry {{}} with {value}",
         API_REVOKE: "revoked the tokens named {}",
+        "ForgetState": "forgot the state of {}",
         "RunSchedule": "ran the cron entry {}",
         "RemoveSchedule": "removed the cron entry {}",
         "AdoptCluster": f"had the store obey the cluster backend {fields.get('backend')}"}
