@@ -30,6 +30,7 @@ FEATURES = {
                 "saga", "stepcalls", "runstate", "childwaits", "eventwaits", "asyncwaits", "asynct",
                 "steptransactions", "stepresults"),
     "streams": ("stream",),
+    "agents": ("agents", "agent_runs", "pydantic_ai", "chat"),
     "workflows": ("flow", "rerun"),
     "cron": ("cron", "schedul", "fault_time", "_due"),
     "results": ("result",),

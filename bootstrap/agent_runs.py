@@ -1,0 +1,197 @@
+"""One run of an AI agent within a job: its step names, its text in the stream, and its approvals.
+
+`callboard.pydantic_ai` and `callboard.openai_agents` share this. `docs/internals/agents.md` has the reasons.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import itertools
+import json
+from contextlib import asynccontextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
+
+from callboard.backends.executors.jobsteps import steps_of_run
+from callboard.backends.executors.runstate import current_step
+from callboard.core.checks import from_now
+from callboard.core.errors import PayloadTooLarge, Unserialisable
+from callboard.core.job import current_job
+from callboard.core.running.steps import OURS
+from callboard.core.text.printable import printable, storable
+from callboard.steps import step
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+    from datetime import timedelta
+
+    from callboard.core.defining.steppolicy import StepOptions
+
+_PROMPT: Final = f"{OURS}prompt "
+_LABEL_MAX: Final = 170
+_TEXT_MAX: Final = 8_000
+"""Characters that fit into a piece in any script."""
+
+active_run: Final[ContextVar[AgentRun | None]] = ContextVar("callboard_agent_run", default=None)
+
+
+class ToolCall(NamedTuple):
+    """A call that needs approval. `arguments` is JSON, as the model wrote it."""
+
+    tool: str
+    call_id: str
+    arguments: str
+
+
+@dataclass(frozen=True, slots=True)
+class AgentOptions:
+    """The options that both adapters take."""
+
+    approval_timeout: float | timedelta | None = None
+    model_step: StepOptions | None = None
+    stream: bool = True
+
+    def __post_init__(self) -> None:
+        if self.approval_timeout is not None:
+            from_now(self.approval_timeout, "approval_timeout")
+        if self.model_step is not None:
+            step(**self.model_step)  # a wrong option is raised where it is written
+
+
+class AgentRun:
+    """One run of an agent in the current job.
+
+    Attributes:
+        name: The prefix of its steps' names, such as `support.1`.
+        streams: Whether its text is emitted. That of an agent within another's run is not the answer.
+    """
+
+    def __init__(self, options: AgentOptions) -> None:
+        """Belong to the current job, and to the current step if there is one."""
+        self.streams = options.stream and active_run.get() is None
+        self._options = options
+        self._job = current_job()
+        self._steps = steps_of_run(self._job)
+        self._outer = current_step.get()
+        self.name = "agent" if self._outer is None else self._outer.name
+
+    @asynccontextmanager
+    async def entered(self, agent: str, prompt: str, name: str | None) -> AsyncGenerator[AgentRun]:
+        """Take the given name, or that of the stored run with this prompt, and be the active run."""
+        if not self._steps.memory.is_read:
+            await self._steps.until_back_async(self._steps.memory.read)
+        label = _short(("" if self._outer is None else f"{self._outer.name} ") + (name or agent))
+        with self._steps.changed:  # threads may begin runs side by side
+            self.name = label if name else self._numbered(label, digest_of(prompt).encode())
+            self._steps.claim(self.name)
+        mark = active_run.set(self)
+        try:
+            yield self
+        finally:
+            active_run.reset(mark)
+
+    def _numbered(self, label: str, digest: bytes) -> str:
+        memory, skipped = self._steps.memory, ""
+        free = (name for number in itertools.count(1) if (name := f"{label}.{number}") not in self._steps.names)
+        while (stored := memory.find(_PROMPT + (name := next(free)))) is not None:
+            if stored == digest:
+                return name
+            skipped = skipped or name
+        if skipped and self._outer is None:  # a step's next attempt may well ask something else
+            self.refuse(f"the agent run {skipped!r} had another prompt when this job last ran, so its stored answers "
+                        "may not fit: take what changes in the prompt from a step, or give the run a `run_name` "
+                        f"({skipped!r} goes on with those answers)")
+        memory.add(_PROMPT + name, digest)
+        return name
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller belongs to this run, and is not within one of its steps."""
+        return active_run.get() is self and current_step.get() is self._outer
+
+    def refuse(self, why: str) -> NoReturn:
+        """Fail the job permanently, even if the agent's library catches the error."""
+        self._steps.refuse(why)
+
+    def _free_name(self, label: str) -> str:
+        """Return the label with its next number. A failed step frees its name, so a retry gets the same one."""
+        label = _short(f"{self.name} {label}")
+        return next(name for number in itertools.count(1) if (name := f"{label} {number}") not in self._steps.names)
+
+    async def step(self, label: str, body: Callable[[], Awaitable[object]], *, is_model: bool = False) -> Any:
+        """Run `body` as a step, and return its JSON value. Calls that may overlap need different labels."""
+        async def call() -> str:  # as text, since JSON has no limit on integers or nesting
+            return json.dumps(await body(), separators=(",", ":"))
+
+        policy = self._options.model_step if is_model else None
+        function = call if policy is None else step(call, **policy)
+        return json.loads(await self._job.astep(self._free_name(label), function))
+
+    async def sleep(self, seconds: float) -> None:
+        """Sleep without holding a slot, where the job can."""
+        if seconds < 1 or self._outer is not None or self._job.at_most_once:
+            await asyncio.sleep(seconds)
+        else:
+            await self._job.asleep(self._free_name("sleep"), seconds)
+
+    async def emit_text(self, text: str) -> None:
+        """Add the model's text to the job's stream."""
+        if self.streams:
+            for start in range(0, len(text), _TEXT_MAX):
+                await self._job.aemit({"text": storable(text[start : start + _TEXT_MAX])})
+
+    async def approvals(self, calls: Sequence[ToolCall]) -> list[bool]:
+        """Ask about all calls at once, and return which are approved."""
+        if self._outer is not None:
+            self.refuse_nested_approval(calls[0].tool, self._outer.name)
+        events = [await self._ask(call) for call in calls]
+        return await asyncio.gather(*map(self._answer, events))
+
+    def refuse_nested_approval(self, tool: str, outer: str) -> NoReturn:
+        """Fail the job because a tool asks for approval within a step."""
+        self.refuse(f"the tool {tool!r} needs approval within the step {outer!r}, and a step can't wait: require the "
+                    "approval for the outer tool, or run this agent outside steps and tools")
+
+    def was_asked(self, call: ToolCall) -> bool:
+        """Return True if an earlier run of the job has asked about this call, and this one has not yet."""
+        return self._steps.memory.knows(self._question_name(call))
+
+    def _question_name(self, call: ToolCall) -> str:
+        return self._free_name(f"ask {call.tool} {digest_of(f'{call.call_id} {call.arguments}')}")
+
+    async def _ask(self, call: ToolCall) -> str:
+        # A workflow's jobs share their events, and an approval must hold for these arguments only.
+        name = self._question_name(call)
+        event = f"approve {printable(call.tool)[:64]} {digest_of(f'{self._job.job_id} {name}')}"
+
+        async def ask() -> None:
+            question = {"approve": event, "tool": call.tool}
+            for hook, more in ((None, {}), (_clipped, {"cut": True})):
+                with suppress(ValueError, RecursionError, PayloadTooLarge, Unserialisable):  # show less
+                    arguments = json.loads(call.arguments or "{}", object_hook=hook)
+                    return await self._job.aemit({**question, "args": arguments, **more})
+            return await self._job.aemit({**question, "args": None, "cut": True})
+
+        await self._job.astep(name, ask)
+        return event
+
+    async def _answer(self, event: str) -> bool:
+        approved = await self._job.areceive(event, self._options.approval_timeout) is True
+        await self._job.astep(f"{event} answered", self._job.aemit, {"answered": event, "approved": approved})
+        return approved
+
+
+def _clipped(fields: dict[str, object]) -> dict[str, object]:
+    return {name: value[:_TEXT_MAX] if isinstance(value, str) else value for name, value in fields.items()}
+
+
+def digest_of(text: str) -> str:
+    """Return a short hash, for names."""
+    return hashlib.sha256(text.encode(errors="surrogatepass")).hexdigest()[:12]
+
+
+def _short(label: str) -> str:
+    label = printable(label)
+    return label if len(label) <= _LABEL_MAX else f"{label[:_LABEL_MAX]} {digest_of(label)}"

@@ -1,0 +1,191 @@
+"""Durable agents with Pydantic AI. Needs the extra `pydantic-ai`."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from callboard.agent_runs import AgentOptions, AgentRun, ToolCall, active_run, digest_of
+from callboard.backends.extras import not_installed
+from callboard.core.errors import Asleep, PermanentError
+from callboard.core.job import job_here
+
+try:
+    from pydantic_ai import AbstractToolset, ApprovalRequired, PartDeltaEvent, PartStartEvent, TextPart, TextPartDelta
+    from pydantic_ai import durable_exec as durable
+    from pydantic_core import to_json
+except ModuleNotFoundError as missing:
+    raise ModuleNotFoundError(not_installed("callboard.pydantic_ai needs", "pydantic-ai-slim", "pydantic-ai").message,
+                              name=missing.name) from None
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping
+    from datetime import timedelta
+
+    from pydantic_ai import AgentRunResult, AgentStreamEvent, DeferredToolRequests, DeferredToolResults, RunContext
+    from pydantic_ai.agent import EventStreamHandler
+    from pydantic_ai.capabilities import ValidatedToolArgs, WrapRunHandler, WrapToolExecuteHandler
+    from pydantic_ai.messages import ToolCallPart
+    from pydantic_ai.models import Model
+    from pydantic_ai.tools import ToolDefinition
+
+    from callboard.core.defining.steppolicy import StepOptions
+
+__all__ = ["CallboardDurability"]
+
+P = TypeVar("P")
+W = TypeVar("W")
+R = TypeVar("R")
+
+
+def _not_storable(error: Exception) -> PermanentError:
+    return PermanentError(f"what a tool or model returned can't be stored: {error}; return a value that pydantic can "
+                          "write as JSON")
+
+
+class CallboardDurability(durable.BaseDurabilityCapability[Any]):
+    """A capability that makes an agent durable within a job. Outside jobs the agent runs as usual.
+
+    Each call of a model or tool is a step, the model's text goes to the job's stream, and an approval is an event.
+    """
+
+    engine_spec = durable.DurabilityEngineSpec(
+        engine_name="callboard", durable_unit_noun="step", durable_container_noun="job", codec=durable.JSON_CODEC,
+        serialization_failure=_not_storable, control_flow_error_types=(Asleep,),
+        toolset_lifecycles={"function": "enter-always", "mcp": "enter-in-durable-unit", "dynamic": "enter-never"},
+        unsupported_runtime_toolset_kinds=frozenset({"function", "mcp", "dynamic"}))
+
+    def __init__(self, *, approval_timeout: float | timedelta | None = None, model_step: StepOptions | None = None,
+                 stream: bool = True, models: Mapping[str, Model] | None = None,
+                 event_stream_handler: EventStreamHandler[Any] | None = None, name: str | None = None) -> None:
+        """Check the options.
+
+        Args:
+            approval_timeout: Seconds or a timedelta after which an unanswered call is denied. Default: no limit.
+            model_step: Options of `@callboard.step` for the model's calls. Default: an error fails the job's attempt.
+            stream: False asks the model without streaming, and emits no text.
+            models: Further model instances that runs may choose, each under a name.
+            event_stream_handler: Pydantic AI's handler of events. It is called within steps, so not again in a replay.
+            name: The prefix of the steps' names. Default: the agent's name.
+
+        Raises:
+            UnknownOption: `model_step` has an unknown option.
+            InvalidArgument: A value is out of range.
+        """
+        super().__init__(models=models, name=name,
+                         event_stream_handler=self._handle_events if stream else event_stream_handler)
+        self._options = AgentOptions(approval_timeout, model_step, stream)
+        self._handler = event_stream_handler
+
+    @property
+    def in_durable_context(self) -> bool:
+        """Whether a job runs here."""
+        return job_here() is not None
+
+    @property
+    def has_wrap_run_event_stream(self) -> bool:
+        """Whether the model has to stream."""
+        return self._handler is not None or (self._options.stream and self.in_durable_context)
+
+    def get_durable_operation_backend(self) -> durable.DurableOperationBackend[Any]:
+        """Return the backend that runs operations as steps."""
+        return _Backend(agent_name="", config=durable.RoleBasedOperationConfig(
+            model={}, capability={}, tool={}, event={"inline": self._handler is None}))
+
+    def get_wrapper_toolset(self, toolset: AbstractToolset[Any]) -> AbstractToolset[Any] | None:
+        """Wrap the toolsets, and refuse those that Pydantic AI would call again in each replay."""
+        wrapped = super().get_wrapper_toolset(toolset)
+        if self.in_durable_context:
+            (wrapped or toolset).visit_and_replace(_checked)
+        return wrapped
+
+    async def wrap_run(self, ctx: RunContext[Any], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
+        """Give the run its name within the job."""
+        if not self.in_durable_context:
+            return await handler()
+        async with AgentRun(self._options).entered(self.name, _prompt(ctx), (ctx.metadata or {}).get("run_name")):
+            return await super().wrap_run(ctx, handler=handler)
+
+    async def wrap_tool_execute(self, ctx: RunContext[Any], *, call: ToolCallPart, tool_def: ToolDefinition,
+                                args: ValidatedToolArgs, handler: WrapToolExecuteHandler) -> Any:
+        """Hold a call that was asked about, even if the rule for approval has changed while the job slept."""
+        run = active_run.get()
+        if run is not None and not ctx.tool_call_approved and run.was_asked(_tool_call(ctx, call)):
+            raise ApprovalRequired
+        return await super().wrap_tool_execute(ctx, call=call, tool_def=tool_def, args=args, handler=handler)
+
+    async def handle_deferred_tool_calls(self, ctx: RunContext[Any], *,
+                                         requests: DeferredToolRequests) -> DeferredToolResults | None:
+        """Wait for the approvals that no other capability has answered."""
+        if (run := active_run.get()) is None or not (calls := requests.approvals):
+            return None
+        answers = await run.approvals([_tool_call(ctx, call) for call in calls])
+        return requests.build_results(
+            approvals={call.tool_call_id: answer for call, answer in zip(calls, answers, strict=True)})
+
+    async def durable_sleep(self, seconds: float) -> None:
+        """Sleep between the polls of a model that answers in the background."""
+        run = active_run.get()
+        await (super().durable_sleep(seconds) if run is None else run.sleep(seconds))
+
+    async def _handle_events(self, ctx: RunContext[Any], events: AsyncIterable[AgentStreamEvent]) -> None:
+        emitted = _emitting(events)
+        if self._handler is not None:
+            await self._handler(ctx, emitted)
+        async for _ in emitted:
+            pass
+
+
+async def _emitting(events: AsyncIterable[AgentStreamEvent]) -> AsyncIterator[AgentStreamEvent]:
+    run = active_run.get()
+    async for event in events:
+        if run is not None and isinstance(event, PartStartEvent) and isinstance(event.part, TextPart):
+            await run.emit_text(event.part.content)
+        elif run is not None and isinstance(event, PartDeltaEvent) and isinstance(event.delta, TextPartDelta):
+            await run.emit_text(event.delta.content_delta)
+        yield event
+
+
+def _prompt(ctx: RunContext[Any]) -> str:
+    said = (part.content for message in reversed(ctx.messages) for part in reversed(message.parts)
+            if part.part_kind == "user-prompt")
+    return to_json(next(said, None) if ctx.prompt is None else ctx.prompt, bytes_mode="base64").decode()
+
+
+def _tool_call(ctx: RunContext[Any], call: ToolCallPart) -> ToolCall:
+    return ToolCall(call.tool_name, f"{ctx.run_step} {call.tool_call_id}", call.args_as_json_str())
+
+
+def _checked(leaf: AbstractToolset[Any]) -> AbstractToolset[Any]:
+    if next(kind for kind in type(leaf).__mro__ if kind.__module__.startswith("pydantic_ai.")) is AbstractToolset:
+        raise PermanentError(f"the tools of {type(leaf).__name__} can't be steps: give the agent "
+                             "`DynamicToolset(lambda ctx: toolset, id=...)` in its place")
+    return leaf
+
+
+class _ToolCallIdentity:
+    """Identifies an operation by the tool call that it serves: tools run side by side, in no fixed order."""
+
+    def project(self, params: object) -> tuple[object, ...]:
+        ctx: RunContext[Any] | None = getattr(params, "ctx", None) or getattr(params, "run_context", None)
+        if ctx is not None and active_run.get() is None:
+            return (digest_of(_prompt(ctx)),)
+        if ctx is None or ctx.tool_call_id is None:
+            return ()
+        return ctx.tool_name, f"{ctx.run_step}.{ctx.tool_call_id}{' approved' if ctx.tool_call_approved else ''}"
+
+
+class _Backend(durable.JournalCallableOperationBackend[dict[str, bool]]):
+    def bind(self, operation: durable.DurableOperation[P, W, R]) -> durable.BoundDurableOperation[P, W, R]:
+        return super().bind(replace(operation, cache_identity=_ToolCallIdentity()))
+
+    async def execute(self, *, operation_id: durable.DurableOperationId, name: str,
+                      body: Callable[[], Awaitable[object]], cache_key: tuple[object, ...],
+                      config: dict[str, bool]) -> object:
+        if config.get("inline"):
+            return await body()
+        # A capability may call its operations before the run is entered, and after it.
+        run = active_run.get() or AgentRun(AgentOptions())
+        is_model = isinstance(operation_id, durable.ModelRequestId)
+        kind = "model" if is_model else "tool" if isinstance(operation_id, durable.ToolsetCallToolId) else name
+        return await run.step(" ".join([kind.lstrip("_"), *map(str, cache_key)]), body, is_model=is_model)
