@@ -1,4 +1,4 @@
-"""`callboard cluster`: hand a store over to another cluster backend."""
+"""`callboard cluster`: switching a store to another cluster backend."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def cluster(ctx: click.Context) -> None:
 @store_options
 @json_option
 def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
-    """Hand the store over to the cluster backend that the settings name.
+    """Switch the store to the cluster backend that the settings name.
 
     \b
       callboard cluster adopt --store postgresql://... --cluster redis://...

@@ -41,8 +41,8 @@ def history(span: str, *, as_json: bool, **flags: Any) -> None:
       callboard history
       callboard history --span week     compared with the week before
 
-    Of each job type: its part of the time that jobs ran, runs a minute, the time within which 95 of 100 ended, and
-    the part that failed, for good or not. It is read from the store, up to the last minute that is over.
+    For each job type it shows its share of the total run time, runs per minute, the 95th percentile of its duration,
+    and the share of runs that failed, permanently or not. It reads the store, up to the last complete minute.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     period = read_period(client_of(Config(flags)).store, SCALES[span])
     types = job_types_of(period)

@@ -45,7 +45,7 @@ def key(ctx: click.Context) -> None:
 @store_options
 @json_option
 def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
-    """List keys and families: how many jobs wait and run, their numbers and stops; and how many wait of each tenant.
+    """List keys and key prefixes with their waiting and running jobs, limits and stops, and each tenant's backlog.
 
     \b
       callboard key list --json
@@ -105,13 +105,13 @@ def _plain_tenant(one: TenantWait) -> dict[str, Any]:
 @json_option
 def stop(name: str, *, for_s: float | None, until: str | None, reason: str, replace: bool, as_json: bool,
          **flags: Any) -> None:
-    """Start no more jobs of a key, in any queue. What runs goes on; the others wait, and the key keeps its numbers.
+    """Start no more jobs of a key, in any queue. Running jobs continue, others wait, and the key keeps its limits.
 
     \b
       callboard key stop stripe --for 30m --reason "503 from their side"
       callboard key stop 'account:*'
 
-    Without a time it holds until `callboard key start`. With a * at its end, KEY is all keys that begin so.
+    Without a time it holds until `callboard key start`. With a * at its end, KEY is a key prefix.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard.reads.keyuses import key_uses  # noqa: PLC0415 - as in options.client_of
 
@@ -153,7 +153,7 @@ def _when(text: str) -> datetime:
 @store_options
 @json_option
 def start(name: str, *, as_json: bool, **flags: Any) -> None:
-    """End the stop of a key or a family: its jobs start again, by the numbers that it had.
+    """End the stop of a key or key prefix. Its jobs start again, under its previous limits.
 
     \b
       callboard key start stripe

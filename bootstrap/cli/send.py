@@ -33,8 +33,8 @@ def send(job_id: str, name: str, value: str, *, as_json: bool, **flags: Any) -> 
       callboard send order:17 payment '{"amount": 5}'
       callboard send -- order:17 balance -5
 
-    VALUE is JSON, and true unless given. The first answer under a name holds, and a deadline is one, too. Where there
-    is no such job, or it has ended, the command fails.
+    VALUE is JSON, and true unless given. Only the first event of a name counts, and none after the wait for it has
+    timed out. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard.control.sending import send_event  # noqa: PLC0415 - as in options.client_of
 
