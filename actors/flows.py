@@ -79,7 +79,7 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
     asked = [one for one in found.news if one.job_id.startswith(GATE)]
     if gating is None or not (asked or gating.is_due(found.now_ms)):
         return done
-    ready, goes_on = gating.advance(epoch, asked, more=found.more)
+    ready, goes_on = gating.advance(epoch, asked, more=found.more, read_ms=found.now_ms)
     return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
 
 

@@ -16,7 +16,7 @@ from callboard.core.notes.gates import STARTED, begun_among, fronts_of, holders_
 from callboard.core.notes.hours import closed_of, openings
 from callboard.core.notes.jobstates import IDS_MAX, in_parts, states_of
 from callboard.core.notes.stops import tidy_stops
-from callboard.core.records import GONE, GatedRow, GateStep, JobState
+from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, JobState
 from callboard.core.storing.lines import GATE_LATER
 from callboard.core.storing.news import GATE
 
@@ -89,8 +89,11 @@ class Gating:
         """See `Gates.plan`."""
         return decide(survey) if self._gates is None else self._gates.plan(survey, decide)
 
-    def advance(self, epoch: Epoch, news: Sequence[News], *, more: bool = False) -> tuple[int, bool]:
+    def advance(self, epoch: Epoch, news: Sequence[News], *, more: bool = False,
+                read_ms: int | None = None) -> tuple[int, bool]:
         """Deal with the news, and let in whom there is room for; more: there are others. Raises as the leader's acts.
+
+        `read_ms` is the store's time when the news were read.
 
         Returns:
             How many jobs became ready, and whether there may be more to do at once.
@@ -98,9 +101,7 @@ class Gating:
         if self._unanswered is not None:
             self._answered(self._unanswered)
             return 0, True
-        # After the news: a node tells who has taken a key over before it tells of the end that freed it.
-        successors = () if self._gates is None else self._gates.successors
-        rows, now_ms = self._rows((*(one.job_id for one in news), *successors))
+        rows, now_ms = self._rows_of(news, read_ms)
         ordered = [one for one in news if one.job_id == GATE and one.state is JobState.RUNNING]
         gates = self._known(epoch, now_ms, anew=bool(ordered))
         if unread := [job_id for job_id in gates.successors if job_id not in rows]:
@@ -131,8 +132,23 @@ class Gating:
             self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
             return ready, True
         emptied = gates.lines < lines  # an empty line may have had others' turns
-        looks = self._doubtful or self._delayed or self._unchecked
-        return ready, bool(steps or looks) or emptied or gates.serial.has_more
+        if self._gates is None or self._doubtful or self._delayed or self._unchecked or gates.serial.has_more:
+            return ready, True
+        lined_up = any(step.line not in {LET_IN, GONE} for step in steps)
+        return ready, lined_up or ((bool(steps) or emptied) and gates.has_room(now_ms))
+
+    def _rows_of(self, news: Sequence[News], read_ms: int | None) -> tuple[dict[str, GatedRow], int]:
+        """Return the admitted jobs that the news are about, all successors, and the time. Most ends need no read."""
+        gates, known, ids = self._gates, dict[str, GatedRow](), list[str]()
+        for one in news:
+            if gates is not None and one.state not in LIVE and (row := gates.plain.get(one.job_id.removeprefix(GATE))):
+                known[row.id] = row
+            elif one.job_id != GATE:
+                ids.append(one.job_id)
+        # After the news: a node tells who has taken a key over before it tells of the end that freed it.
+        ids += () if gates is None else gates.successors
+        rows, now_ms = self._rows(ids) if ids or read_ms is None else ({}, read_ms)
+        return known | rows, now_ms
 
     def _current(self, news: Sequence[News], rows: Mapping[str, GatedRow]) -> Sequence[News]:
         """Return the news without those of purged jobs whose ids belong to admitted jobs again."""

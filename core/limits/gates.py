@@ -31,6 +31,7 @@ from callboard.core.limits.lines import (
     SERIAL,
     TENANT,
     about_of,
+    asked_ms_of,
     key_of_line,
     line_of,
     place_of,
@@ -96,7 +97,9 @@ class Gates:
         self._held: dict[str, set[str]] = {}
         self._pending: dict[str, set[str]] = {}  # by key: who was let in under a rate, and is not known to have started
         self._inside: dict[str, About] = {}
-        self._of_queue: dict[str, set[str]] = {}  # the same jobs
+        self.plain: dict[str, GatedRow] = {}
+        """Those whose notes need not be read at their ends: they count for no rate, and take no limit key over."""
+        self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
         self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
         self._rests: dict[str, None] = {}  # the lines of queues that give nothing away
         self._queue_shares: dict[str, Shares] = {}
@@ -133,6 +136,11 @@ class Gates:
         serial = [(SERIAL + key, jobs) for key, jobs in self.serial.wants(self._inside)]
         return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(now_ms), *serial)
                 if jobs > 0]
+
+    def has_room(self, now_ms: int) -> bool:
+        """Return whether another round might admit more jobs by their limits and tenants."""
+        due = self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms
+        return bool(due or self._rests or self._claims.lines or any(self._key_turns(now_ms)) or self._turns(now_ms))
 
     @property
     def resting(self) -> bool:
@@ -238,6 +246,8 @@ class Gates:
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
         """What `decide` makes of a survey; but the successors that were let in last go to the holders of their keys."""
         let_in, self._unplanned = self._unplanned, []
+        for queue, window in self._windows.items():
+            window.backlog = survey.ready.get(queue, 0) - len(window.jobs)
         if self.serial.ids:
             self.serial.spare = spare_room(survey, let_in)
         if not let_in or not (self._successors.keys or any(one.in_batch for one in let_in)):
@@ -420,7 +430,10 @@ class Gates:
         self._claims.drop(row.id)
         self._out_of(row, let_in=True)
         self._enter(row.id, about, flags, row.place if row.line.startswith(TENANT) else None)
-        return GateStep(row, LET_IN, flags)
+        if flags == FREE or not about.keys:
+            self.plain[row.id] = GatedRow(row.id, LET_IN, flags, row.about)
+        in_turn = row.line.startswith(TENANT) and self._windows[about.queue].keeps_turn(row.id)
+        return GateStep(row, LET_IN, flags, due_ms=asked_ms_of(row.place) if in_turn else 0)
 
     def _claim(self, row: GatedRow, about: About, line: str, timed: Collection[str]) -> None:
         """A job lacks a key, and goes to that one's line. If it had its turn at another, its keys are kept for it.
@@ -611,6 +624,7 @@ class Gates:
         about = self._inside.pop(row.id, None)
         if about is None:
             return
+        self.plain.pop(row.id, None)
         if row.id in self._retried:
             self._retried.remove(row.id)
             self._later_ms = 0
@@ -620,7 +634,7 @@ class Gates:
             self.serial.left(row.id, about.serial)
         _discard(self._of_queue, about.queue, row.id)
         if about.queue in self._windows:
-            self._windows[about.queue].jobs.pop(row.id, None)
+            self._windows[about.queue].remove(row.id)
         for key in about.keys:
             _discard(self._held, key, row.id)
             _discard(self._pending, key, row.id)

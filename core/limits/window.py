@@ -27,8 +27,30 @@ class Window:
         """The position that each had in its wait list, by id, in the order of their admission."""
         self.check_ms: int | None = None
         """When the excess is taken back; None: there is none."""
+        self.backlog = 0
+        """How many other jobs were ready in the queue when it was last surveyed, at least."""
+        self._in_turn = 0  # admitted so since the backlog last had its share
+        self._last: str | None = None  # the job that went behind the backlog
         self._ends_ms: deque[int] = deque(maxlen=WINDOW_MAX)
         self._narrow_until_ms = 0
+
+    def keeps_turn(self, job_id: str) -> bool:
+        """Return whether a job that is admitted ranks by its push, and not behind all ready jobs.
+
+        As many do as the backlog has jobs. The next ones go behind it, so tenants and backlog share the queue.
+        """
+        if self._last is None and self._in_turn < self.backlog:
+            self._in_turn += 1
+            return True
+        if self._last is None and self._in_turn:
+            self._last = job_id
+        return False
+
+    def remove(self, job_id: str) -> None:
+        """Forget a job that is no longer admitted."""
+        self.jobs.pop(job_id, None)
+        if job_id == self._last:
+            self._in_turn, self._last = 0, None
 
     def ended(self, now_ms: int) -> None:
         """Count a job whose run is over."""

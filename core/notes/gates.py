@@ -94,8 +94,13 @@ class GateStore(NoteStore, LineStore, Protocol):
         """
         guard = (Expect(GUARD, GATES, version),)
         own = Change([move_guard(GATES), *(put_spent(key, data) for key, data in spent.items())], guard)
-        noted = self.note([*(_change(step, guard) for step in steps), Change(expects=guard, hears=heard), own], epoch)
-        return GateReceipt(frozenset(step.row.id for step in compress(steps, noted.done)), noted.ready,
+        gone, others = [step for step in steps if step.line == GONE], [step for step in steps if step.line != GONE]
+        drops = [*(Drop(HOLDS, step.row.id) for step in gone),
+                 *(Drop(TURN, step.row.id) for step in gone if step.ticket)]
+        noted = self.note([Change(drops, guard), *(_change(step, guard) for step in others),
+                           Change(expects=guard, hears=heard), own], epoch)
+        moved = [*(gone if noted.done[0] else ()), *compress(others, noted.done[1:])]
+        return GateReceipt(frozenset(step.row.id for step in moved), noted.ready,
                            noted.version if noted.done[-1] else None)
 
     def throttle(self, job_id: str, after_s: float) -> None:
@@ -187,20 +192,15 @@ def put_spent(key: str, spent: bytes) -> Put:
 
 def _change(step: GateStep, guard: Sequence[Expect]) -> Change:
     change = _move(step, guard)
-    if step.ticket is None:
-        return change
-    ticket = Drop(TURN, step.row.id) if step.line == GONE else put_ticket(step.ticket)
-    return change._replace(writes=[*change.writes, ticket])
+    return change if step.ticket is None else change._replace(writes=[*change.writes, put_ticket(step.ticket)])
 
 
 def _move(step: GateStep, guard: Sequence[Expect]) -> Change:
     job_id, was, flags, about = step.row
-    if step.line == GONE:
-        return Change([Drop(HOLDS, job_id)], guard)
     if step.line == LET_IN == was:
         return Change([put_flags(job_id, step.place)], guard, rings=rings_for(flags))
     if step.line == LET_IN:
-        let_in = Move(job_id, Event.LET_IN, needed=True, leaves=was)
+        let_in = Move(job_id, Event.LET_IN, needed=True, leaves=was, place=step.due_ms)
         return Change([put_holds(job_id, about, step.place)], guard, moves=[let_in])
     back = Move(job_id, Event.STAND_BACK, needed=True, leaves=was, line=step.line, place=step.place)
     return Change([Drop(HOLDS, job_id)] if was == LET_IN else [], guard, moves=[back])

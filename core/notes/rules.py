@@ -153,6 +153,11 @@ def moves_of(changes: Iterable[Change], jobs: Mapping[str, Standing]) -> tuple[l
     return list(moves.values()), list(stops)
 
 
+def delay_of(move: Move, now_ms: int) -> float:
+    """Return the delay of a move's event, in seconds."""
+    return min(0, move.place - now_ms) / 1000 if move.event is Event.LET_IN and move.place else move.delay_s
+
+
 def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
     """Collect the changes' writes, sorted by id so that all transactions lock rows in the same order."""
     sweeps: list[Sweep] = []

@@ -145,7 +145,7 @@ class Move(NamedTuple):
         needed: if nothing would happen, the whole change is left out.
         stops: the node of a job that runs is asked to stop it.
         leaves: for LET_IN and STAND_BACK of a job that is waiting: nothing happens unless it stands in this line.
-        line, place: where STAND_BACK puts it.
+        line, place: where STAND_BACK puts it. For LET_IN, a place is the past instant since which it counts as due.
     """
 
     job_id: str

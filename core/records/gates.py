@@ -83,12 +83,14 @@ class GateStep(NamedTuple):
 
     Attributes:
         ticket: the one that the job gets with this step, or gives up if it is GONE.
+        due_ms: the earlier time by which a job that is let in ranks in its queue; 0: now.
     """
 
     row: GatedRow
     line: str
     place: int = 0
     ticket: Ticket | None = None
+    due_ms: int = 0
 
 
 class GateView(NamedTuple):

@@ -21,6 +21,7 @@ from callboard.core.records import (
     KeyRow,
     NewJob,
     OutcomeKind,
+    Plan,
 )
 from callboard.core.storing.ids import FLOW_NAME
 from callboard.core.storing.lines import GATE_LATER
@@ -396,3 +397,35 @@ def test_a_job_that_is_retried_at_once_does_not_wait_for_the_next_delayed_one(ri
     rig.clock.advance(1.0)
     flows.settle(rig.store, rig.epoch, news_max, leader.gating)
     assert rig.state("a") is S.READY
+
+
+def test_tenants_and_a_backlog_of_later_jobs_share_the_queue(rig: Rig, leader: Leader):
+    session, ran = rig.node(capacity=1), ""
+    rig.store.push(limited(*(f"t{number}" for number in range(16)), keys=(), tenant="acme"))
+    leader.settle()
+    rig.clock.advance(0.001)
+    rig.push(*(f"p{number}" for number in range(10)))
+    for _ in range(26):
+        leader.gating.plan(rig.store.survey(rig.epoch, 100), lambda _: Plan())
+        one = rig.run_one(session)
+        ran += one.id[0]
+        rig.clock.advance(1.0)
+        rig.succeed(session, one)
+        leader.settle()
+    assert ran == "t" * 12 + "p" * 10 + "t" * 4
+
+
+def test_an_end_costs_the_leader_three_requests(rig: Rig, leader: Leader, monkeypatch: pytest.MonkeyPatch):
+    session, asked = rig.node(), []
+    rig.store.push(limited(*"abc"))
+    leader.settle()
+    rig.succeed(session, rig.run_one(session))
+
+    def count(name: str) -> None:
+        store = rig.store.lines.__self__  # the one within a sealed store
+        act = getattr(store, name)
+        monkeypatch.setattr(store, name, lambda *args, **more: asked.append(name) or act(*args, **more))
+
+    for name in ("notes", "lines", "note", "job_states"):
+        count(name)
+    assert (leader.settle(), asked) == (1, ["notes", "lines", "note"])

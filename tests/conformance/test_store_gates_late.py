@@ -121,8 +121,9 @@ def test_a_leader_that_let_a_job_in_and_could_not_read_the_time_goes_on(rig: Rig
     rig.store.set_key("k", KeyLimit(rate=1, per_s=2.0))
     rig.store.push(limited("a", "b"))
     away.timeless = True
+    leader.settle()
     with pytest.raises(StoreUnavailable):
-        leader.settle()
+        leader.gating.advance(rig.epoch, [])
     leader.settle()
     assert (rig.state("a"), rig.state("b")) == (S.READY, S.WAITING)
     session = rig.node()

@@ -6,7 +6,17 @@ from itertools import compress, islice
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.notes.rules import Facts, Standing, check, holds, moves_of, named_jobs, shows_data, writes_of
+from callboard.core.notes.rules import (
+    Facts,
+    Standing,
+    check,
+    delay_of,
+    holds,
+    moves_of,
+    named_jobs,
+    shows_data,
+    writes_of,
+)
 from callboard.core.notes.values import Found, Heard, Note, Noted
 from callboard.core.records import JobState
 from callboard.core.storing.ids import flow_of
@@ -80,7 +90,7 @@ class NoteActs(MemoryBase):
         rows = [table.by_id[move.job_id] for move in moves]
         for move, row in zip(moves, rows, strict=True):
             if row.state is not JobState.FORGOTTEN:  # a failed job that the end of another one has pruned just now
-                table.move(row, move.event, facts.now_ms, delay_s=move.delay_s, error=move.error,
+                table.move(row, move.event, facts.now_ms, delay_s=delay_of(move, facts.now_ms), error=move.error,
                            ordered=Spot(move.line, move.place))
         return sum(row.state is JobState.READY for row in rows)
 

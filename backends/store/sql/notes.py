@@ -12,6 +12,7 @@ from callboard.core.notes.rules import (
     Facts,
     Standing,
     check,
+    delay_of,
     holds,
     moves_of,
     named_jobs,
@@ -203,7 +204,7 @@ def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, Jo
     for move in moves:
         if move.event in RETRIES:
             key_holder(tx, rows[move.job_id])  # it has its unique key again, unless another job has it by now
-        ready += changed.apply(rows[move.job_id], move.event, delay_s=move.delay_s, error=move.error,
+        ready += changed.apply(rows[move.job_id], move.event, delay_s=delay_of(move, tx.now_ms), error=move.error,
                                ordered=Spot(move.line, move.place)) is JobState.READY
     changed.flush()
     return ready

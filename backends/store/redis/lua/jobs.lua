@@ -166,7 +166,8 @@ do
     for _, run in ipairs(runs) do
       if not (LOADED[run] or seen[run]) then unread[#unread + 1], seen[run] = run, true end
     end
-    local packs, ends, moved, lives = read_runs(unread)
+    local packs, ends, moved, lives
+    if unread[1] then packs, ends, moved, lives = read_runs(unread) end
     for i, run in ipairs(unread) do
       job_from(run, packs[i], read_pack(packs[i]), ends[i], moved[i], lives[i], queue, line)
     end

@@ -21,7 +21,8 @@ local function carry_out(one)
   local r = JOBS[one[1]]
   if not r or r.touched then return end
   if r.state == RUNNING and one[6] then return stop(r) end
-  if happens(one) and move(r, one[2], one[3], one[4], '', one[8], one[9]) == READY then ready = ready + 1 end
+  local delay = one[2] == E_LET_IN and one[9] ~= 0 and math.min(0, one[9] - NOW) or one[3]  -- as `delay_of`
+  if happens(one) and move(r, one[2], delay, one[4], '', one[8], one[9]) == READY then ready = ready + 1 end
 end
 
 local done, held = held_changes(happens)

@@ -22,6 +22,24 @@ do
     return rows[id]
   end
 
+  -- Many notes in one read.
+  local function read_rows(key, writes)
+    local rows, ids = ROWS[key] or {}, {}
+    ROWS[key] = rows
+    for id in pairs(writes) do
+      if rows[id] == nil then ids[#ids + 1] = id end
+    end
+    for i, data in ipairs(fields(key, ids)) do rows[ids[i]] = note_row(data) or false end
+  end
+
+  -- News that follow each other in one read. A number that is missing here is looked up by itself.
+  local function read_news(numbers)
+    for _, one in ipairs(CALL('ZRANGEBYSCORE', P .. 'told', numbers[1], '+inf', 'LIMIT', 0, #numbers)) do
+      local fine, told = pcall(cmsgpack.unpack, one)
+      if fine and type(told) == 'table' and type(told[1]) == 'number' then HEARD[told[1]] = one end
+    end
+  end
+
   local function others_of(flow)
     if not OTHERS then
       OTHERS = {}
@@ -39,8 +57,9 @@ do
       if (row and row[1] or 0) ~= one[3] or (one[4] and (row and row[3] or 0) <= NOW) then return false end
     end
     local hears = {}
+    if #change[3] > 2 then read_news(change[3]) end
     for _, n in ipairs(change[3]) do
-      HEARD[n], hears[n] = CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1], true
+      HEARD[n], hears[n] = HEARD[n] or CALL('ZRANGEBYSCORE', P .. 'told', n, n)[1], true
       if not HEARD[n] then return false end
     end
     for _, n in ipairs(change[9] ~= '' and others_of(change[9]) or {}) do
@@ -119,6 +138,7 @@ do
     for key, writes in pairs(last) do
       check(key, 'hash')
       check(key .. ':lines', 'zset')
+      read_rows(key, writes)
       for id, one in pairs(writes) do put_or_drop(key, id, one) end
     end
     for line in pairs(LINES) do check(line, 'zset') end
