@@ -422,7 +422,7 @@ def test_an_end_costs_the_leader_three_requests(rig: Rig, leader: Leader, monkey
     rig.succeed(session, rig.run_one(session))
 
     def count(name: str) -> None:
-        store = rig.store.lines.__self__  # the one within a sealed store
+        store = getattr(rig.store, "_inner", rig.store)
         act = getattr(store, name)
         monkeypatch.setattr(store, name, lambda *args, **more: asked.append(name) or act(*args, **more))
 

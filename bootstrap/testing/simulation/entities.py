@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
@@ -12,16 +13,17 @@ from callboard.core.running.runs import EndKind, RunEnd
 
 from .entitychecks import ENTRY, KEYS, RUNS
 from .gated import BRIEF
-from .world import Sleep
+from .world import Call, Sleep
 
 if TYPE_CHECKING:
     import random
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from callboard.core.ports import JobStore
     from callboard.core.records import TakenJob
 
     from .home import Home
+    from .world import Activity
 
 _KINDS: Final = (ENTRY,) * 8 + (BRIEF,) * 5 + ("flaky", "flaky", "once", "bad")
 
@@ -52,7 +54,20 @@ def add_entry(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
                 return RunEnd(job.token, EndKind.ASLEEP, snooze_s=2.5)
             runs = [*state.decode_state(key, loaded.data).get(RUNS, ()), [job.id, *job.token]]
             world.wait(node.children, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.3))))
-            state.save(store, (job.id, job.token), loaded, state.encode_state(key, {RUNS: runs}), b"")
+            saving = (job.id, job.token), loaded, state.encode_state(key, {RUNS: runs}), b""
+            if world.chance(0.05):
+                world.spawn(node.children, _late(node, partial(state.save, node.store, *saving)))
+                return RunEnd(job.token, EndKind.TIMED_OUT)
+            state.save(store, *saving)
     except QueueError as error:
         return RunEnd(job.token, EndKind.RAISED, ErrorRecord(type(error).__name__, ""), retry_after_s=0.2)
     return RunEnd(job.token, EndKind.NEIGHBOUR_DIED if world.chance(0.05) else EndKind.COMPLETED)
+
+
+def _late(node: Home, save: Callable[[], None]) -> Activity:
+    """Save from a thread that has outlived its run's time limit."""
+    yield Sleep(node.world.random.choice((0.1, 1.0)))
+    try:
+        yield Call(node.store_server, "note", save)
+    except QueueError as error:
+        node.world.tell(node.name, "saves too late", error)

@@ -1,0 +1,94 @@
+"""The simulator notices when a rule of serial keys is left out. `docs/internals/entities.md` has them by number."""
+
+from __future__ import annotations
+
+from simmutants import each, expect_caught
+
+from callboard.actors.starts import Starts
+from callboard.core.limits.gates import Gates
+from callboard.core.limits.handover import PoolTurns
+from callboard.core.limits.lines import NO_TICKET, SERIAL, about_of
+from callboard.core.notes import gates, state
+from callboard.core.records import Outcome, OutcomeKind
+from callboard.core.storing import placing
+from callboard.testing.simulation.run import has_entities
+
+SEEDS = tuple(filter(has_entities, range(1_000)))
+
+
+def rule_1_priority_counts(patch):
+    first_line = placing.first_line
+    patch(placing, "first_line", lambda gate, delay_ms: (
+        first_line(gate, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * about_of(gate).priority))
+
+
+def rule_1_a_delayed_job_joins_the_front(patch):
+    await_turn = Gates._await_turn
+    patch(Gates, "_await_turn", lambda self, row, key, _asked_ms: await_turn(self, row, key, 1))
+
+
+def rule_2_a_new_leader_reads_no_tickets(patch):
+    patch(gates, "read_tickets", lambda *_: ())
+
+
+def rule_2_a_delayed_job_needs_no_ticket(patch):
+    await_turn = Gates._await_turn
+    patch(Gates, "_await_turn", lambda self, row, key, asked_ms: await_turn(self, row, key, asked_ms)
+          if row.id in self.serial.ids else self._try_keys(row, about_of(row.about), row.place, asked_ms))
+
+
+def rule_3_a_pause_ends_the_turn(patch):
+    heard = Gates.heard
+
+    def passing(self, row, *more):
+        step = heard(self, row, *more)
+        if step is not None:
+            self.serial.release(row.id)
+        return step
+
+    patch(Gates, "heard", passing)
+
+
+def rule_3_an_end_during_a_pause_keeps_the_turn(patch):
+    patch(Gates, "pass_turn", lambda *_: None)
+
+
+def rule_4_any_end_starts_the_follower(patch):
+    confirmed = Starts.confirmed
+    patch(Starts, "confirmed", lambda self, batch, stale: confirmed(
+        self, [Outcome(one.held, OutcomeKind.COMPLETED) for one in batch], stale))
+
+
+def rule_4_a_follower_does_not_wait_for_the_store(patch):
+    patch(Starts, "completed", lambda self, runs: self.confirmed(
+        [Outcome(run, OutcomeKind.COMPLETED) for run in runs], ()))
+
+
+def rule_5_a_follower_never_returns(patch):
+    patch(PoolTurns, "stranded", lambda *_: [])
+
+
+def rule_5_a_follower_returns_to_the_back(patch):
+    patch(Gates, "_await_turn", lambda self, row, key, asked_ms: self._line_up(row, SERIAL + key, NO_TICKET + asked_ms))
+
+
+def _saving(patch, spoil):
+    change = state.save_change
+    patch(state, "save_change", lambda *args, **more: spoil(change(*args, **more)))
+
+
+def rule_6_any_run_saves_the_state(patch):
+    _saving(patch, lambda change: change._replace(run=None, owner=change.run[0]))
+
+
+def rule_7_the_state_is_saved_without_the_result(patch):
+    _saving(patch, lambda change: change._replace(writes=change.writes[:1]))
+
+
+def rule_8_a_state_that_has_changed_is_written_over(patch):
+    _saving(patch, lambda change: change._replace(expects=()))
+
+
+@each([mutant for name, mutant in globals().items() if name.startswith("rule_")])
+def test_the_mutant_is_caught(mutant, monkeypatch):
+    expect_caught(mutant, monkeypatch, SEEDS)
