@@ -14,6 +14,7 @@ from packkit import drain, names, pack, push, states
 from storekit import WAIT_S, Rig, ids
 from storeplaces import PLACES, rigs
 from test_store_concurrent import Act
+from test_store_serial import Cluster, serial
 
 import callboard
 from callboard.core.notes import tags
@@ -126,3 +127,15 @@ def test_another_push_meets_a_transaction_that_is_open(rig: Rig, caller: Any, fi
     caller.commit()
     assert other.is_done(WAIT_S)
     check_each_is_there_once(rig, new, other.result.new)
+
+
+def test_jobs_of_a_serial_key_keep_their_order_in_a_transaction(rig: Rig, caller: Any):
+    cluster = Cluster(rig)
+    rig.store.push(serial("z"))
+    for job_ids, end in (("no", caller.rollback), ("yb", caller.commit)):
+        begin(rig, caller)
+        rig.store.push_within(serial(*job_ids), caller)
+        rig.store.push_within(serial("a"), caller)
+        end()
+    rig.store.push(serial("c"))
+    assert cluster.drain() == "z y b a c"
