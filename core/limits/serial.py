@@ -98,7 +98,7 @@ class SerialKeys:
         keys = list(islice(self._open, KEYS_MAX))
         for key in keys:
             del self._open[key]
-        keys = [key for key in keys if self.first_of(key) not in admitted]
+        keys = [key for key in keys if (first := self.first_of(key)) is None or first not in admitted]
         share = max(self.spare.values(), default=0) // max(1, len(keys) + len(self._batches))
         return [(key, min(self._waiting[key], 1 + share)) for key in keys]
 
