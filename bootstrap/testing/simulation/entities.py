@@ -54,6 +54,8 @@ def add_entry(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
                 return RunEnd(job.token, EndKind.ASLEEP, snooze_s=2.5)
             runs = [*state.decode_state(key, loaded.data).get(RUNS, ()), [job.id, *job.token]]
             world.wait(node.children, Sleep(world.random.choice((0.0, 0.0, 0.05, 0.3))))
+            if len(runs) % 9 == 0:
+                state.forget(store, key)  # as an operator, at the worst moment
             saving = (job.id, job.token), loaded, state.encode_state(key, {RUNS: runs}), b""
             if world.chance(0.05):
                 world.spawn(node.children, _late(node, partial(state.save, node.store, *saving)))
