@@ -1,7 +1,7 @@
-"""What changed: orders, deploys and leaders, a note for each, whose place is its instant. Kept for a week.
+"""The audit log of admin commands, deploys and leader changes: one entry each, sorted by time, retained for a week.
 
-The newest change of a subject has that subject for its id, and gets another one when the next comes. So one read tells
-its writer what was before, and whether the two are one.
+A subject's latest change uses the subject as its id, and is renamed when the next one comes. So a writer needs one read
+to learn the previous state and whether to merge the two.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ API_SEND: Final = "ApiSend"
 API_REVOKE: Final = "ApiRevoke"
 KEPT_MS: Final = 7 * 86_400_000
 LINE_CHANGES_MAX: Final = 500
-"""Changes of one sort; the oldest go first."""
+"""The maximum number of changes per category. The oldest are dropped first."""
 NODES_MAX: Final = 50
-"""Nodes that a deploy names; its number has them all."""
+"""The maximum number of nodes that a deploy lists. Its count covers all."""
 ROLLOUT_MS: Final = 30 * 60_000
 """A node that gets a version so soon after the node before belongs to the same deploy."""
 _AHEAD_MAX_MS: Final = 3_600_000
@@ -52,7 +52,7 @@ _LINE_OF: Final = {
     API_PUSH: _API, API_SEND: _API,
     "ForgetState": "states",
     **dict.fromkeys(("CancelJob", "RetryFailed", "RetryJobs", "ForgetFailed", "RunSchedule", "RunEdited"), _JOBS)}
-"""Each sort has a line, so that an autoscaler's orders can't push out who paused a queue."""
+"""Each category has its own list, so that an autoscaler's commands can't evict the record of who paused a queue."""
 _LINES: Final = tuple(sorted({*_LINE_OF.values(), _OTHERS}))
 
 
@@ -60,16 +60,16 @@ class Changed(NamedTuple):
     """One change.
 
     Attributes:
-        what: DEPLOY, LEADER, SAVED, or the name of an order's class.
-        about: the queue, key, node, cron entry or app; empty: none of them.
-        by: who gave the order.
-        fields: what holds from then on; of an order its fields. Numbers and texts, and nothing of jobs.
-        before: the same fields as they were; None: that is not known, or there is no such thing.
-        number: jobs that it was about; nodes of a deploy.
-        nodes: the first ones of a deploy.
-        at_ms: when, by the store's clock. `record` sets this and the next ones.
-        since_ms: since when `before` had held; None: that is not known.
-        last_ms: when the last of its jobs or nodes came.
+        what: DEPLOY, LEADER, SAVED, or the class name of a command.
+        about: The queue, key, node, cron entry or app concerned; empty if none.
+        by: The user who issued the command.
+        fields: The new values, or a command's fields. Only numbers and strings, and never job data.
+        before: The previous values; None if unknown or not applicable.
+        number: The number of jobs affected, or of nodes in a deploy.
+        nodes: The first nodes of a deploy.
+        at_ms: The time by the store's clock. `record` sets this and the following fields.
+        since_ms: The time since which `before` had applied; None if unknown.
+        last_ms: The time at which the last of its jobs or nodes was added.
     """
 
     what: str
@@ -85,17 +85,17 @@ class Changed(NamedTuple):
 
     @property
     def subject(self) -> tuple[str, ...]:
-        """The same for two changes of which the later one takes the earlier one's place."""
+        """A key that two changes share if the later one supersedes the earlier."""
         more = self.by if _LINE_OF.get(self.what) in _TOGETHER_MS else str(self.fields.get("node") or "")
         return self.what, self.about, more
 
 
 class Changes(NamedTuple):
-    """What one read found.
+    """The result of reading the audit log.
 
     Attributes:
-        changes: oldest first.
-        unreadable: notes that are left out.
+        changes: The changes, oldest first.
+        unreadable: The number of entries that were skipped.
     """
 
     now_ms: int
@@ -104,9 +104,9 @@ class Changes(NamedTuple):
 
 
 def record(store: NoteStore, changed: Changed) -> None:
-    """Keep a change that has just been made. Raises as the store does.
+    """Record a change that was just made. Raises the store's errors.
 
-    Orders about single jobs that one giver gave within a minute become one change.
+    Commands on single jobs that one user issues within a minute are merged into one change.
     """
     def joined(last: Changed | None, now_ms: int) -> Changed:
         if last is None:
@@ -119,14 +119,15 @@ def record(store: NoteStore, changed: Changed) -> None:
 
 
 def record_start(store: NoteStore, program: str, node: str, version: str, was: str | None) -> None:
-    """A node has started with this version of its app. Raises as the store does.
+    """Record that a node started with a version of its app. Raises the store's errors.
 
     Args:
-        store: where.
-        program: its app.
-        node: its name.
-        version: what it runs.
-        was: the version whose place it takes; empty: there was none. None: nothing is new, unless a deploy is going on.
+        store: The store to write to.
+        program: The node's app.
+        node: The node's name.
+        version: The version that it runs.
+        was: The version that it replaces; empty if there was none. With None, the start is recorded only as part of an
+            ongoing deploy.
     """
     changed = Changed(DEPLOY, program, "", {"version": version}, {"version": was} if was else None, 1, (node,))
 
@@ -143,20 +144,20 @@ def record_start(store: NoteStore, program: str, node: str, version: str, was: s
 
 
 def record_leader(store: NoteStore, node: str, epoch: int) -> None:
-    """A node has begun to lead. Raises as the store does."""
+    """Record that a node became leader. Raises the store's errors."""
     changed = Changed(LEADER, fields={"leader": node, "epoch": epoch})
 
     def joined(last: Changed | None, _now_ms: int) -> Changed | None:
         if last is not None and last.fields == changed.fields:
             return None
-        follows = last is not None and last.fields.get("epoch") == epoch - 1  # else one led that noted nothing
+        follows = last is not None and last.fields.get("epoch") == epoch - 1  # else an unrecorded leader came between
         return changed._replace(before=last.fields, since_ms=last.at_ms) if last and follows else changed
 
     _write(store, changed, joined)
 
 
 def read_changes(store: NoteStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -> Changes:
-    """Those between two instants, both included, of the last week. One read."""
+    """Return the last week's changes between two times, inclusive, in one read."""
     found = store.notes([InLine(CHANGE, line, LINE_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for line in _LINES])
     notes = [note for line in found.notes for note in line if note.place > found.now_ms - KEPT_MS]
     changes = [one for note in notes if (one := _changed(note, found.now_ms)) is not None]
@@ -164,7 +165,10 @@ def read_changes(store: NoteStore, first_ms: int = 0, last_ms: int = NUMBER_MAX)
 
 
 def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None, int], Changed | None]) -> None:
-    """`joined` gets the subject's last change and the time; it returns that one grown, a new one, or None."""
+    """Write a change.
+
+    `joined` gets the subject's last change and the time, and returns it extended, a new one, or None.
+    """
     name = hashlib.sha256(encode(changed.subject)).hexdigest()[:32]
     line = _LINE_OF.get(changed.what, _OTHERS)
 
@@ -188,7 +192,7 @@ def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None,
 
 
 def _trim(store: NoteStore, line: str) -> None:
-    """Remove what is a week old, and the oldest of a line that is too long."""
+    """Remove changes older than a week, and the oldest of a list that is too long."""
     found = store.notes([InLine(CHANGE, one, _DROPS_MAX if one == line else 1) for one in _LINES], lengths_of=CHANGE)
     sweeps: list[Sweep] = []
     for one, oldest in zip(_LINES, found.notes, strict=True):
@@ -207,7 +211,7 @@ def _packed(one: Changed) -> bytes:
 
 
 def _changed(note: Note, now_ms: int) -> Changed | None:
-    """None where it is none, or of a time that is far ahead: who reads counts those."""
+    """Decode an entry. Return None, which readers count, if it is malformed or dated far in the future."""
     if note.place > now_ms + _AHEAD_MAX_MS:
         return None
     with suppress(CodecError):
@@ -224,6 +228,6 @@ def _changed(note: Note, now_ms: int) -> Changed | None:
 
 
 def _plain(fields: Mapping[object, object]) -> dict[str, Any]:
-    """Without what only a newer version knows how to show."""
+    """Drop the fields that only a newer version can display."""
     return {name: value for name, value in fields.items()
             if isinstance(name, str) and (value is None or isinstance(value, (str, int, float)))}

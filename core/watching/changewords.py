@@ -1,4 +1,4 @@
-"""A change in words, for the board and for `callboard changes`. Its fields come from the store, and may be anything."""
+"""Descriptions of audit log entries for the dashboard and `callboard changes`. Their stored fields are untrusted."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _SWITCHES: Final = {
     "PauseSchedule": ("paused", "paused the cron entry {}", "resumed the cron entry {}"),
     "StopKey": ("stopped", "stopped the key {}", "started the key {} again"),
     "DrainNode": ("draining", "drained {}", "gave {} jobs again")}
-"""The field, and what was done where it is true, and false."""
+"""For each on/off command: its field, and the wording for true and for false."""
 
 
 class Words(NamedTuple):
@@ -36,19 +36,19 @@ class Words(NamedTuple):
 
     @property
     def parts(self) -> tuple[str, str, str, str]:
-        """Who, what stands before the subject, the subject, and the rest."""
+        """The actor, the text before the subject, the subject, and the rest."""
         ahead, named, behind = self.did.partition("{}")
         return printable(self.who), printable(ahead), printable(self.about) if named else "", printable(behind)
 
     @property
     def text(self) -> str:
-        """All of it."""
+        """The whole sentence."""
         who, *rest = self.parts
         return f"{who} {''.join(rest)}".strip()
 
 
 def words_of(one: Changed) -> Words:
-    """Who did what."""
+    """Describe a change and who made it."""
     if one.what == DEPLOY:
         return Words(f"Version {one.fields.get('version')} came", f"on {some(one.nodes, one.number)}")
     if one.what == LEADER:
@@ -61,7 +61,7 @@ def words_of(one: Changed) -> Words:
 
 
 def did_of(what: str, fields: Fields) -> str:
-    """What an order with these fields did; `{}` stands for its subject."""
+    """Describe a command with these fields. `{}` stands for its subject."""
     if what in _SWITCHES:
         name, true, false = _SWITCHES[what]
         return true if fields.get(name) else false
@@ -83,7 +83,7 @@ def did_of(what: str, fields: Fields) -> str:
 
 
 def value_of(what: str, fields: Fields) -> str:
-    """What holds by these fields, such as `30 in 10 s`; empty: nothing."""
+    """Format the setting in these fields, such as `30 in 10 s`. Empty if nothing is set."""
     get = fields.get
     match what:
         case "Scale":
@@ -104,7 +104,7 @@ def value_of(what: str, fields: Fields) -> str:
 
 
 def was_of(one: Changed, when: Callable[[int], str]) -> str:
-    """What was before, and since when; empty where that is not known, or goes without saying."""
+    """Describe the previous setting and since when it applied. Empty if that is unknown or obvious."""
     if one.before is None or (one.what in _SWITCHES and one.since_ms is None):
         return ""
     if one.what == LEADER:
@@ -118,7 +118,7 @@ def was_of(one: Changed, when: Callable[[int], str]) -> str:
 
 
 def some(names: Sequence[str], number: int, shown: int = 2) -> str:
-    """`a`, `a and b`, or `a, b and 4 more`, of so many."""
+    """Abbreviate a list of `number` names: `a`, `a and b`, or `a, b and 4 more`."""
     named = list(names[:shown + 1] if number == shown + 1 else names[:shown])
     if number > len(named):
         named.append(f"{number - len(named):,} more")
