@@ -1,14 +1,14 @@
-"""Limits by key and fair shares: what the leader knows of jobs that must be let in, and what it has the store do."""
+"""Records for admission control ("gates"): concurrency limits, rate limits and tenant fairness."""
 
 from typing import NamedTuple
 
 
 class KeyLimit(NamedTuple):
-    """What an operator ordered for a key.
+    """The limits that an operator set for a key.
 
     Attributes:
-        running: jobs that hold the key at once; None: any number.
-        rate: jobs that may begin within `per_s`; None: any number.
+        running: The maximum number of jobs that hold the key at once; None for no limit.
+        rate: The maximum number of starts within `per_s` seconds; None for no limit.
     """
 
     running: int | None = None
@@ -17,12 +17,12 @@ class KeyLimit(NamedTuple):
 
 
 class KeyStop(NamedTuple):
-    """Somebody stopped a key: none of its jobs starts.
+    """A stop on a key: none of its jobs starts.
 
     Attributes:
-        key: with a `*` at its end a family: all keys that begin so, whatever numbers they have.
-        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
-        since_ms: when that was ordered.
+        key: A key, or a prefix ending in `*`, which covers all matching keys whatever their limits.
+        until_ms: The time at which the stop expires, by the store's clock; None if it must be lifted by hand.
+        since_ms: The time at which the key was stopped.
     """
 
     key: str
@@ -32,21 +32,21 @@ class KeyStop(NamedTuple):
     since_ms: int = 0
 
     def covers(self, name: str) -> bool:
-        """Whether it is for this key, or for all keys of this family."""
+        """Return True if the stop applies to this key, or to all keys with this prefix."""
         return name.startswith(self.key[:-1]) if self.key.endswith("*") else name == self.key
 
     def holds(self, now_ms: int) -> bool:
-        """Whether its time is not over."""
+        """Return True if the stop has not expired."""
         return self.until_ms is None or now_ms < self.until_ms
 
 
 class KeyRow(NamedTuple):
-    """A key, or with a `*` at its end a family of keys.
+    """The stored state of a key, or of a key prefix ending in `*`.
 
     Attributes:
-        limit: None: nobody ordered one.
-        spent: what the leader notes of it, see `core/limits/gates.py`.
-        stop: of this very name; its time may be over.
+        limit: None if no limit was set.
+        spent: The leader's record of its usage; see `core/limits/gates.py`.
+        stop: A stop on exactly this name. It may have expired.
     """
 
     key: str
@@ -56,12 +56,12 @@ class KeyRow(NamedTuple):
 
 
 class GatedRow(NamedTuple):
-    """A job that must be let in.
+    """A job that is subject to admission control.
 
     Attributes:
-        line: where it waits; LET_IN: nowhere, for it holds its keys or is a successor.
-        place: in its line, the lowest first; of one that was let in, the flags of `core/limits/permits.py`.
-        about: see `core/limits/gatewords.py`.
+        line: Its wait list, or LET_IN if it holds its keys or was prefetched.
+        place: Its position, lowest first. For an admitted job, the flags of `core/limits/permits.py`.
+        about: Its keys and tenant; see `core/limits/gatewords.py`.
     """
 
     id: str
@@ -79,11 +79,13 @@ class Ticket(NamedTuple):
 
 
 class GateStep(NamedTuple):
-    """One job's next line, if it is still in that of its row; GONE: it has ended, and holds its keys no more.
+    """A job's move to another wait list, applied only if it is still in the one that `row` names.
+
+    The target GONE means that the job has ended and releases its keys.
 
     Attributes:
-        ticket: the one that the job gets with this step, or gives up if it is GONE.
-        due_ms: the earlier time by which a job that is let in ranks in its queue; 0: now.
+        ticket: The ticket that the job gets with this move, or gives up if the target is GONE.
+        due_ms: The earlier time by which an admitted job ranks in its queue; 0 for now.
     """
 
     row: GatedRow
@@ -94,12 +96,12 @@ class GateStep(NamedTuple):
 
 
 class GateView(NamedTuple):
-    """All that a new leader has to know.
+    """The admission state that a new leader loads.
 
     Attributes:
-        let_in: jobs that hold their keys.
-        lines: how many jobs each line has.
-        version: what the next advance has to name.
+        let_in: Admitted jobs, which hold their keys.
+        lines: The length of each wait list.
+        version: The version that the next update must give.
     """
 
     let_in: tuple[GatedRow, ...]
@@ -110,12 +112,12 @@ class GateView(NamedTuple):
 
 
 class GateReceipt(NamedTuple):
-    """What an advance did.
+    """The result of an admission update.
 
     Attributes:
-        moved: ids of the jobs whose steps were carried out.
-        ready: how many of them may be given away by now.
-        version: what the next advance has to name; None: this one named another than the store's, and did nothing.
+        moved: The ids of the jobs that were moved.
+        ready: The number of those that can now be assigned.
+        version: The version that the next update must give; None if this one gave a stale version and did nothing.
     """
 
     moved: frozenset[str]
@@ -125,4 +127,4 @@ class GateReceipt(NamedTuple):
 
 LET_IN = ""
 GONE = "-"
-"""Lines that are none: see `GatedRow` and `GateStep`."""
+"""Markers used in place of a wait list's name; see `GatedRow` and `GateStep`."""
