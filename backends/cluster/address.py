@@ -44,6 +44,9 @@ class Parts(NamedTuple):
         """
         given = [option for option in _TLS_FILES if tls and option in self.options]
         found: dict[str, str] = {option: self.options.pop(option) for option in given}
+        if any("@" in option + value for option, value in self.options.items()):  # it may be the rest of a password
+            raise InvalidArgument(f"an address of {self.system} has an @ among its options: in a password, write ? as "
+                                  "%3F")
         if self.options:
             raise InvalidArgument(f"an address of {self.system} has no option {min(self.options)!r} "
                                   f"(for {self.scheme}://)")

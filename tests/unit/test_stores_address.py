@@ -7,8 +7,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from callboard.backends.clock import SystemClock
+from callboard.backends.cluster.address import split_address
 from callboard.config.addresses import SERVICES, STORE_SCHEMES, mask_url, service_of
-from callboard.core.errors import UnknownOption, UsageError
+from callboard.core.errors import InvalidArgument, UnknownOption, UsageError
 from callboard.stores import migrate_store, open_cluster, open_store, tables_of
 
 if TYPE_CHECKING:
@@ -101,3 +102,10 @@ def test_without_its_driver_an_address_tells_the_remedy(monkeypatch: pytest.Monk
     monkeypatch.setattr("callboard.stores.find_spec", lambda _name: None)  # as where no extra is installed
     with pytest.raises(UsageError, match=rf"not installed: pip install '{package}>="):
         open_it(f"{scheme}://u@127.0.0.1:1/x")
+
+
+@pytest.mark.parametrize("password", ["123?secret", "123?secret=x", "123?secret&x"])
+def test_a_question_mark_in_a_password_shows_nothing_of_it(password):
+    with pytest.raises(InvalidArgument, match="%3F") as raised:
+        split_address(f"etcd://user:{password}@host", "etcd", {"etcd": 2379}, most=1).files(tls=False)
+    assert "secret" not in str(raised.value)
