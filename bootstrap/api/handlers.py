@@ -16,6 +16,7 @@ from callboard.api.page import page
 from callboard.api.problems import LOG, Refusal, field_errors, invalid
 from callboard.core.checks import NAME_MAX
 from callboard.core.errors import JobFailed, NotFound, ResultLost, ResultTimeout
+from callboard.core.grants import Link
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
 from callboard.core.notes import debounce
@@ -86,6 +87,8 @@ async def result(call: Call) -> Response:
         query = msgspec.convert(dict(call.request.query_params), _ResultQuery, strict=False)
     except msgspec.ValidationError as error:
         raise invalid(*field_errors("", error)) from error
+    if query.step is not None and isinstance(call.grant, Link):  # steps hold what a job's end user must not see
+        raise Refusal(403, "Forbidden", "the result of a step needs a token: for a link, let the job emit the value")
     await current_state(call)
     read = partial(call.service.client.queue.aresult, call.job_id, query.wait, step=query.step)
     try:

@@ -155,7 +155,7 @@ def _job_operations() -> dict[str, tuple[str, Json]]:
         "/result": ("get", _operation(
             "getResult", "Get the result of a job or step",
             {200: _json(bodies.JobResult, "The result."), 202: _json(bodies.CurrentState, "Not yet: ask again.")},
-            (403, 404, 409, 410, 422), parameters=[wait, _parameter("step", "query", "A step's name.", _NAME)])),
+            (403, 404, 409, 410, 422), parameters=[wait, _parameter("step", "query", "Tokens only.", _NAME)])),
         "/stream": ("get", _operation(
             "getStream", "Follow a job's stream",
             {200: {"description": _EVENTS, "content": {EVENT_STREAM: {}}}, 204: {"description": "After `end`."}},

@@ -200,3 +200,8 @@ def test_only_listed_origins_get_cors(make_api):
     for wrong in (["*"], ["null"], [f"{ours}/"], ours):
         with pytest.raises(callboard.InvalidArgument, match="origin"):
             make_api(origins=wrong)
+
+
+def test_only_a_token_reads_the_result_of_a_step(make_api):
+    assert status_of(make_api, "GET", "/v1/jobs/{id}/result?step=hello", token()) == 202
+    assert status_of(make_api, "GET", "/v1/links/{link}/result?step=hello", link()) == 403
