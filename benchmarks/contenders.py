@@ -131,8 +131,8 @@ _SLOW = {"arq", "saq", "celery-threads", "rq", "rq-simple"}
 CONTENDERS = (*_BARE, _LIST, *_OURS, _FOUR, _APART, *_REDIS_PEERS, *_OTHER_PEERS, *_FOREIGN_PEERS, *_HUNDRED, *_REAL,
               *(_everysec(one) for one in (*_OURS[:2], *_REDIS_PEERS) if one.name not in _SLOW))
 BY_NAME = {one.name: one for one in CONTENDERS}
-SCRIPTS = ("growth", "leader", "startup")
-"""What else a run has, of callboard alone."""
+SCRIPTS = ("growth", "leader", "startup", "streams")
+"""What else a run has."""
 
 
 def chosen(only: str) -> list[str]:

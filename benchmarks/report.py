@@ -56,6 +56,8 @@ only that one counts."""
 _HTTP_NOTE = """\
 Each job calls a server of this machine, which answers after 100 ms. A hundred run at a time, so at most 1,000 jobs/s
 are possible."""
+STREAMS_HEAD = ["", "1 stream: p50, ms", "p99, ms", "100 streams of 10 pieces/s: p50, ms", "p99, ms",
+                "100 streams at full speed, pieces/s", "CPU for 1,000 of those, s"]
 _GOALS_HEAD = ["what", "goal", "reached", "", "with fsync each second"]
 _GROWTH_HEAD = ["store", "the big place holds", "small, ms", "big, ms", "big / small", "the same at p95"]
 TENFOLD_HEAD = ["store", "what there is more of", "what is measured", "1 x", "10 x", "100 x", "last / first"]
@@ -129,7 +131,7 @@ def page(results: Results) -> str:
               "### CPU for each job", "", *_CPU_NOTE.splitlines(), "", f"![{PLOTS[4][2]}](plots/cpu.svg)", "",
               _table(results, "", _CPU_HEAD, _CPU), "",
               "### HTTP calls", "", *_HTTP_NOTE.splitlines(), "", _table(results, "", _HTTP_HEAD, _HTTP), "",
-              *_real(results),
+              *_real(results), *_streams(results),
               "## Bytes", "", *_BYTES_NOTE.splitlines(), "", _table(results, "", _BYTES_HEAD, (("bytes", 0),)), "",
               *_own(results), *_missing(results), *_commands(results), *_parts(results)]
     return "\n".join(parts)
@@ -143,6 +145,11 @@ def _real(results: Results) -> list[str]:
         parts += [_table(results, "", [unit, *(shape.title for shape in SHAPES)], columns), ""]
     waits = tuple((f"real {name}", 1) for name in WAITS)
     return [*parts, _table(results, "", ["idle, p50, ms", *WAITS.values()], waits), ""]
+
+
+def _streams(results: Results) -> list[str]:
+    return ["## Streams", "", "From `emit` to a reader in another process, on PostgreSQL. [How](README.md#streams).",
+            "", measure.table(STREAMS_HEAD, results.streams), ""] if results.streams else []
 
 
 def _about(results: Results) -> list[str]:

@@ -27,6 +27,7 @@ class Results:
         startup: of callboard's own start and size.
         growth: the rows of growth.py.
         leader: the rows of leader.py.
+        streams: the rows of streams.py.
         parts: the commands that these come from: when, at which commit, and whom each has measured.
     """
 
@@ -37,6 +38,7 @@ class Results:
     startup: Values = field(default_factory=dict)
     growth: list[list[str]] = field(default_factory=list)
     leader: list[list[str]] = field(default_factory=list)
+    streams: list[list[str]] = field(default_factory=list)
     parts: list[dict[str, Any]] = field(default_factory=list)
 
     def begin(self, about: dict[str, Any], names: list[str]) -> None:
@@ -54,7 +56,7 @@ class Results:
             for kept in (self.values, self.commands, self.failures):
                 kept.pop(name, None)
             self.failures.pop(f"{name}.py", None)
-        for name in {"startup", "growth", "leader"}.intersection(names):
+        for name in {"startup", "growth", "leader", "streams"}.intersection(names):
             getattr(self, name).clear()
         left = [{**part, "names": [name for name in part["names"] if name not in names]} for part in self.parts]
         self.parts = [*(part for part in left if part["names"]),

@@ -58,6 +58,8 @@ def main() -> None:
             results.growth = _rows(results, "growth", *(QUICK_GROWTH if options.quick else GROWTH))
         if "leader" in names:
             results.leader = _rows(results, "leader")
+        if "streams" in names:
+            results.streams = _rows(results, "streams", "--repetitions", str(options.repetitions))
         with Places() as places:
             if "startup" in names:
                 _start(options, places, results)
@@ -76,7 +78,7 @@ def _options() -> argparse.Namespace:
     parser.add_argument("--repetitions", type=int, help="3, or 1 if quick")
     parser.add_argument("--drain-s", type=float, help="about how long each drain takes")
     parser.add_argument("--only", default="", help="contenders, by their names, parts of them or places, and scripts: "
-                                                   "redis-thread,dramatiq,@sqlite,growth,leader,startup")
+                                                   "redis-thread,dramatiq,@sqlite,growth,leader,startup,streams")
     parser.add_argument("--add", action="store_true", help="keep what --output has of all others")
     parser.add_argument("--measures", default=",".join(sorted(_MEASURES)), help="only these of: %(default)s")
     parser.add_argument("--no-growth", action="store_true", help="leave out growth.py")
@@ -151,7 +153,7 @@ def _start(options: argparse.Namespace, places: Places, results: Results) -> Non
 
 
 def _rows(results: Results, script: str, *arguments: str) -> list[list[str]]:
-    """What growth.py or leader.py found, run by itself."""
+    """Run a script by itself, and return the rows that it found."""
     with tempfile.TemporaryDirectory(prefix="callboard-bench-") as folder:
         command = [sys.executable, str(HERE / f"{script}.py"), "--output", folder, *arguments]
         done = subprocess.run(command, stdout=sys.stderr, check=False)
