@@ -26,14 +26,14 @@ async def asay(number, step):
         await asyncio.sleep(0.01)
 
 
-@callboard.job(name="streams.talk", **OPTIONS)
+@callboard.job(name="faults.streams.talk", **OPTIONS)
 def talk(number):
     for step in STEPS:
         current_job().step(step, say, number, step)
     current_job().emit("bye")
 
 
-@callboard.job(name="streams.atalk", **OPTIONS)
+@callboard.job(name="faults.streams.atalk", **OPTIONS)
 async def atalk(number):
     for step in STEPS:
         await current_job().astep(step, asay, number, step)
@@ -56,6 +56,6 @@ def insert(db, number, step):
     return row[0]
 
 
-@callboard.job(name="streams.book", **OPTIONS)
+@callboard.job(name="faults.streams.book", **OPTIONS)
 def book(number):
     return [current_job().step(step, insert, number, step) for step in STEPS]
