@@ -1,14 +1,15 @@
-"""The simulator notices when a rule of workflows is left out. `docs/internals/workflows.md` has them by number."""
+"""The simulator notices when a rule of workflows is left out. `docs/internals/workflows.md` has them by number.
+
+Random faults hardly ever meet a late copy of a move, or rule 3: `conformance/test_store_mutants_flows.py` has those.
+"""
 
 from __future__ import annotations
 
 from simmutants import each, expect_caught
 
 from callboard.backends.store.memory import MemoryStore, base
-from callboard.backends.store.memory import notes as stored
 from callboard.backends.store.memory.table import Table
 from callboard.core.notes import flows as composed
-from callboard.core.notes.values import Heard
 from callboard.core.records import JobState
 from callboard.core.workflows import flows, mover
 from callboard.core.workflows.flowplan import At
@@ -33,21 +34,8 @@ def rule_1_ends_of_jobs_are_no_news(patch):
     patch(Table, "tell", lambda self, job_id, *more: None if "~" in job_id else tell(self, job_id, *more))
 
 
-def rule_2_a_late_copy_of_a_move_counts(patch):
-    holds, write = stored.holds, stored._write
-    patch(stored, "holds", lambda change, facts: any(one.kind == composed.PLAN for one in change.expects)
-          or holds(change, facts))
-    patch(stored, "_write", lambda table, writes: write(table, writes._replace(
-        puts=[put for put in writes.puts if not isinstance(put.data, Heard) or put.data.n in table.news])))
-
-
 def rule_2_results_are_not_kept(patch):
     patch(composed, "Heard", lambda _n: b"")
-
-
-def rule_3_a_failure_counts_though_there_are_news(patch):
-    move_of = flows.move_of
-    patch(flows, "move_of", lambda *args, **more: move_of(*args, **{**more, "more": False})._replace(rests=False))
 
 
 def rule_4_nobody_waits_for_what_was_added(patch):
@@ -97,8 +85,8 @@ def failed_steps_are_done(patch):
 
 
 MUTANTS = (
-    rule_1_ends_of_jobs_are_no_news, rule_2_a_late_copy_of_a_move_counts, rule_2_results_are_not_kept,
-    rule_3_a_failure_counts_though_there_are_news, rule_4_nobody_waits_for_what_was_added, rule_4_any_run_adds_steps,
+    rule_1_ends_of_jobs_are_no_news, rule_2_results_are_not_kept,
+    rule_4_nobody_waits_for_what_was_added, rule_4_any_run_adds_steps,
     rule_4_a_run_that_has_ended_adds_steps, rule_5_the_leader_never_looks,
     rule_6_jobs_are_pushed_without_their_workflow, cancelled_workflows_go_on, failed_steps_are_done,
 )
