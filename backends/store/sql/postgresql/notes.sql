@@ -34,8 +34,8 @@ DELETE FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
 -- See lone_note.py. The page is there, so its job is flagged already. The lock keeps the job from moving until the commit.
 -- name: update_step
 WITH run AS MATERIALIZED (
-    SELECT x.pack FROM {part by_ids} CROSS JOIN LATERAL (
-        SELECT pack FROM callboard_hands WHERE pack = j.pack AND till > j.place AND first <= j.place
+    SELECT x.pack FROM {part by_ids} {within callboard_hands h j.pack} CROSS JOIN LATERAL (
+        SELECT pack FROM callboard_hands WHERE pack = h.pack AND till = h.till AND first <= j.place
             AND epoch = ?2::bigint AND hand = ?3::bigint AND taken_ms IS NOT NULL {lock}) AS x
     WHERE j.place = ?4::bigint)
 UPDATE callboard_notes SET version = ?10::bigint, data = ?7::bytea,
