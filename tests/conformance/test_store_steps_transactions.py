@@ -19,7 +19,7 @@ from callboard.core.notes.runs import STEP
 from callboard.core.records import Outcome, OutcomeKind
 
 DRIVERS = {"sqlite": ("pysqlite", "aiosqlite"), "postgresql": ("psycopg", "asyncpg"), "mysql": ("pymysql", "aiomysql")}
-INSERT = "INSERT INTO bookings VALUES (7)"
+INSERT = "INSERT INTO bookings (trip) VALUES (7)"
 _numbers = itertools.count()
 
 
@@ -65,7 +65,7 @@ class Shop(Days):
 def shop(request, tmp_path):
     with ExitStack() as cleanup:
         made = Shop(rigs(PLACES[request.param], tmp_path, cleanup))
-        made.sql("CREATE TABLE bookings (trip INT)")
+        made.sql("CREATE TABLE bookings (id SERIAL PRIMARY KEY, trip INT)")
         yield made
         made.sql("DROP TABLE bookings")
 
