@@ -1,14 +1,14 @@
-"""The leader's assigns, in sizes that its store can do in time; see `core/leading/pace.py`."""
+"""The leader's assigns, in sizes that its store can do in time; see `core/leader/batch_size.py`."""
 
 from __future__ import annotations
 
 import math
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.leading import pace
-from callboard.core.leading.headstart import ORDERS_MAX
-from callboard.core.running.prefetch import TAKE_MAX_BYTES
-from callboard.core.storing.hands import body_bytes
+from callboard.core.execution.prefetch import TAKE_MAX_BYTES
+from callboard.core.leader import batch_size
+from callboard.core.leader.eager_assign import ORDERS_MAX
+from callboard.core.storage.assignments import body_bytes
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts
@@ -30,7 +30,7 @@ class Assigner:
     def __init__(self, parts: Parts) -> None:
         """Begin small: the leader before may have lost its lead over a large one."""
         self._parts = parts
-        self.most = min(pace.FIRST, parts.config.assign_batch_max)
+        self.most = min(batch_size.FIRST, parts.config.assign_batch_max)
         self.standing: tuple[StandingOrder, ...] = ()
         self._heavy_until_s = -math.inf
 
@@ -48,4 +48,4 @@ class Assigner:
             return receipt
         finally:
             took_s = self._parts.clock.boot_s() - started_s
-            self.most = pace.next_size(self.most, plan.jobs, took_s, config.lease_ttl_s, config.assign_batch_max)
+            self.most = batch_size.next_size(self.most, plan.jobs, took_s, config.lease_ttl_s, config.assign_batch_max)

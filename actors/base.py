@@ -14,8 +14,8 @@ from pykka._envelope import Envelope  # pykka's own tell() makes the same; it ha
 
 from callboard.actors.io_thread import IoThread
 from callboard.actors.mailbox import Mailbox
+from callboard.core.cluster.broadcast_filter import Replays
 from callboard.core.cluster.envelope import ClusterKeys
-from callboard.core.cluster.gate import Replays
 from callboard.core.errors import QueueError, in_words
 from callboard.core.messages import ActorFailed, Begin, Crash, Message
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from types import TracebackType
 
+    from callboard.actors.completions import Left, PoolState
     from callboard.actors.directory import Directory
-    from callboard.actors.ends import Left, PoolState
     from callboard.core.config import NodeConfig, PoolConfig
+    from callboard.core.execution.meter import Meter
     from callboard.core.ports import Clock, ClusterBackend, ExecutorHost, JobStore
     from callboard.core.records import NodeInfo, QueueCounts
-    from callboard.core.running.meter import Meter
 
 A = TypeVar("A", bound="Actor")
 
@@ -73,7 +73,7 @@ class Parts:
         keys: what broadcasts are signed and verified with.
         replays: which broadcasts came: outlives the actor that hears them.
         answer: the answer to what the node knows without an actor (its jobs, its events); None to anything else.
-        has_ended: whether the node of a boot id is proven to be dead (`callboard.core.cluster.lives`).
+        has_ended: whether the node of a boot id is proven to be dead (`callboard.core.cluster.process_identity`).
         counted: hears the store's counts each minute while this node leads, and does not wait.
         leads: hears the epoch of each term that this node begins, and does not wait.
         draw: a random number in [0, 1), for jitter; a simulation has seeded ones.
@@ -91,7 +91,7 @@ class Parts:
         scraped_s: one cell: when monitoring read the node's numbers last, by CLOCK_BOOTTIME.
         serving: one cell: the node has a session, and the store answers.
         known_jobs: names of the jobs that the node's app defines, and marks of the payload keys that it has
-            (`core/storing/seals.py`); there before any actor starts.
+            (`core/storage/key_fingerprints.py`); there before any actor starts.
     """
 
     config: NodeConfig

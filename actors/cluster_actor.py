@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER, ELECTOR, Actor, Parts, handles
-from callboard.actors.post import Post
-from callboard.actors.rivalwatch import RivalWatch
+from callboard.actors.broadcast import Post
+from callboard.actors.foreign_leader import RivalWatch
 from callboard.core.cluster import candidates
 from callboard.core.cluster.election import answer_to
 from callboard.core.errors import QueueError

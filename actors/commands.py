@@ -10,9 +10,10 @@ from callboard.actors.base import CLUSTER, DISPATCHER, WORKER, Parts
 from callboard.actors.io_thread import IoThread
 from callboard.core.body import may_have_tags
 from callboard.core.checks import name_of
-from callboard.core.cluster.commandcheck import RECONCILED, check_command
+from callboard.core.cluster.command_check import RECONCILED, check_command
 from callboard.core.errors import InvalidArgument, NotFound, QueueError, Unavailable
-from callboard.core.leading.due import DUE_TOPIC, due_soon
+from callboard.core.kv import debounce, opening_hours
+from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.messages import (
     LONG_ORDERS,
     ORDERS,
@@ -44,14 +45,13 @@ from callboard.core.messages import (
     SetPaused,
     StopKey,
 )
-from callboard.core.notes import debounce, hours
 from callboard.core.records import CancelResult, Desired, KeyLimit, QueueLimits
 from callboard.core.scheduling.schedule import pushed_jobs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.notes.recalls import Sleep
+    from callboard.core.kv.recalls import Sleep
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import Told
     from callboard.core.records import NewJob, PushReceipt, ScheduleRow, SessionId
@@ -107,7 +107,7 @@ def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], 
 
     `lost` hears why it could not be kept. That raises nothing, for the order holds.
     """
-    from callboard.actors.ordered import in_force, note_order  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.actors.audit import in_force, note_order  # noqa: PLC0415 - who only pushes needs none of it
 
     check_command(order)
     try:
@@ -136,13 +136,13 @@ def push_jobs(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     if not any(may_have_tags(job.body) for job in jobs):
         return store.push(jobs)
-    from callboard.core.notes import tags  # noqa: PLC0415 - for such jobs alone
+    from callboard.core.kv import tags  # noqa: PLC0415 - for such jobs alone
 
     return tags.push(store, jobs)
 
 
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
-    from callboard.core.notes.sagas import check_now  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.kv.sagas import check_now  # noqa: PLC0415 - who only pushes needs none of it
 
     try:
         result = store.cancel(job_id)
@@ -153,7 +153,7 @@ def _cancel(store: JobStore, job_id: str) -> CancelResult:
 
 
 def _retry_these(store: JobStore, order: RetryJobs) -> Done:
-    from callboard.core.notes.sagas import undone_by  # noqa: PLC0415 - as above
+    from callboard.core.kv.sagas import undone_by  # noqa: PLC0415 - as above
 
     undone = undone_by(store, order.job_ids)
     tokens = zip(order.job_ids, order.tokens or [None] * len(order.job_ids), strict=True)
@@ -164,8 +164,8 @@ def _retry_these(store: JobStore, order: RetryJobs) -> Done:
 
 
 def _stop_key(store: JobStore, order: StopKey, sleep: Sleep | None) -> Done:
-    from callboard.core.notes.recalls import recall_stopped  # noqa: PLC0415 - who only pushes needs none of it
-    from callboard.core.notes.stops import order_stop  # noqa: PLC0415 - as above
+    from callboard.core.kv.recalls import recall_stopped  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.kv.stops import order_stop  # noqa: PLC0415 - as above
 
     done = order_stop(store, order)
     if not order.stopped:
@@ -175,8 +175,8 @@ def _stop_key(store: JobStore, order: StopKey, sleep: Sleep | None) -> Done:
 
 
 def _purge(store: JobStore, order: PurgeQueue | PurgeTenant, told: Told | None, sleep: Sleep | None) -> Done:
-    from callboard.core.notes.recalls import purge  # noqa: PLC0415 - as above
-    from callboard.core.notes.sagas import check_ended  # noqa: PLC0415 - as above
+    from callboard.core.kv.recalls import purge  # noqa: PLC0415 - as above
+    from callboard.core.kv.sagas import check_ended  # noqa: PLC0415 - as above
 
     done = purge(store, order.queue, order.tenant if isinstance(order, PurgeTenant) else None, told, sleep)
     check_ended(store)
@@ -212,9 +212,9 @@ def _set(store: JobStore, message: Message) -> Done:
         case SetKeyLimit(key, running, rate, per_s):
             store.set_key(key, None if running is rate is None else KeyLimit(running, rate, per_s))
         case SetHours(queue, windows, zone):
-            hours.set_hours(store, queue, None if windows is None else hours.parse(windows, zone))
+            opening_hours.set_hours(store, queue, None if windows is None else opening_hours.parse(windows, zone))
         case RetryFailed(job_id, token):
-            from callboard.core.leading.retrynow import retry  # noqa: PLC0415 - who only pushes needs none of it
+            from callboard.core.leader.retry_now import retry  # noqa: PLC0415 - who only pushes needs none of it
 
             retry(store, job_id, token)
             return Done(1)

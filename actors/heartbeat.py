@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from callboard.actors.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor, Parts, handles
 from callboard.core.cluster.election import margin_s
 from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
-from callboard.core.leading.sessions import Namesake, wait_for
-from callboard.core.leading.suspicion import MEMBER_SHARE
+from callboard.core.leader.failure_detector import MEMBER_SHARE
+from callboard.core.leader.sessions import Namesake, wait_for
 from callboard.core.messages import (
     Abandoned,
     AskStatus,
@@ -34,7 +34,7 @@ from callboard.core.messages import (
     SessionOver,
 )
 from callboard.core.records import Desired, PoolReport, SessionId
-from callboard.core.storing.enderrors import PROCESS_ENDED
+from callboard.core.storage.end_errors import PROCESS_ENDED
 
 if TYPE_CHECKING:
     from callboard.actors.io_thread import IoThread

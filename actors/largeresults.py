@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER
 from callboard.core.errors import QueueError, in_words
-from callboard.core.notes import largeends
-from callboard.core.notes.large import files_of
+from callboard.core.kv import largeends
+from callboard.core.kv.large_results import files_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

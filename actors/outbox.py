@@ -6,11 +6,11 @@ import random
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.errors import QueueError
-from callboard.core.leading.due import DUE_TOPIC, due_soon
+from callboard.core.kv.attempts import recounted
+from callboard.core.leader.due import DUE_TOPIC, due_soon
 from callboard.core.messages import Finished
-from callboard.core.notes.attempts import recounted
 from callboard.core.records import Completed, OutcomeKind, jobs_in, outcomes_in
-from callboard.core.storing.ids import split_id
+from callboard.core.storage.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

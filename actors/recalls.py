@@ -1,19 +1,19 @@
-"""A Worker's part in `core/notes/recalls.py`: reads which of its jobs a purge or the stop of a key has recalled."""
+"""A Worker's part in `core/kv/recalls.py`: reads which of its jobs a purge or the stop of a key has recalled."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from callboard.core.errors import QueueError
+from callboard.core.kv.recalls import recalls_for
 from callboard.core.messages import RecallsRead
-from callboard.core.notes.recalls import recalls_for
 from callboard.core.records import OutcomeKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
     from callboard.actors.io_thread import IoThread
-    from callboard.core.notes.store import NoteStore
+    from callboard.core.kv.store import NoteStore
     from callboard.core.records import Outcome, Token
 
 

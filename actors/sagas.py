@@ -5,19 +5,19 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError, QueueFull
+from callboard.core.kv import sagas, tags
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.runs import DATA, SAGA, SAGA_CHECK_MS, UNDO, put_saga, undone_id
+from callboard.core.kv.values import Change, Drop, Expect, InLine, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.notes import sagas, tags
-from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.runs import DATA, SAGA, SAGA_CHECK_MS, UNDO, put_saga, undone_id
-from callboard.core.notes.values import Change, Drop, Expect, InLine, Move, Put, Sweep
 from callboard.core.records import JobState
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import plan_of
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.notes.values import Note
+    from callboard.core.kv.values import Note
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch
 

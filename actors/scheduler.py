@@ -6,11 +6,11 @@ from itertools import compress
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import ELECTOR, Parts, handles
-from callboard.actors.leading import Leading
+from callboard.actors.leadership import Leading
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
+from callboard.core.kv import tags
+from callboard.core.kv.debounce import release_due
 from callboard.core.messages import Begin, Hello, Hold, Lead, PollDue, StepDown
-from callboard.core.notes import tags
-from callboard.core.notes.debounce import release_due
 from callboard.core.scheduling.schedule import Decision, due, ticks_of
 
 if TYPE_CHECKING:

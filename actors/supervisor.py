@@ -24,6 +24,7 @@ from callboard.actors.heartbeat import Heartbeat
 from callboard.actors.scheduler import Scheduler
 from callboard.actors.worker import Worker
 from callboard.core.errors import in_words
+from callboard.core.execution.restart import Intensity, Restarts, restart
 from callboard.core.messages import (
     ActorFailed,
     Begin,
@@ -36,7 +37,6 @@ from callboard.core.messages import (
     StopDue,
     StopNode,
 )
-from callboard.core.running.restart import Intensity, Restarts, restart
 
 if TYPE_CHECKING:
     from collections.abc import Callable

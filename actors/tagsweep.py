@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.notes import tags
+from callboard.core.kv import tags
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts

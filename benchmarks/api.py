@@ -24,8 +24,8 @@ import measure
 from places import Places
 
 import callboard
-from callboard.api.credentials import make_token
 from callboard.backends.system import raise_file_limit
+from callboard.config.api_tokens import make_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -30,10 +30,10 @@ from measure import table
 from callboard.backends.clock import SystemClock
 from callboard.client import Client
 from callboard.core.body import encode_body
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState, KeyLimit, NewJob
-from callboard.core.watching.causes import error_of
-from callboard.runtime.causecounter import CauseCounter
+from callboard.runtime.cause_counter import CauseCounter
 from callboard.stores import open_store
 
 if TYPE_CHECKING:

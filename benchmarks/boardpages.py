@@ -23,11 +23,11 @@ from measure import table
 
 from callboard.client import Client
 from callboard.core.body import encode_body
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -21,10 +21,10 @@ from clikit import Place
 
 from callboard.backends.clock import SystemClock
 from callboard.client import Client
-from callboard.control.orders import carry_out
+from callboard.control.commands import carry_out
+from callboard.core.kv.versions import Started, note_start
 from callboard.core.messages import AdoptCluster, SetKeyLimit, SetPaused
-from callboard.core.notes.versions import Started, note_start
-from callboard.core.watching.stretches import KeyUse
+from callboard.core.monitoring.rollups import KeyUse
 from callboard.stores import open_cluster
 
 if TYPE_CHECKING:

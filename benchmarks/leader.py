@@ -20,10 +20,10 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING
 
-from callboard.actors.surveys import Surveys
+from callboard.actors.session_cache import Surveys
 from callboard.backends.clock import SystemClock
 from callboard.core.config import NodeConfig
-from callboard.core.leading.assignment import Credits, plan
+from callboard.core.leader.assignment import Credits, plan
 from callboard.core.records import (
     Held,
     NewJob,

@@ -14,12 +14,12 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
 
-from callboard.backends.executors.jobsteps import steps_of_run
-from callboard.backends.executors.runstate import current_step
+from callboard.backends.executors.durable.job_steps import steps_of_run
+from callboard.backends.executors.durable.run_state import current_step
 from callboard.core.checks import from_now
 from callboard.core.errors import PayloadTooLarge, Unserialisable
+from callboard.core.execution.steps import OURS
 from callboard.core.job import current_job
-from callboard.core.running.steps import OURS
 from callboard.core.text.printable import printable, storable
 from callboard.steps import step
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
     from datetime import timedelta
 
-    from callboard.core.defining.steppolicy import StepOptions
+    from callboard.core.definitions.step_policy import StepOptions
 
 _PROMPT: Final = f"{OURS}prompt "
 _LABEL_MAX: Final = 170

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from agents.items import TResponseStreamEvent
 
-    from callboard.core.defining.steppolicy import StepOptions
+    from callboard.core.definitions.step_policy import StepOptions
 
 __all__ = ["CallboardRunner", "RunnerOptions"]
 

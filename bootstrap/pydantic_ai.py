@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from pydantic_ai.models import Model
     from pydantic_ai.tools import ToolDefinition
 
-    from callboard.core.defining.steppolicy import StepOptions
+    from callboard.core.definitions.step_policy import StepOptions
 
 __all__ = ["CallboardDurability"]
 

@@ -13,7 +13,7 @@ import sys
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.defining.hooks import around_job, failures_in, hooks, on_child_stop
+from callboard.core.definitions.hooks import around_job, failures_in, hooks, on_child_stop
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:

@@ -6,18 +6,20 @@ import dataclasses
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.defining.needs import A_FUNCTION, in_words
-from callboard.core.leading.shelves import missing, serves, takes
-from callboard.core.notes.hours import Opening, excused_of
+from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
+from callboard.core.kv.opening_hours import Opening, excused_of
+from callboard.core.leader.unroutable import missing, serves, takes
+from callboard.core.monitoring.health import judge, stats_of, unserved
+from callboard.core.monitoring.waiting import Stopped, Waits
 from callboard.core.records import WaitingCount
-from callboard.core.watching.health import judge, stats_of, unserved
-from callboard.core.watching.waiting import Stopped, Waits
 from callboard.reads.backlogs import Backlog, read_backlogs
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.messages import NodeStatus
+    from callboard.core.monitoring.health import QueueStats
+    from callboard.core.monitoring.minutes import History
     from callboard.core.ports import JobStore
     from callboard.core.records import (
         FenceView,
@@ -27,8 +29,6 @@ if TYPE_CHECKING:
         Shelf,
         Shelves,
     )
-    from callboard.core.watching.health import QueueStats
-    from callboard.core.watching.minutes import History
 
 RUNNING_MAX = 1_000
 """The maximum number of running jobs listed in a Status."""

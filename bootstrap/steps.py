@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, Unpack, overload
 
-from callboard.core.defining.steppolicy import StepOptions, policy_from, with_policy
+from callboard.core.definitions.step_policy import StepOptions, policy_from, with_policy
 from callboard.core.errors import InvalidArgument
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def step(function: Any = None, /, **options: Any) -> Any:
             raise InvalidArgument(f"@callboard.step decorates a function, not {target!r}: give its options by name, "
                                   "and the step's name to job.step")
         if policy.in_transaction:
-            from callboard.backends.executors.steptransactions import in_transaction  # noqa: PLC0415 - few have one
+            from callboard.backends.executors.durable.step_transactions import in_transaction  # noqa: PLC0415 - few have one
 
             target = in_transaction(target, options["transaction"])
         return with_policy(policy, target)

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.extras import not_installed
-from callboard.core.defining.hooks import around_job, around_push, failures_in, on_child_stop
+from callboard.core.definitions.hooks import around_job, around_push, failures_in, on_child_stop
 from callboard.core.job import set_log_fields
 from callboard.version import VERSION
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from opentelemetry.trace import Span, Tracer
 
     from callboard.core.context import JobContext
-    from callboard.core.defining.hooks import Push
+    from callboard.core.definitions.hooks import Push
 
 __all__ = ["instrument"]
 

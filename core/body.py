@@ -6,14 +6,14 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, whi
 |---|---|
 | `c` | the number of positional arguments of a function under a decorator (`Callee.bind`) |
 | `y` | the types into which arguments are restored from plain data, by argument |
-| `u` | the unset fields of pydantic models among them (`core/defining/unset.py`) |
+| `u` | the unset fields of pydantic models among them (`core/definitions/unset.py`) |
 | `z` | the time zones of the arguments' datetimes, in order |
 | `i` | a Job's constructor arguments, as a nested body, if its `__post_init__` changed them |
 | `r` | arguments that are results of workflow steps (`core/workflows/inputs.py`) |
 | `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
 | `T` | a workflow's encrypted tags (`backends/store/sealedtags.py`) |
 
-The rest are options (`core/defining/options.py`).
+The rest are options (`core/definitions/options.py`).
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import msgpack
 
 from callboard.core.codec import FRAME_MAX_BYTES, SMALL, decode, encode
-from callboard.core.defining.annotations import check_plain
-from callboard.core.defining.options import CARRIED, JobOptions
-from callboard.core.defining.zoned import ZonedPacker, with_zones
+from callboard.core.definitions.annotations import check_plain
+from callboard.core.definitions.options import CARRIED, JobOptions
+from callboard.core.definitions.time_zones import ZonedPacker, with_zones
 from callboard.core.errors import CodecError, InvalidArgument, Unserialisable
-from callboard.core.limits.gatewords import Tenant
+from callboard.core.limits.key_spec import Tenant
 from callboard.core.workflows.inputs import Input, inputs_of
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
     from msgpack import Packer
 
-    from callboard.core.defining.annotations import Annotations
+    from callboard.core.definitions.annotations import Annotations
 
 _SCALARS: Final = frozenset({type(None), bool, int, float, str, bytes})
 """Types that always decode once encoded. Others, such as dicts, have to be checked."""
@@ -213,7 +213,7 @@ def _packed_one(job: str, name: str, value: Any, annotation: Any) -> tuple[Any, 
         return value, "", _NOTHING
     if isinstance(why, Unserialisable):  # it is nested too deeply
         raise Unserialisable(f"job {job!r}: {name}{why.message.removeprefix('it')}", job=job)
-    from callboard.core.defining.typedvalues import as_itself, to_plain  # noqa: PLC0415 - for such values alone
+    from callboard.core.definitions.typed_values import as_itself, to_plain  # noqa: PLC0415 - for such values alone
 
     if annotation is not None:
         try:

@@ -14,18 +14,18 @@ from typing import (
 
 from callboard.core.checks import from_now
 from callboard.core.errors import InvalidArgument, QueueError
-from callboard.core.running.stopsign import stop_sign
-from callboard.core.storing.ids import is_member
+from callboard.core.execution.stop_signal import stop_sign
+from callboard.core.storage.ids import is_member
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping
     from datetime import datetime, timedelta
 
-    from callboard.core.limits.gatewords import Tenant
+    from callboard.core.execution.steps import FlowOfRun, Steps
+    from callboard.core.execution.stop_signal import StopSign
+    from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import Token
-    from callboard.core.running.steps import FlowOfRun, Steps
-    from callboard.core.running.stopsign import StopSign
 
 T = TypeVar("T")
 P = ParamSpec("P")

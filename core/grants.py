@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.storing.payloadkeys import key_bytes
+from callboard.core.storage.payload_keys import key_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from callboard.cli.reference import OPTIONS_HEAD, options_table, reference_page
 from callboard.cli.starters import example_container, example_unit
-from callboard.core.lifecyclepage import document
+from callboard.core.lifecycle_page import document
 
 HERE = Path(__file__).parent
 

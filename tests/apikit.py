@@ -15,7 +15,7 @@ from asgikit import Http
 
 import callboard.web
 from callboard import testing
-from callboard.api.credentials import make_token
+from callboard.config.api_tokens import make_token
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pasts
 
-from callboard.control.orders import carry_out
+from callboard.control.commands import carry_out
+from callboard.core.kv.changes import record_leader
+from callboard.core.kv.versions import Started, note_start
 from callboard.core.messages import SetKeyLimit, SetPaused
-from callboard.core.notes.changes import record_leader
-from callboard.core.notes.versions import Started, note_start
 from callboard.core.records import NodeInfo, PoolReport, QueueShare
 
 DAY = 1_440

@@ -8,8 +8,8 @@ from html import unescape
 from pasts import leaders_minute, pools_minute, write
 
 from callboard.core.body import encode_body
-from callboard.core.errorrecord import encode_error
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.error_record import encode_error
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import (
     Assignment,
     ErrorRecord,

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from callboard.core.notes.minutes import minute_put
-from callboard.core.notes.periods import LATE_MINUTES, fold, read_folded
-from callboard.core.notes.values import Change
+from callboard.core.kv.minutes import minute_put
+from callboard.core.kv.periods import LATE_MINUTES, fold, read_folded
+from callboard.core.kv.values import Change
+from callboard.core.monitoring.minutes import leaders_note
+from callboard.core.monitoring.rollups import KEYS_PART, keys_note
+from callboard.core.monitoring.work_tally import WorkTally
 from callboard.core.records import MinuteNote, OutcomeKind, QueueCounts
-from callboard.core.watching.minutes import leaders_note
-from callboard.core.watching.stretches import KEYS_PART, keys_note
-from callboard.core.watching.worktally import WorkTally
 
 
 def pools_minute(minute, jobs, node="app-1", slots=10):

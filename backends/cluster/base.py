@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Literal
 
 from callboard.core.errors import ClusterUnavailable, StoreError, StoreUnavailable
-from callboard.core.notes.leases import LOCK_TTL_MAX_S
+from callboard.core.kv.leases import LOCK_TTL_MAX_S
 
 from .checks import (
     LOCKS_MAX,
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import Bell
     from callboard.core.records import LockToken, NodeInfo, Term
 
-    from .follow import Follower
+    from .subscriptions import Follower
 
 
 class ClusterBase(ABC):

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.records import Characteristics
 
-from .follow import Follower
-from .notes import BOUNDS, NotesCluster
+from .kv import BOUNDS, NotesCluster
+from .subscriptions import Follower
 
 if TYPE_CHECKING:
     from callboard.core.ports import Clock

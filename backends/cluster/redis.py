@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Final, Self
 
 from callboard.backends.store.redis.address import parse_address
 from callboard.backends.store.redis.client import RedisClient
-from callboard.backends.store.redis.opening import inspect
 from callboard.backends.store.redis.options import RedisStoreOptions
+from callboard.backends.store.redis.server_check import inspect
 from callboard.backends.store.redis.store import RedisStore
 from callboard.core.records import Characteristics
 
 from .base import guarded
-from .follow import Follower
-from .notes import BOUNDS, TIMEOUT_S, NotesCluster
+from .kv import BOUNDS, TIMEOUT_S, NotesCluster
+from .subscriptions import Follower
 
 if TYPE_CHECKING:
-    from callboard.core.notes.store import NoteStore
+    from callboard.core.kv.store import NoteStore
 
 CONNECTIONS_MAX: Final = 4
 """The pool size for everything but renewals and notifications, which have one connection each."""

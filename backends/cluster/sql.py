@@ -23,8 +23,8 @@ from callboard.core.errors import StoreUnavailable
 from callboard.core.records import Characteristics
 
 from .base import guarded
-from .follow import Follower
-from .notes import BOUNDS, TIMEOUT_S, NotesCluster
+from .kv import BOUNDS, TIMEOUT_S, NotesCluster
+from .subscriptions import Follower
 
 if TYPE_CHECKING:
     from callboard.backends.store.sql.store_row import StoreRow

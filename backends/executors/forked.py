@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.executors import linux
 from callboard.backends.executors.child import live
-from callboard.backends.executors.shared import SharedState
-from callboard.backends.executors.stopsign import NodeSign
+from callboard.backends.executors.shared_memory import SharedState
+from callboard.backends.executors.stop_signal import NodeSign
 
 if TYPE_CHECKING:
-    from callboard.backends.executors.childbase import ChildSettings
-    from callboard.backends.executors.childio import Output
-    from callboard.backends.executors.inherited import Inherited
+    from callboard.backends.executors.child_base import ChildSettings
+    from callboard.backends.executors.child_io import Output
+    from callboard.backends.executors.inherited_connections import Inherited
 
 
 def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Output, template: int,

@@ -9,13 +9,13 @@ import sys
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.jobsecrets import hide
+from callboard.backends.job_secrets import hide
 from callboard.backends.system.posix import raise_file_limit
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from callboard.backends.jobsecrets import Secrets
+    from callboard.backends.job_secrets import Secrets
 
 _ONE_THREAD: Final = (
     "OPENBLAS_NUM_THREADS", "OMP_NUM_THREADS", "MKL_NUM_THREADS", "NUMEXPR_NUM_THREADS", "VECLIB_MAXIMUM_THREADS",

@@ -8,10 +8,10 @@ from __future__ import annotations
 from contextvars import copy_context
 from typing import TYPE_CHECKING
 
-from callboard.backends.executors.childbase import COMPLETED, STARTED
+from callboard.backends.executors.child_base import COMPLETED, STARTED
+from callboard.backends.executors.job_runner import Ending, unjudged
 from callboard.backends.executors.loops import any_left
-from callboard.backends.executors.runjob import Ending, unjudged
-from callboard.backends.executors.shared import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
+from callboard.backends.executors.shared_memory import FIRST_SLOT, INDEX, LEASE, MASK, REVOKED, SLOT_WORDS, START
 from callboard.backends.executors.statements import limit_behind
 from callboard.backends.executors.thread_interrupt import Target
 from callboard.backends.system import boot_ns, fence
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.executors.aio import AsyncRunner
-    from callboard.backends.executors.childbase import ChildBase
-    from callboard.backends.executors.runjob import Batch, Run
+    from callboard.backends.executors.child_base import ChildBase
+    from callboard.backends.executors.job_runner import Batch, Run
 
 
 class Slot:

@@ -5,19 +5,19 @@ from __future__ import annotations
 import os
 import sys
 
-from callboard.backends import jobsecrets
+from callboard.backends import job_secrets
 from callboard.backends.executors import linux
 from callboard.backends.executors.aio import load_asyncio
 from callboard.backends.executors.app import import_app
-from callboard.backends.executors.childbase import ChildSettings
-from callboard.backends.executors.childio import Output
+from callboard.backends.executors.child_base import ChildSettings
+from callboard.backends.executors.child_io import Output
 from callboard.backends.executors.forked import run_child
-from callboard.backends.executors.inherited import Inherited
-from callboard.backends.executors.surroundings import surroundings
+from callboard.backends.executors.inherited_connections import Inherited
+from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.thread_interrupt import watch_sleep
 from callboard.backends.executors.wire import FrameReader
 from callboard.core.registry import registry
-from callboard.core.workflows.eventjob import event_job
+from callboard.core.workflows.event_job import event_job
 
 
 def main() -> None:
@@ -26,7 +26,7 @@ def main() -> None:
     null = os.open(os.devnull, os.O_RDONLY)
     os.dup2(null, 0)
     os.close(null)
-    jobsecrets.keep(secrets)
+    job_secrets.keep(secrets)
     surroundings.watch()
     watch_sleep()
     output = Output()

@@ -13,7 +13,7 @@ from itertools import count
 from traceback import walk_stack
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.executors.runjob import Run, in_a_line
+from callboard.backends.executors.job_runner import Run, in_a_line
 from callboard.core.errors import TimeLimitExceeded
 from callboard.core.job import run_for_job
 

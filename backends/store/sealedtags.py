@@ -9,7 +9,7 @@ from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError
 
 if TYPE_CHECKING:
-    from callboard.core.storing.seals import Sealing
+    from callboard.core.storage.key_fingerprints import Sealing
 
 _PLAIN: Final = "t"
 _SEALED: Final = "T"

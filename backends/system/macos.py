@@ -14,7 +14,7 @@ assert sys.platform == "darwin"  # noqa: S101 - for type checkers
 
 from callboard.backends.system.common import PairRinger, stored_spelling  # noqa: E402 - as above
 from callboard.backends.system.posix import has_process, input_of, unnamed_file  # noqa: E402
-from callboard.core.cluster.lives import GONE  # noqa: E402
+from callboard.core.cluster.process_identity import GONE  # noqa: E402
 
 if TYPE_CHECKING:
     import socket

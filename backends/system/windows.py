@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 assert sys.platform == "win32"  # noqa: S101 - for type checkers
 
 from callboard.backends.system.common import PairRinger, chunks, stored_spelling, take_input  # noqa: E402 - as above
-from callboard.core.cluster.lives import GONE  # noqa: E402
+from callboard.core.cluster.process_identity import GONE  # noqa: E402
 
 if TYPE_CHECKING:
     import socket

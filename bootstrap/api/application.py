@@ -13,14 +13,14 @@ from starlette.requests import ClientDisconnect, Request
 
 from callboard.api import handlers, openapi, sse
 from callboard.api.audit import mask_credentials_in_logs
-from callboard.api.credentials import api_keys, base_url
 from callboard.api.limits import RATE_PER_S, STREAMS_MAX, Quotas
 from callboard.api.offers import Offers
 from callboard.api.page import POLICY, page
 from callboard.api.problems import TEMPORARY, Refusal, refusal_of
 from callboard.api.service import TICK_S, Call, Service
 from callboard.client import Client
-from callboard.config.beside import cluster_beside
+from callboard.config.api_tokens import api_keys, base_url
+from callboard.config.local_defaults import cluster_beside
 from callboard.config.settings import DEFAULT_STORE, Unnamed
 from callboard.connections import connect, queue_of_test
 from callboard.core.checks import several, whole

@@ -8,8 +8,8 @@ import msgspec
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from callboard.core.checks import DELAY_MAX_S, NAME_MAX
-from callboard.core.defining.options import TAG_MAX, TAGS_MAX
-from callboard.jobviews import STATES
+from callboard.core.definitions.options import TAG_MAX, TAGS_MAX
+from callboard.reads.jobs import STATES
 
 State = Annotated[str, Meta(extra_json_schema={"enum": list(STATES)})]
 _Id = Annotated[str, Meta(max_length=NAME_MAX, pattern="^[A-Za-z0-9_][A-Za-z0-9_.:@/+-]*$")]

@@ -17,15 +17,15 @@ from callboard.api.problems import LOG, Refusal, field_errors, invalid
 from callboard.core.checks import NAME_MAX
 from callboard.core.errors import JobFailed, NotFound, ResultLost, ResultTimeout
 from callboard.core.grants import Link
+from callboard.core.kv import debounce
+from callboard.core.kv.changes import API_PUSH, API_SEND
+from callboard.core.kv.events import event_id
+from callboard.core.kv.runs import EVENT
+from callboard.core.kv.values import These
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
-from callboard.core.notes import debounce
-from callboard.core.notes.changes import API_PUSH, API_SEND
-from callboard.core.notes.events import event_id
-from callboard.core.notes.runs import EVENT
-from callboard.core.notes.values import These
 from callboard.core.records import CancelResult
-from callboard.core.storing.ids import flow_of
+from callboard.core.storage.ids import flow_of
 from callboard.reads.reasons import reason_of
 
 if TYPE_CHECKING:

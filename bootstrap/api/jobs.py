@@ -14,27 +14,27 @@ from callboard.api.problems import Refusal, invalid, no_such_job
 from callboard.core.body import read_body
 from callboard.core.errors import CodecError
 from callboard.core.grants import Link
-from callboard.core.limits.lines import tenant_and_keys
-from callboard.core.notes.debounce import find_job
-from callboard.core.notes.events import For, all_awaited_by
-from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.values import LINE_MAX
+from callboard.core.kv.debounce import find_job
+from callboard.core.kv.events import For, all_awaited_by
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.values import LINE_MAX
+from callboard.core.limits.wait_lists import tenant_and_keys
 from callboard.core.records import JobState
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.storeclock import instant
-from callboard.core.workflows.flows import plan_of
-from callboard.jobviews import view_of
-from callboard.pushes.pushhooks import within_hooks
-from callboard.pushes.pushing import Debounced, push_debounced
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.store_clock import instant
+from callboard.core.workflows.progress import plan_of
+from callboard.pushes.hooks import within_hooks
+from callboard.pushes.job_template import Debounced, push_debounced
+from callboard.reads.jobs import view_of
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.api.bodies import Push
-    from callboard.core.defining.definition import BoundJob
+    from callboard.core.definitions.definition import BoundJob
     from callboard.core.grants import ApiToken, Grant
-    from callboard.core.notes.events import Awaited
+    from callboard.core.kv.events import Awaited
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob
     from callboard.queue import Queue

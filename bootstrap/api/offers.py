@@ -11,15 +11,15 @@ import msgspec
 from callboard.api.bodies import FieldError
 from callboard.api.problems import LOG, Refusal, field_errors, invalid
 from callboard.core.checks import did_you_mean
-from callboard.core.defining.annotations import label
-from callboard.core.defining.definition import BoundJob
+from callboard.core.definitions.annotations import label
+from callboard.core.definitions.definition import BoundJob
 from callboard.core.errors import InvalidJob
 from callboard.core.registry import registry
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.grants import ApiToken
 
 

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any, Final, cast
 import msgspec
 
 from callboard.api import bodies
-from callboard.api.credentials import base_url
 from callboard.api.handlers import json_response
 from callboard.api.jobs import KEY_MAX_CHARS
 from callboard.api.limits import WAIT_MAX_S
 from callboard.api.offers import custom_schema
 from callboard.api.problems import PROBLEM_JSON, TEMPORARY
 from callboard.api.sse import EVENT_STREAM
+from callboard.config.api_tokens import base_url
 from callboard.core.checks import NAME_MAX
 from callboard.version import VERSION
 

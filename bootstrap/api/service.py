@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
 from starlette.requests import ClientDisconnect
 
 from callboard.api.audit import ChangeCounter
-from callboard.api.credentials import now_ms
 from callboard.api.jobs import read_waits
 from callboard.api.problems import Refusal
-from callboard.backends.storethreads import threads_of
+from callboard.backends.store_threads import threads_of
+from callboard.config.api_tokens import now_ms
 from callboard.core.grants import ApiToken
-from callboard.core.notes.revocations import read_revocations
+from callboard.core.kv.revocations import read_revocations
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
-from callboard.backends.executors.jobsteps import steps_of_run
-from callboard.backends.executors.stepmemory import store_of_jobs
+from callboard.backends.executors.durable.job_steps import steps_of_run
+from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.celery.values import original, plain
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import Event
 

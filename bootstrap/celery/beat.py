@@ -21,7 +21,7 @@ from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.job import current_job
 from callboard.core.scheduling import cron
-from callboard.core.scheduling.jobcron import Cron
+from callboard.core.scheduling.job_cron import Cron
 from callboard.jobs import job
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.errors import CodecError, PayloadTooLarge
-from callboard.core.notes.large import EXPIRING, PART_BYTES
-from callboard.core.notes.runs import DATA
-from callboard.core.notes.values import Change, Drop, Put, These
+from callboard.core.kv.large_results import EXPIRING, PART_BYTES
+from callboard.core.kv.runs import DATA
+from callboard.core.kv.values import Change, Drop, Put, These
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -10,10 +10,10 @@ from callboard.celery import states
 from callboard.celery.kept import TASK, kept
 from callboard.celery.remote import Meta, job_id_of, meta_of
 from callboard.core.errors import NotFound, ResultTimeout
-from callboard.core.notes.events import For, awaited_by
-from callboard.core.storing.ids import FLOW_NAME, flow_of, is_member
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import plan_of
+from callboard.core.kv.events import For, awaited_by
+from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
 from callboard.core.workflows.stages import ahead
 from callboard.reads.results import LOOK_S, deadline_of, wait_end, with_retries
 from callboard.reads.results import look as record_of
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
     from callboard.core.records import JobRecord
-    from callboard.core.workflows.flowplan import FlowPlan
+    from callboard.core.workflows.plan import FlowPlan
     from callboard.queue import Queue
 
 REPLACED: Final = "it is replaced by another task"

@@ -20,13 +20,13 @@ from callboard.celery.remote import job_id_of
 from callboard.celery.routes import queue_of, routed
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S, seconds
-from callboard.core.defining.options import PRIORITY_MAX
+from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import StoreUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from callboard.core.defining.definition import BoundJob
+    from callboard.core.definitions.definition import BoundJob
     from callboard.workflows import Workflow
 
 _KEPT: Final = ("retries", "priority", "shadow", "group_id", "group_index", "root_id", "parent_id", "argsrepr",

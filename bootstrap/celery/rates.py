@@ -10,14 +10,14 @@ import weakref
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.backends.executors.stepmemory import store_of_jobs
+from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.connections import default_queue
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.job import Job
-from callboard.core.limits.gatewords import KEY_MAX
-from callboard.core.notes.gates import LIMIT
-from callboard.core.notes.values import These
+from callboard.core.kv.admission import LIMIT
+from callboard.core.kv.values import These
+from callboard.core.limits.key_spec import KEY_MAX
 from callboard.core.records import KeyLimit
 
 if TYPE_CHECKING:

@@ -9,20 +9,20 @@ import uuid
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
-from callboard.celery import aside, states
+from callboard.celery import result_meta, states
+from callboard.celery.exception_data import from_data, named, subclasses
 from callboard.celery.exceptions import Ignore, TaskError, TaskRevokedError, WorkerLostError
-from callboard.celery.raised import from_data, named, subclasses
 from callboard.celery.values import original
 from callboard.core.checks import name_of
 from callboard.core.errors import InvalidArgument, ResultLost, RetryLater, TimeLimitExceeded
-from callboard.core.storing.ids import FLOW_NAME, LONE, MEMBER, id_in_step
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import plan_of
+from callboard.core.storage.ids import FLOW_NAME, LONE, MEMBER, id_in_step
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
-    from callboard.jobviews import JobView
     from callboard.queue import Queue
+    from callboard.reads.jobs import JobView
 
 IGNORED: Final = {"__type__": "ignored", "__value__": ""}
 """The result of a task that raised Ignore. Its last custom state applies."""
@@ -50,11 +50,11 @@ def job_id_of(task_id: str) -> str:
 
 def meta_of(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
     """Look a task up. One that the store does not know is pending, as in Celery, and so is one that keeps no result."""
-    from callboard.jobviews import view_of  # noqa: PLC0415 - keeps a producer's import fast
+    from callboard.reads.jobs import view_of  # noqa: PLC0415 - keeps a producer's import fast
 
     job_id = job_id_of(task_id)
     record = queue.store.job(job_id)
-    kept = aside.kept(queue.store, job_id)  # after the job: a run writes them before it ends
+    kept = result_meta.kept(queue.store, job_id)  # after the job: a run writes them before it ends
     if record is None:
         return _by_hand(kept.state, None) or Meta(states.PENDING)
     view = view_of(record)
@@ -81,7 +81,7 @@ def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
     return Meta(states.PENDING if gone else states.SUCCESS, original(view.result), None, view)
 
 
-def _unreturned(record: JobRecord, view: JobView, kept: aside.Aside, *, tracks_start: bool) -> Meta:
+def _unreturned(record: JobRecord, view: JobView, kept: result_meta.Aside, *, tracks_start: bool) -> Meta:
     if view.state == "cancelled":
         why = "expired" if view.error_kind == "Expired" else "revoked"
         return Meta(states.REVOKED, TaskRevokedError(why), None, view)

@@ -10,19 +10,19 @@ from __future__ import annotations
 from dataclasses import field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from callboard.backends.executors.jobsteps import steps_of_run
+from callboard.backends.executors.durable.job_steps import steps_of_run
 from callboard.celery.canvas import is_empty, listed, signature
 from callboard.celery.children import keep_children
-from callboard.celery.chorderrors import call_errbacks
+from callboard.celery.chord_errors import call_errbacks
 from callboard.celery.context import Context
 from callboard.celery.current import get_current_app, pop_request, push_request
 from callboard.celery.exceptions import Ignore, ImproperlyConfigured, Unsupported
-from callboard.celery.flows import Flow
 from callboard.celery.jobs import Ended, bound
 from callboard.celery.lookup import REPLACED
 from callboard.celery.result import failure_of
 from callboard.celery.trace import call_links
 from callboard.celery.values import original, plain
+from callboard.celery.workflows import Flow
 from callboard.core.errors import JobFailed, StaleToken
 from callboard.core.job import Job, current_job
 from callboard.queue import DEFAULT_QUEUE
@@ -31,7 +31,7 @@ from callboard.workflows import result
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.records import NewJob
 
 _RUN: Final = "celery:replacement"

@@ -9,24 +9,24 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.celery import states
-from callboard.celery.byhand import say_of
 from callboard.celery.current import get_current_app
+from callboard.celery.custom_states import say_of
 from callboard.celery.exceptions import IncompleteStream, Unsupported
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
 from callboard.celery.kept import CHILDREN, GROUP, drop, keep, kept
 from callboard.celery.lookup import await_end, job_of, look
-from callboard.celery.queuenames import theirs
+from callboard.celery.queue_names import theirs
 from callboard.celery.remote import IGNORED, Meta, exception_of, meta_of
 from callboard.celery.routes import DEFAULT
 from callboard.celery.values import original
 from callboard.celery.waiting import allow_join_result as allow_join_result  # noqa: PLC0414 - where Celery has it
 from callboard.celery.waiting import check_may_wait
-from callboard.config.beside import cluster_beside
+from callboard.config.local_defaults import cluster_beside
 from callboard.connections import default_queue
-from callboard.control.orders import Orders, broadcasts_to
+from callboard.control.commands import Orders, broadcasts_to
 from callboard.core.errors import CodecError, JobFailed, NotFound, ResultLost, ResultTimeout
 from callboard.core.messages import CancelJob, ForgetFailed
-from callboard.core.storing.ids import flow_of
+from callboard.core.storage.ids import flow_of
 from callboard.reads.results import deadline_of, returned_by, with_retries
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.celery.exceptions import ImproperlyConfigured, Unsupported
-from callboard.celery.queuenames import ours
+from callboard.celery.queue_names import ours
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -15,7 +15,7 @@ from callboard.celery.beat import declare_entries
 from callboard.celery.current import apps
 from callboard.celery.routes import routers_of
 from callboard.celery.settings import setting_of
-from callboard.core.defining.hooks import on_child_start, on_child_stop, on_node_start
+from callboard.core.definitions.hooks import on_child_start, on_child_stop, on_node_start
 
 _LOG: Final = logging.getLogger("callboard.celery")
 

@@ -10,20 +10,20 @@ from typing import Any
 
 import click
 
-from callboard.api.credentials import api_keys, make_token, now_ms
 from callboard.backends.extras import importing_extra
 from callboard.backends.system import WAIT_MAX_S, known, raise_file_limit
 from callboard.cli.app_import import import_jobs
 from callboard.cli.main import SubGroup
 from callboard.cli.options import EXIT_CODES, Seconds, client_of, json_option, setting_options, store_options
 from callboard.cli.output import hint, say, say_done
+from callboard.config.api_tokens import api_keys, make_token, now_ms
 from callboard.config.sources import Config
-from callboard.control.orders import this_user
+from callboard.control.commands import this_user
 from callboard.core.checks import name_of
 from callboard.core.errors import InvalidArgument
 from callboard.core.grants import SIGNED
-from callboard.core.notes import revocations
-from callboard.core.notes.changes import API_REVOKE, Changed, record
+from callboard.core.kv import revocations
+from callboard.core.kv.changes import API_REVOKE, Changed, record
 
 
 @click.group("api", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)

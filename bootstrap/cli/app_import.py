@@ -8,7 +8,7 @@ from contextlib import redirect_stdout
 from typing import Final
 
 from callboard.backends.executors.app import import_app
-from callboard.core.errorrecord import shorten_traceback
+from callboard.core.error_record import shorten_traceback
 from callboard.core.errors import AppImportFailed
 
 TRACE_CHARS: Final = 4_000

@@ -9,9 +9,9 @@ import click
 from callboard.cli.options import EXIT_CODES, Seconds, client_of, json_option, store_options
 from callboard.cli.output import count, hint, instant, moment, say, say_json
 from callboard.config.sources import Config
-from callboard.core.notes.changes import KEPT_MS, Changed, read_changes
+from callboard.core.kv.changes import KEPT_MS, Changed, read_changes
+from callboard.core.monitoring.change_text import was_of, words_of
 from callboard.core.text.printable import span
-from callboard.core.watching.changewords import was_of, words_of
 
 
 @click.command("changes", epilog=EXIT_CODES)

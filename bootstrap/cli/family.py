@@ -6,10 +6,10 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from callboard.cli.output import hint, instant, say
-from callboard.core.notes.events import For
+from callboard.core.kv.events import For
+from callboard.core.monitoring.family import describe_progress
+from callboard.core.monitoring.sleepers import send_command
 from callboard.core.text.printable import printable
-from callboard.core.watching.family import describe_progress
-from callboard.core.watching.sleepers import send_command
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedies, remedy_of
 from callboard.reads.sleepers import sleeper_of
 

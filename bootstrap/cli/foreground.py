@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from callboard.config.sources import Config
-    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.definitions.definition import JobDefinition
 
 F = TypeVar("F", bound="Callable[..., Any]")
 
@@ -40,7 +40,7 @@ def app_of(config: Config, command: str) -> tuple[str, ...]:
 
 def load(config: Config, app: tuple[str, ...]) -> None:
     """Import the app as a node does: its jobs find the node's store, and no secrets. Raises AppImportFailed."""
-    from callboard.backends.jobsecrets import hide, keep  # noqa: PLC0415 - only where it is used
+    from callboard.backends.job_secrets import hide, keep  # noqa: PLC0415 - only where it is used
     from callboard.cli.app_import import import_jobs  # noqa: PLC0415 - as above
     from callboard.config.addresses import NODE_STORE, canonical_url  # noqa: PLC0415 - as above
     from callboard.config.environment_keys import job_secrets  # noqa: PLC0415 - as above
@@ -55,9 +55,9 @@ def load(config: Config, app: tuple[str, ...]) -> None:
 @contextmanager
 def as_on_a_node(definition: JobDefinition, *, trace: bool, as_json: bool) -> Generator[None]:
     """Run the start and stop hooks of a node and a worker process. `as_json` reserves standard output for JSON."""
-    from callboard.backends.executors.lifehooks import start_child, start_node, stop_child  # noqa: PLC0415 - as in load
-    from callboard.backends.executors.stopsign import NodeSign  # noqa: PLC0415 - as in load
-    from callboard.core.running.stopsign import put_up  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.lifecycle_hooks import start_child, start_node, stop_child  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.stop_signal import NodeSign  # noqa: PLC0415 - as in load
+    from callboard.core.execution.stop_signal import put_up  # noqa: PLC0415 - as in load
     from callboard.testing.engine import wait_for  # noqa: PLC0415 - as in load
 
     with ExitStack() as stack:
@@ -96,7 +96,7 @@ def _stopping_in(definition: JobDefinition) -> Generator[None]:
 
 def say_raised(error: BaseException, *, debug: bool) -> int:
     """Print the job's traceback, open the debugger if asked, and return the exit code."""
-    from callboard.backends.executors.runjob import describe  # noqa: PLC0415 - as in load
+    from callboard.backends.executors.job_runner import describe  # noqa: PLC0415 - as in load
 
     if isinstance(error, BdbQuit):
         hint("the debugger was left, and the job with it")

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.cli.output import instant, moment, say
+from callboard.core.monitoring.history import told_entry
 from callboard.core.text.printable import first_line, json_text, printable
-from callboard.core.watching.history import told_entry
-from callboard.jobviews import shown_value
+from callboard.reads.jobs import shown_value
 
 if TYPE_CHECKING:
+    from callboard.core.monitoring.history import Entry, History
     from callboard.core.records import JobRecord
-    from callboard.core.watching.history import Entry, History
 
 _VALUE_MAX: Final = 200
 """The maximum characters of a value that are shown. --json gives the whole value."""

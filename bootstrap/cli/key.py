@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.core.limits.tenants import TenantWait
     from callboard.core.records import KeyStop
-    from callboard.reads.keyuses import KeyView
+    from callboard.reads.key_usage import KeyView
 
 
 @click.group("key", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
@@ -51,7 +51,7 @@ def list_keys(*, tenants: bool, as_json: bool, **flags: Any) -> None:
       callboard key list --json
       callboard key list --tenants
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.reads.keyuses import key_uses  # noqa: PLC0415 - as in options.client_of
+    from callboard.reads.key_usage import key_uses  # noqa: PLC0415 - as in options.client_of
 
     uses = key_uses(client_of(Config(flags)).store)
     whose = uses.waits.tenants or ()
@@ -113,7 +113,7 @@ def stop(name: str, *, for_s: float | None, until: str | None, reason: str, repl
 
     Without a time it holds until `callboard key start`. With a * at its end, KEY is a key prefix.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.reads.keyuses import key_uses  # noqa: PLC0415 - as in options.client_of
+    from callboard.reads.key_usage import key_uses  # noqa: PLC0415 - as in options.client_of
 
     if for_s is not None and until is not None:
         raise click.UsageError("--for and --until both say when it starts again: leave one out")

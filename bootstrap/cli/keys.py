@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from callboard.cli.output import say_done
-from callboard.core.limits.gatewhy import told_limit
+from callboard.core.limits.wait_reason import told_limit
 
 if TYPE_CHECKING:
     from callboard.client import Client

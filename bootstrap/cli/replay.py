@@ -15,7 +15,7 @@ from callboard.core.errors import CodecError, NotFound, ResultLost, Unsealed, Us
 from callboard.core.text.printable import printable
 
 if TYPE_CHECKING:
-    from callboard.core.defining.definition import JobDefinition
+    from callboard.core.definitions.definition import JobDefinition
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, NewJob, TakenJob
 
@@ -42,7 +42,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 
     from callboard.connections import put_between  # noqa: PLC0415 - as above
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.standins.unwritten import Left, unwritten  # noqa: PLC0415 - as above
+    from callboard.fakes.read_only_store import Left, unwritten  # noqa: PLC0415 - as above
 
     config = Config(flags)
     app = app_of(config, f"callboard replay {job_id}")
@@ -59,7 +59,7 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
         with as_on_a_node(definition, trace=trace, as_json=as_json):
             result, error, waits = _run(row, definition)
     if as_json:
-        from callboard.backends.executors.runjob import describe  # noqa: PLC0415 - as above
+        from callboard.backends.executors.job_runner import describe  # noqa: PLC0415 - as above
 
         told = None if error is None else describe(error)
         say_json({"id": row.id, "name": row.name, "completed": error is None and not waits, "result": result,
@@ -77,8 +77,8 @@ def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any
 def _row(store: JobStore, job_id: str) -> JobRecord:
     """Read a job and verify its arguments. Raises NotFound, or CodecError if they can't be read."""
     from callboard.core.body import read_body  # noqa: PLC0415 - as in replay
-    from callboard.core.notes import debounce  # noqa: PLC0415 - as in replay
-    from callboard.core.storing.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
+    from callboard.core.kv import debounce  # noqa: PLC0415 - as in replay
+    from callboard.core.storage.ids import FLOW_NAME  # noqa: PLC0415 - as in replay
     from callboard.reads.results import unknown  # noqa: PLC0415 - as in replay
 
     row = debounce.find_job(store, job_id)
@@ -119,13 +119,13 @@ def _say_where(row: JobRecord) -> None:
 def _run(row: JobRecord, definition: JobDefinition) -> tuple[Any, BaseException | None, str]:
     """Run the job. Return its result, its exception, and a description of what it would wait for."""
     from callboard.backends.clock import SystemClock  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.runjob import Runs  # noqa: PLC0415 - as in replay
-    from callboard.backends.executors.stepmemory import store_of_jobs  # noqa: PLC0415 - as in replay
-    from callboard.core.notes.large import whole  # noqa: PLC0415 - as in replay
-    from callboard.core.running.errorgroups import parts_of  # noqa: PLC0415 - as in replay
-    from callboard.core.running.result import decode_result  # noqa: PLC0415 - as in replay
-    from callboard.core.running.runs import EndKind  # noqa: PLC0415 - as in replay
-    from callboard.core.running.verdict import QueueDefaults  # noqa: PLC0415 - as in replay
+    from callboard.backends.executors.durable.step_memory import store_of_jobs  # noqa: PLC0415 - as in replay
+    from callboard.backends.executors.job_runner import Runs  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.error_groups import parts_of  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.outcome import QueueDefaults  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.result import decode_result  # noqa: PLC0415 - as in replay
+    from callboard.core.execution.runs import EndKind  # noqa: PLC0415 - as in replay
+    from callboard.core.kv.large_results import whole  # noqa: PLC0415 - as in replay
     from callboard.testing.engine import execute, no_note  # noqa: PLC0415 - as in replay
 
     def progress(_token: object, fields: dict[str, Any]) -> None:

@@ -13,7 +13,7 @@ from callboard.cli.push import json_arguments, pairs
 from callboard.config.sources import Config
 
 if TYPE_CHECKING:
-    from callboard.jobviews import JobView
+    from callboard.reads.jobs import JobView
     from callboard.testing.report import Run
 
 
@@ -38,10 +38,10 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
     breakpoint() works. What it pushes goes to the store.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     from callboard import testing  # noqa: PLC0415 - only where it is used
-    from callboard.backends.executors.stepmemory import jobs_come_from  # noqa: PLC0415 - as above
+    from callboard.backends.executors.durable.step_memory import jobs_come_from  # noqa: PLC0415 - as above
     from callboard.core.registry import registry  # noqa: PLC0415 - as above
-    from callboard.pushes.pushing import job_of_spec  # noqa: PLC0415 - as above
-    from callboard.standins.drained import real_pushes  # noqa: PLC0415 - as above
+    from callboard.fakes.current_queue import real_pushes  # noqa: PLC0415 - as above
+    from callboard.pushes.job_template import job_of_spec  # noqa: PLC0415 - as above
 
     config = Config(flags)
     load(config, app_of(config, f"callboard run {name}"))
@@ -56,7 +56,7 @@ def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: boo
 
 def _tell(ran: Run, job: JobView, *, debug: bool, as_json: bool) -> int:
     """Print the run's outcome and return the exit code."""
-    from callboard.jobviews import shown_result  # noqa: PLC0415 - only where it is used
+    from callboard.reads.jobs import shown_result  # noqa: PLC0415 - only where it is used
 
     result = shown_result(job)
     if as_json:

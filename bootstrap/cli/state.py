@@ -13,12 +13,12 @@ from callboard.cli.output import count, hint, say_done, say_json
 from callboard.cli.tables import table
 from callboard.config.environment_keys import PAYLOAD, secret_of_environment
 from callboard.config.sources import Config
-from callboard.control.orders import this_user
+from callboard.control.commands import this_user
 from callboard.core.errors import CodecError, InvalidArgument, NotFound, QueueError
-from callboard.core.notes import state as states
-from callboard.core.notes.changes import Changed, record
+from callboard.core.kv import state as states
+from callboard.core.kv.changes import Changed, record
 from callboard.core.text.printable import printable
-from callboard.jobviews import shown_value
+from callboard.reads.jobs import shown_value
 
 
 @click.group("state", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)

@@ -11,8 +11,8 @@ from callboard.core.text.printable import printable
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
-    from callboard.flowviews import StepView
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
+    from callboard.reads.workflows import StepView
 
 JOBS_SHOWN = 20
 
@@ -28,19 +28,19 @@ class Step(NamedTuple):
 
 def steps_of(store: JobStore, row: JobRecord) -> dict[str, StepView]:
     """Return a workflow's steps. Empty for a plain job, or for a workflow that has just been deleted."""
-    from callboard import flowviews  # noqa: PLC0415 - as in options.client_of
     from callboard.core.errors import NotFound  # noqa: PLC0415 - as above
+    from callboard.reads import workflows  # noqa: PLC0415 - as in options.client_of
 
     try:
-        return flowviews.steps_of(store, row.id) if flowviews.is_flow(row) else {}
+        return workflows.steps_of(store, row.id) if workflows.is_flow(row) else {}
     except NotFound:
         return {}
 
 
 def step_of(store: JobStore, step_id: str) -> Step | None:
     """Return the step with this id, if it has a list of jobs."""
-    from callboard.core.storing.ids import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
-    from callboard.core.workflows.flows import plan_of  # noqa: PLC0415 - as in options.client_of
+    from callboard.core.storage.ids import MEMBER, flow_of, is_member  # noqa: PLC0415 - as above
+    from callboard.core.workflows.progress import plan_of  # noqa: PLC0415 - as in options.client_of
 
     flow = flow_of(step_id)
     row = store.flow(flow) if is_member(step_id) else None
@@ -68,8 +68,8 @@ def say_steps(found: dict[str, StepView]) -> None:
 
 def say_step(found: Step, *, as_json: bool) -> None:
     """Print a step's jobs for `callboard job`, failed ones first."""
-    from callboard.core.workflows.flowplan import At  # noqa: PLC0415 - as in options.client_of
-    from callboard.core.workflows.flowwhy import told_step  # noqa: PLC0415 - as above
+    from callboard.core.workflows.plan import At  # noqa: PLC0415 - as in options.client_of
+    from callboard.core.workflows.wait_reason import told_step  # noqa: PLC0415 - as above
 
     code, sentence = told_step(found.flow, found.step, found.plan)
     order = (At.FAILED, At.NEVER, At.OPEN, At.STOPS, At.AGAIN, At.WAITS, At.DONE)

@@ -13,12 +13,12 @@ from callboard.config.sources import Config
 from callboard.core.errors import ResultTimeout
 from callboard.core.text.pieces import running_text
 from callboard.core.text.printable import json_text, printable, printable_lines
-from callboard.jobviews import shown_value
+from callboard.reads.jobs import shown_value
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from callboard.core.notes.streams import Piece
+    from callboard.core.kv.streams import Piece
 
 
 @click.command("stream", epilog=EXIT_CODES)

@@ -35,5 +35,5 @@ def top(*, every: float, **flags: Any) -> None:
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise UsageError("callboard top needs a terminal; in a script, use `callboard status --json`")
     with importing_extra("callboard top needs", "top"):
-        from callboard.cli.toplive import Top  # noqa: PLC0415 - an extra
+        from callboard.cli.top_live import Top  # noqa: PLC0415 - an extra
     Top(client_of(Config(flags)), every).run()

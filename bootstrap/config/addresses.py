@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal, NoReturn
 
-from callboard.backends.jobsecrets import whole_address
+from callboard.backends.job_secrets import whole_address
 from callboard.core.checks import did_you_mean
 from callboard.core.errors import InvalidArgument, UnknownOption
 from callboard.core.text.typed import bare_address

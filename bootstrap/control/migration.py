@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from callboard.backends.store.migration.links import SqliteLink
 from callboard.backends.store.migration.run import Stage, carry_over
 from callboard.backends.store.migration.sql import OldSql
+from callboard.config.address_files import remember_file_of
 from callboard.config.addresses import SQL_SERVICES, mask_url, service_of, split_prefix
-from callboard.config.addressfiles import remember_file_of
 from callboard.core.errors import SchemaTooOld
 from callboard.stores import kind_and_place, migrate_store, migration_sql, tables_of
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Final
 
-from callboard.control.orders import this_user
-from callboard.core.storing.ids import flow_of
+from callboard.control.commands import this_user
+from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
     from callboard.queue import Queue

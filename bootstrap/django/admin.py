@@ -15,17 +15,17 @@ from django.views.decorators.csrf import csrf_exempt
 
 import callboard
 from callboard.core.errors import QueueError
-from callboard.core.notes.debounce import find_job
-from callboard.django.adminpages import StoreAdmin, masks, need
-from callboard.django.entryadmin import CronEntryAdmin
+from callboard.core.kv.debounce import find_job
+from callboard.django.admin_pages import StoreAdmin, masks, need
+from callboard.django.cron_admin import CronEntryAdmin
 from callboard.django.models import CronEntry, Job
-from callboard.jobviews import STATES, find, view_of
+from callboard.reads.jobs import STATES, find, view_of
 from callboard.reads.results import unknown
-from callboard.web.veil import veiled
+from callboard.web.redaction import veiled
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
-    from callboard.jobviews import JobView
+    from callboard.reads.jobs import JobView
 
 _PAGE: Final = 100
 

@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any
 from django.utils import timezone
 
 import callboard
-from callboard.core.defining.options import parse_options
+from callboard.core.definitions.options import parse_options
 from callboard.core.errors import UsageError
-from callboard.core.notes.debounce import find_job
-from callboard.django.taskapi import BaseTaskBackend, TaskResultDoesNotExist, base, signals
-from callboard.django.taskjobs import OPTIONS, Task, as_json, job_of, known_job
-from callboard.django.taskresults import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
+from callboard.core.kv.debounce import find_job
+from callboard.django.task_api import BaseTaskBackend, TaskResultDoesNotExist, base, signals
+from callboard.django.task_jobs import OPTIONS, Task, as_json, job_of, known_job
+from callboard.django.task_results import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
 from callboard.pushes.ids import new_job_id
 
 if TYPE_CHECKING:

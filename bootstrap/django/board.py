@@ -16,7 +16,7 @@ from django.http import HttpResponse
 
 import callboard.web
 from callboard.django import conf
-from callboard.web.arrival import ARRIVAL, Arrival
+from callboard.web.request_origin import ARRIVAL, Arrival
 
 if TYPE_CHECKING:
     from starlette.applications import Starlette

@@ -35,7 +35,7 @@ def check_tasks(**_: Any) -> list[Any]:
     named = [backend.get("BACKEND") for backend in getattr(settings, "TASKS", {}).values()]
     if _BACKEND in named:
         try:
-            import_module("callboard.django.taskapi")  # which needs one of two packages
+            import_module("callboard.django.task_api")  # which needs one of two packages
         except UsageError as error:
             return [checks.Error(error.message, id="callboard.E002")]
     return []

@@ -12,8 +12,8 @@ from asgiref.sync import sync_to_async
 
 from callboard import testing
 from callboard.connections import connect, node_store
-from callboard.core.defining.hooks import hooks
-from callboard.core.storing.packs import ids_in
+from callboard.core.definitions.hooks import hooks
+from callboard.core.storage.batches import ids_in
 from callboard.django import conf
 from callboard.django.transactions import Transactions, after_commit, any_open
 from callboard.queue import Queue
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
     from datetime import datetime, timedelta
 
-    from callboard.core.defining.definition import BoundJob
+    from callboard.core.definitions.definition import BoundJob
     from callboard.core.job import Job
     from callboard.core.records import NewJob
-    from callboard.pushes.pushing import JobsTogether
+    from callboard.pushes.job_template import JobsTogether
 
 _AFTER_COMMIT: Final = object()
 """A sentinel connection: defer the push, since the open transaction is not on the store's database."""

@@ -1,11 +1,11 @@
-"""Time-ordered job ids. Only those within one job batch can be derived from each other (`core/storing/ids.py`)."""
+"""Time-ordered job ids. Only those within one job batch can be derived from each other (`core/storage/ids.py`)."""
 
 from __future__ import annotations
 
 import os
 import time
 
-from callboard.core.storing.ids import COUNTS
+from callboard.core.storage.ids import COUNTS
 
 _RANDOM_BYTES = 10
 _HEAD_BYTES = 8

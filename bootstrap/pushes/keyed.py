@@ -8,17 +8,17 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.body import read_body
-from callboard.core.defining.argumentkeys import filled, key_defaults
-from callboard.core.defining.options import JobOptions
-from callboard.core.storing.packs import packable
-from callboard.pushes.pushing import JobTemplate
+from callboard.core.definitions.argument_keys import filled, key_defaults
+from callboard.core.definitions.options import JobOptions
+from callboard.core.storage.batches import packable
+from callboard.pushes.job_template import JobTemplate
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from msgpack import Packer
 
-    from callboard.core.defining.definition import BoundJob, JobDefinition
+    from callboard.core.definitions.definition import BoundJob, JobDefinition
     from callboard.core.records import NewJob
 
 

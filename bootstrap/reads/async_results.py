@@ -8,7 +8,7 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from callboard.backends.storethreads import threads_of
+from callboard.backends.store_threads import threads_of
 from callboard.core.errors import StoreUnavailable
 from callboard.reads.results import (
     LOOK_S,

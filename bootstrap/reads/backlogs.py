@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from callboard.core.kv.waits import read_waits
 from callboard.core.limits.held import Why
-from callboard.core.notes.waits import read_waits
-from callboard.core.watching.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
-from callboard.core.watching.minutes import MINUTE_MS, History
-from callboard.core.watching.waiting import Stopped, Waits, within_hours
-from callboard.reads.keywaits import read_keys
+from callboard.core.monitoring.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
+from callboard.core.monitoring.minutes import MINUTE_MS, History
+from callboard.core.monitoring.waiting import Stopped, Waits, within_hours
+from callboard.reads.key_waits import read_keys
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.hours import Opening
+    from callboard.core.kv.opening_hours import Opening
+    from callboard.core.monitoring.forecast import Pace
     from callboard.core.ports import JobStore
     from callboard.core.records import QueueCounts, WaitingCount
-    from callboard.core.watching.forecast import Pace
 
 
 

@@ -7,17 +7,17 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
-from callboard.core.notes.children import children_of, parents_of
-from callboard.core.notes.events import CHILD, For, awaited_at
-from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.sagas import undone_by
+from callboard.core.kv.children import children_of, parents_of
+from callboard.core.kv.events import CHILD, For, awaited_at
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.sagas import undone_by
+from callboard.core.monitoring.family import ChildView, Remedy, children_in_error, failed_with_child, repeats_failure
 from callboard.core.records import JobState
-from callboard.core.storing.ids import flow_of
-from callboard.core.watching.family import ChildView, Remedy, children_in_error, failed_with_child, repeats_failure
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import plan_of
-from callboard.flowviews import cause_of, is_flow
+from callboard.core.storage.ids import flow_of
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
 from callboard.reads.histories import read_deeds
+from callboard.reads.workflows import cause_of, is_flow
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

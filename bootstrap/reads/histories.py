@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
-from callboard.core.notes.events import answer_in
-from callboard.core.notes.runs import EVENT, read_memory
-from callboard.core.notes.values import InLine
-from callboard.core.running.memory import deeds
-from callboard.core.storing.ids import flow_of
-from callboard.core.watching.history import History, history_of
+from callboard.core.execution.memory import deeds
+from callboard.core.kv.events import answer_in
+from callboard.core.kv.runs import EVENT, read_memory
+from callboard.core.kv.values import InLine
+from callboard.core.monitoring.history import History, history_of
+from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
-    from callboard.core.notes.events import Answer
+    from callboard.core.execution.memory import Did
+    from callboard.core.kv.events import Answer
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.running.memory import Did
 
 EVENTS_MAX: Final = 500
 """The maximum events read for one job or workflow. Each may have 64 KiB."""

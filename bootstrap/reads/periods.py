@@ -8,16 +8,16 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.notes.minutes import MINUTE, minute_note
-from callboard.core.notes.periods import ask_folded, read_folded, stretches_in
-from callboard.core.notes.values import InLine
-from callboard.core.watching.periods import HOUR, Period, in_steps
-from callboard.core.watching.stretches import by_minute
+from callboard.core.kv.minutes import MINUTE, minute_note
+from callboard.core.kv.periods import ask_folded, read_folded, stretches_in
+from callboard.core.kv.values import InLine
+from callboard.core.monitoring.periods import HOUR, Period, in_steps
+from callboard.core.monitoring.rollups import by_minute
 
 if TYPE_CHECKING:
-    from callboard.core.notes.store import NoteStore
-    from callboard.core.watching.periods import Scale
-    from callboard.core.watching.stretches import Stretch
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.monitoring.periods import Scale
+    from callboard.core.monitoring.rollups import Stretch
 
 UNFOLDED_MAX: Final = 2_000
 """The maximum per-pool entries read for a period's last hour, and likewise for the time before."""

@@ -7,36 +7,36 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from callboard.core.errors import CodecError, QueueError
-from callboard.core.leading.shelves import shelved
+from callboard.core.kv.events import For
+from callboard.core.kv.opening_hours import openings
+from callboard.core.kv.turns import job_with_turn
+from callboard.core.leader.unroutable import shelved
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.gates import BATCH
-from callboard.core.limits.gatewhy import InLine, told_turn
-from callboard.core.limits.lines import about_of, key_of_line, serial_key, serial_of_line
+from callboard.core.limits.admission import BATCH
 from callboard.core.limits.permits import SUCCESSOR
-from callboard.core.limits.successors import key_to_hand_over
-from callboard.core.notes.events import For
-from callboard.core.notes.hours import openings
-from callboard.core.notes.turns import job_with_turn
+from callboard.core.limits.prefetch import key_to_hand_over
+from callboard.core.limits.wait_lists import about_of, key_of_line, serial_key, serial_of_line
+from callboard.core.limits.wait_reason import InLine, told_turn
+from callboard.core.monitoring.family import ChildView, describe_progress
+from callboard.core.monitoring.sleepers import NAMED_MAX, Sleeper
+from callboard.core.monitoring.why import Surroundings, why
 from callboard.core.records import JobState, Shelves
-from callboard.core.storing.ids import FLOW_NAME, flow_of
-from callboard.core.storing.lines import FOR_GATE
-from callboard.core.watching.family import ChildView, describe_progress
-from callboard.core.watching.sleepers import NAMED_MAX, Sleeper
-from callboard.core.watching.why import Surroundings, why
-from callboard.core.workflows.flowplan import Root
-from callboard.core.workflows.flows import plan_of
+from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.storage.wait_lists import FOR_GATE
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import plan_of
 from callboard.reads.backlogs import backlogs_s
 from callboard.reads.family import parent_id, remedy_of, with_progress
 from callboard.reads.histories import read_deeds
-from callboard.reads.keywaits import read_keys
+from callboard.reads.key_waits import read_keys
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:
     from callboard.client import Client
+    from callboard.core.monitoring.minutes import History
+    from callboard.core.monitoring.why import Reason
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.watching.minutes import History
-    from callboard.core.watching.why import Reason
 
 
 def reason_of(client: Client, row: JobRecord, history: History | None = None) -> Reason:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from callboard.core.checks import seconds
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import (
     CodecError,
     JobFailed,
@@ -21,7 +21,7 @@ from callboard.core.errors import (
 )
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
-from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.text.printable import printable_lines
 
 if TYPE_CHECKING:
@@ -167,7 +167,7 @@ def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
         return job_ids[-1]
     known = {record.id: record for record in store.records(job_ids)}
     if missing := [job_id for job_id in job_ids if job_id not in known]:
-        from callboard.core.notes.debounce import record_of  # noqa: PLC0415 - as in look
+        from callboard.core.kv.debounce import record_of  # noqa: PLC0415 - as in look
 
         known |= {job_id: one for job_id in missing if (one := record_of(store, job_id, store.job)) is not None}
     live = next((job_id for job_id in reversed(job_ids) if job_id in known and known[job_id].state in LIVE), None)
@@ -192,7 +192,7 @@ def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -
     """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
     if record.name != FLOW_NAME:
         return result_of(store, record, store.store_now_ms() if now_ms is None else now_ms)
-    from callboard.flowviews import cause_of, flow_result  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.reads.workflows import cause_of, flow_result  # noqa: PLC0415 - who only pushes needs none of it
 
     if record.state is JobState.COMPLETED:
         return flow_result(store, record)
@@ -208,7 +208,7 @@ def result_of(store: JobStore, record: JobRecord, now_ms: int) -> Any:
     if record.result_until_ms is None:
         raise ResultLost(f"job {record.id} completed and keeps no result: it was pushed with result_ttl=0", record.id)
     if record.result is not None:
-        from callboard.core.running.taken import returned_in  # noqa: PLC0415 - who only pushes needs none of it
+        from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - who only pushes needs none of it
 
         return returned_in(store, record.result)
     if now_ms >= record.result_until_ms:
@@ -221,7 +221,7 @@ def look(store: JobStore, job_id: str) -> JobRecord:
     """The job now. Raises NotFound."""
     record = store.await_end(job_id)
     if record is None:
-        from callboard.core.notes.debounce import record_of  # noqa: PLC0415 - who only pushes needs none of it
+        from callboard.core.kv.debounce import record_of  # noqa: PLC0415 - who only pushes needs none of it
 
         if (record := record_of(store, job_id, store.await_end)) is None:
             raise unknown(job_id)
@@ -249,7 +249,7 @@ def _failure(record: JobRecord) -> JobFailed:
 
 def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
     """Return a workflow's error, cause first. The job's id in it leads from a failed parent to its child."""
-    from callboard.core.watching.causes import error_of  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.monitoring.causes import error_of  # noqa: PLC0415 - who only pushes needs none of it
 
     steps, error = error_of(flow), error_of(cause)
     said = error.message if error.kind == "JobFailed" else ": ".join(filter(None, (error.kind, error.message)))
@@ -262,7 +262,7 @@ def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
 
 def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedStep | None = None) -> ResultTimeout:
     """What is raised when the time is over. Reads the store."""
-    from callboard.core.notes.hours import openings  # noqa: PLC0415 - time zones, which who only pushes does not need
+    from callboard.core.kv.opening_hours import openings  # noqa: PLC0415 - time zones, which who only pushes does not need
 
     state = record.state.name.lower()
     with suppress(QueueError):  # the timeout is what the caller has to hear of

@@ -6,8 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
-from callboard.core.lifecycle import LIVE
-from callboard.core.notes.events import (
+from callboard.core.kv.events import (
     AWAITED_MAX,
     Awaited,
     For,
@@ -17,21 +16,22 @@ from callboard.core.notes.events import (
     event_id,
     waiter_of,
 )
-from callboard.core.notes.jobstates import in_parts, states_of
-from callboard.core.notes.runs import AWAITS, EVENT
-from callboard.core.notes.values import InLine, These
-from callboard.core.storing.ids import MEMBER, flow_of
-from callboard.core.watching.asleep import is_asleep
-from callboard.core.watching.sleepers import Sleeper
-from callboard.core.workflows.flowplan import At
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.runs import AWAITS, EVENT
+from callboard.core.kv.values import InLine, These
+from callboard.core.lifecycle import LIVE
+from callboard.core.monitoring.asleep import is_asleep
+from callboard.core.monitoring.sleepers import Sleeper
+from callboard.core.storage.ids import MEMBER, flow_of
+from callboard.core.workflows.plan import At
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.values import Note
+    from callboard.core.kv.values import Note
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.workflows.flowplan import StepPlan
+    from callboard.core.workflows.plan import StepPlan
 
 LOOKED_AT_MAX: Final = 200
 """Of a workflow's jobs that are under way, and as many of those that wait for its events."""

@@ -9,11 +9,11 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
-from callboard.core.notes.hours import openings
-from callboard.core.notes.waits import read_waits
+from callboard.core.execution.meter import BUCKETS_S, OUTCOMES, SERIES_MAX, Histogram
+from callboard.core.kv.opening_hours import openings
+from callboard.core.kv.waits import read_waits
+from callboard.core.monitoring.waiting import Waits, within_hours
 from callboard.core.records import QueueCounts
-from callboard.core.running.meter import BUCKETS_S, OUTCOMES, SERIES_MAX, Histogram
-from callboard.core.watching.waiting import Waits, within_hours
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from prometheus_client.metrics_core import Metric
 
     from callboard.actors.base import Parts
-    from callboard.core.defining.jobspec import JobSpec
+    from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import JobStore
     from callboard.status import NodeView
 

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any
 from callboard.core.body import read_body
 from callboard.core.checks import did_you_mean
 from callboard.core.codec import decode, encode
-from callboard.core.defining.definition import BoundJob, JobDefinition
-from callboard.core.defining.instances import fields_of
+from callboard.core.definitions.definition import BoundJob, JobDefinition
+from callboard.core.definitions.instances import fields_of
 from callboard.core.errors import InvalidArgument, UsageError
 from callboard.core.job import Job
-from callboard.core.limits.lines import serial_key, tenant_and_keys
+from callboard.core.limits.wait_lists import serial_key, tenant_and_keys
 from callboard.core.registry import arguments_of, registry
 from callboard.jobs import FunctionJob
 from callboard.testing.queues import store_of

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.backends.executors.djangodb import uses_django
+from callboard.backends.executors.django_db import uses_django
 from callboard.connections import stand_in
 from callboard.core.errors import InvalidArgument
 from callboard.queue import DEFAULT_QUEUE, Queue
@@ -18,9 +18,9 @@ from callboard.testing.report import Report
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable
 
-    from callboard.core.defining.definition import BoundJob
+    from callboard.core.definitions.definition import BoundJob
     from callboard.core.job import Job
-    from callboard.pushes.pushing import JobsTogether
+    from callboard.pushes.job_template import JobsTogether
 
 MAX_JOBS: Final = 100_000
 """Jobs that may wait at once in a queue for tests."""

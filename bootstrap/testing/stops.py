@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from callboard.core.checks import whole
 from callboard.core.errors import QueueError
-from callboard.core.running.stopsign import put_up, stop_sign, take_down
+from callboard.core.execution.stop_signal import put_up, stop_sign, take_down
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -36,7 +36,7 @@ def stopping(after: int = 0) -> Generator[None]:
 
 
 class _Looks:
-    """`callboard.core.running.stopsign.StopSign`."""
+    """`callboard.core.execution.stop_signal.StopSign`."""
 
     def __init__(self, left: int) -> None:
         self._left = left

@@ -15,13 +15,13 @@ from starlette.middleware import Middleware
 from starlette.responses import PlainTextResponse, RedirectResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from callboard.backends.executors.djangodb import django_connections, uses_django
+from callboard.backends.executors.django_db import django_connections, uses_django
 from callboard.client import Client
 from callboard.config.settings import DEFAULT_STORE
-from callboard.core.cluster.commandcheck import BY_MAX
+from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import Conflict, InvalidArgument, NotFound, QueueError, Unavailable
 from callboard.core.text.printable import printable
-from callboard.web import board, changes, failures, jobs, nodes, onejob, queues, schedule, work, workflow, workflows
+from callboard.web import board, changes, failures, job_detail, jobs, nodes, queues, schedule, work, workflow, workflows
 from callboard.web.access import (
     HEADERS,
     Person,
@@ -34,20 +34,20 @@ from callboard.web.access import (
     not_ours,
     role_of,
 )
-from callboard.web.arrival import Arrival, without_slash
 from callboard.web.axis import marks_of_minutes
 from callboard.web.bulk import Tasks
+from callboard.web.commands import is_sure, order_of
 from callboard.web.export import KINDS, export
 from callboard.web.files import Files
 from callboard.web.installation import UNNAMED, Installation, installation_of
 from callboard.web.jobs import ElsewhereError
-from callboard.web.look import Links, Look, Times
-from callboard.web.orders import is_sure, order_of
-from callboard.web.people import ANYBODY, UsersFileError
+from callboard.web.page_context import Links, Look, Times
 from callboard.web.reads import FRESH_S, Reads
+from callboard.web.redaction import MASKED
+from callboard.web.request_origin import Arrival, without_slash
 from callboard.web.signin import asked_for, goes_on
 from callboard.web.snapshot import Kept
-from callboard.web.veil import MASKED
+from callboard.web.users import ANYBODY, UsersFileError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -70,7 +70,7 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
     "nodes": ("Nodes", "nodes.html", nodes.page),
     "schedule": ("Schedule", "schedule.html", schedule.page),
     "workflows": ("Workflows", "workflows.html", workflows.page),
-    "job": ("", "job.html", onejob.page),
+    "job": ("", "job.html", job_detail.page),
     "workflow": ("", "workflow.html", workflow.page),
 }
 """By path: the name in the row of pages, its template, and what that shows."""

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Final
 from markupsafe import Markup
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.notes.changes import DEPLOY, LEADER, read_changes
+from callboard.core.kv.changes import DEPLOY, LEADER, read_changes
+from callboard.core.monitoring.change_text import words_of
+from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.text.printable import quoted
-from callboard.core.watching.changewords import words_of
-from callboard.core.watching.minutes import MINUTE_MS
-from callboard.web.strips import number
+from callboard.web.charts import number
 
 if TYPE_CHECKING:
-    from callboard.core.notes.changes import Changed, Changes
-    from callboard.web.look import Look
+    from callboard.core.kv.changes import Changed, Changes
+    from callboard.web.page_context import Look
 
 GAP: Final = 7.5
 """The least distance between two marks, in percent: a mark's width on the narrowest axis. Nearer changes share one."""

@@ -6,10 +6,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from markupsafe import Markup
 
-from callboard.core.watching.attention import most_telling
-from callboard.web import strips
+from callboard.core.monitoring.attention import most_telling
+from callboard.web import charts
 from callboard.web.access import Role
-from callboard.web.coming import (
+from callboard.web.failures import acts_of
+from callboard.web.headline import sentence, under
+from callboard.web.upcoming import (
     SOON_MINUTES,
     due_minutes,
     empties,
@@ -20,16 +22,14 @@ from callboard.web.coming import (
     ticks,
     waiting_told,
 )
-from callboard.web.failures import acts_of
-from callboard.web.headline import sentence, under
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.watching.attention import Stuck
+    from callboard.core.monitoring.attention import Stuck
     from callboard.status import QueueView
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import Look
     from callboard.web.snapshot import Snapshot
 
 ROWS_MAX: Final = 200
@@ -87,7 +87,7 @@ def _urgent(look: Look) -> list[Want]:
     groups, href = look.now.failed.urgent, look.to.page("failures")
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
                   "Look", href, "fail",
-                  strips.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
+                  charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
                   tuple(acts_of(look, group)))
              for group in groups[:WANTS_MAX]]
     more = len(groups) - len(found)
@@ -122,7 +122,7 @@ def _all(snapshot: Snapshot) -> Row:
     running = min(status.slots, sum(queue.running for queue in status.queues))
     return Row("All queues", waiting_told(*status.queues),
                running=f"{running:,} of {status.slots:,}", rate=_rate(completed), idle=not running, kind="all",
-               past=strips.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
+               past=charts.bars(completed, failed, "Jobs that completed, by the minute; below them those that failed"))
 
 
 def _longest(snapshot: Snapshot) -> Row:
@@ -132,7 +132,7 @@ def _longest(snapshot: Snapshot) -> Row:
     columns = zip(*(line.wait_s for line in lines), strict=True)
     most = [max((one for one in column if one is not None), default=None) for column in columns]
     return Row("Wait before start", oldest=snapshot.age(first_ms),
-               past=strips.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
+               past=charts.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
 
 
 def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
@@ -144,9 +144,9 @@ def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
     return Row(
         queue.queue, waiting_told(queue), snapshot.age(queue.waits.since_ms), queue.busy if queue.slots else "",
         _rate(line.completed),
-        strips.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
+        charts.bars(line.completed, line.failed, f"{queue.queue}: completed by the minute, failed below"),
         told or _coming(look, queue, due, fires),
-        strips.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
+        charts.track(SOON_MINUTES, minutes, [*due, *(at for at, _ in fires)]),
         "held" if reason or queue.stopped else "grows" if queue.grows and not queue.closed else "",
         look.to.queue(queue.queue), idle=not queue.running)
 

@@ -5,29 +5,29 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import NotFound
-from callboard.core.notes.changes import DEPLOY, KEPT_MS, LEADER
+from callboard.core.kv.changes import DEPLOY, KEPT_MS, LEADER
+from callboard.core.monitoring.anomalies import Sort, gravity, same_in, trouble_at
+from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, Suspect, suspects
+from callboard.core.monitoring.change_text import was_of, words_of
+from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.periods import HOUR, SCALES, finest_at
+from callboard.core.monitoring.rollups import joined
 from callboard.core.text.printable import span
-from callboard.core.watching.changewords import was_of, words_of
-from callboard.core.watching.minutes import MINUTE_MS
-from callboard.core.watching.periods import HOUR, SCALES, finest_at
-from callboard.core.watching.stretches import joined
-from callboard.core.watching.suspects import BACK_MS, LIKELY, Suspect, suspects
-from callboard.core.watching.troubles import Sort, gravity, same_in, trouble_at
-from callboard.web.against import SLOWER, Focus, last_steps
 from callboard.web.axis import changes_since, link_to, marks, minute_in, sign_of
+from callboard.web.charts import number
+from callboard.web.comparison import SLOWER, Focus, last_steps
 from callboard.web.periods import period_of, scale_of
-from callboard.web.strips import number
-from callboard.web.wayback import way_back
+from callboard.web.undo import way_back
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.notes.changes import Changed
-    from callboard.core.watching.periods import Period, Scale
-    from callboard.core.watching.stretches import Stretch
-    from callboard.core.watching.troubles import Trouble
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.core.kv.changes import Changed
+    from callboard.core.monitoring.anomalies import Trouble
+    from callboard.core.monitoring.periods import Period, Scale
+    from callboard.core.monitoring.rollups import Stretch
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import Look
 
 SUSPECTS_MAX: Final = 6
 LISTED_MAX: Final = 50

@@ -9,15 +9,15 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.text.printable import json_text, storable
-from callboard.jobviews import shown_body, shown_result, shown_value, view_of
-from callboard.web.found import find
-from callboard.web.veil import HIDDEN
+from callboard.reads.jobs import shown_body, shown_result, shown_value, view_of
+from callboard.web.redaction import HIDDEN
+from callboard.web.search import find
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from callboard.core.records import JobRecord
-    from callboard.web.look import Look, Times
+    from callboard.web.page_context import Look, Times
 
 KINDS: Final = {"csv": "text/csv", "json": "application/json"}
 _SLICE: Final = 100

@@ -9,21 +9,21 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import CodecError, QueueError
+from callboard.core.kv.causes import count_on, read_counted
 from callboard.core.lifecycle import LIVE
-from callboard.core.notes.causes import count_on, read_counted
+from callboard.core.monitoring import causes
+from callboard.core.monitoring.attention import DIED, burst
+from callboard.core.monitoring.causes import OTHERS, Cause, Count, Counted, added, group_of
 from callboard.core.records import JobState
-from callboard.core.watching import causes
-from callboard.core.watching.attention import DIED, burst
-from callboard.core.watching.causes import OTHERS, Cause, Count, Counted, added, group_of
 from callboard.reads.family import has_listed_cause, remedies
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from callboard.core.monitoring.causes import Group as Known
+    from callboard.core.monitoring.family import Remedy
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.watching.causes import Group as Known
-    from callboard.core.watching.family import Remedy
 
 PAGES_MAX: Final = 6
 """Pages of the list that a look waits for. Where the count is further behind, a thread goes on with it."""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.web import strips
-from callboard.web.orders import ORDERS, Ask
+from callboard.web import charts
+from callboard.web.commands import ORDERS, Ask
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.web.failed import Group
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 ROWS_MAX: Final = 100
 
@@ -69,7 +69,7 @@ def _row(look: Look, group: Group) -> Row:
     place = group.cause.place if group.cause.in_code else ""
     return Row(
         group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), group.number,
-        strips.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(acts_of(look, group)),
+        charts.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(acts_of(look, group)),
         look.to.job(group.known.newest.id), look.to.flow(group.remedy.undo) if group.remedy.undo else "")
 
 

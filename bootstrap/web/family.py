@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.watching.family import describe_progress
+from callboard.core.monitoring.family import describe_progress
 from callboard.reads.family import SHOWN_MAX, parent_id, read_children, remedy_of
-from callboard.web.orders import ORDERS
+from callboard.web.commands import ORDERS
 
 if TYPE_CHECKING:
+    from callboard.core.monitoring.family import ChildView, Remedy
     from callboard.core.records import JobRecord
-    from callboard.core.watching.family import ChildView, Remedy
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import Look
 
 
 class ChildRow(NamedTuple):

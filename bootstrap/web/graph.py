@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from markupsafe import Markup, escape
 
-from callboard.web.strips import number
+from callboard.web.charts import number
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence

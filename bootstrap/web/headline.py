@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.watching.forecast import Backlog, headline
-from callboard.core.watching.waiting import Waits, earliest
-from callboard.web.coming import empties, reasons_of, stop_told
+from callboard.core.monitoring.forecast import Backlog, headline
+from callboard.core.monitoring.waiting import Waits, earliest
+from callboard.web.upcoming import empties, reasons_of, stop_told
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

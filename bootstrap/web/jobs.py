@@ -6,28 +6,28 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.checks import NAME_MAX
 from callboard.core.errors import NotFound
-from callboard.core.leading.shelves import shelved
+from callboard.core.leader.unroutable import shelved
+from callboard.core.monitoring.asleep import is_asleep
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState
-from callboard.core.storing.lines import FOR_GATE
+from callboard.core.storage.wait_lists import FOR_GATE
 from callboard.core.text.printable import span
-from callboard.core.watching.asleep import is_asleep
-from callboard.core.watching.causes import error_of
-from callboard.flowviews import is_flow
-from callboard.jobviews import STATES
-from callboard.web import leads
+from callboard.reads.jobs import STATES
+from callboard.reads.workflows import is_flow
+from callboard.web import search_links
+from callboard.web.commands import ORDERS, Ask
 from callboard.web.export import KINDS
-from callboard.web.found import LOOKED_AT_MAX, SHOWN_MAX, find
+from callboard.web.job_detail import job_of
 from callboard.web.matching import Query
-from callboard.web.onejob import job_of
-from callboard.web.orders import ORDERS, Ask
+from callboard.web.search import LOOKED_AT_MAX, SHOWN_MAX, find
 from callboard.web.waits import until
 
 if TYPE_CHECKING:
     from callboard.core.records import JobRecord
     from callboard.status import QueueView
-    from callboard.web.found import Found
-    from callboard.web.jobtexts import Line
-    from callboard.web.look import Look
+    from callboard.web.job_texts import Line
+    from callboard.web.page_context import Look
+    from callboard.web.search import Found
 
 SEARCH_EVERY_S: Final = 10.0
 """A page that looks through thousands of jobs is fetched again more rarely."""
@@ -73,29 +73,29 @@ def page(look: Look) -> dict[str, Any]:
     skip = int(said) if (said := look.query.get("skip", "")[:9]).isdecimal() else 0
     found = find(look, text, LOOKED_AT_MAX if query.searches else SHOWN_MAX, after, skip=skip)
     number = len(found.targets) if query.searches else _count(look, query)
-    named = [] if after or skip else leads.named(look, query)
+    named = [] if after or skip else search_links.named(look, query)
     return {
         "query": text, "state": query.state, "states": _states(look), "named": named,
         "sentence": _sentence(found, query, number, later=bool(after) and query.searches),
         "under": _under(found, query, number, skip), "acts": [] if after or skip else _acts(look, query, number, found),
         "titles": _TITLES.get(query.state, ("State", "When")),
         "rows": [_row(look, job, query.state) for job in found.shown],
-        "onward": _onward(look, query, found, skip), "hints": leads.narrower(look, query, found.shown),
+        "onward": _onward(look, query, found, skip), "hints": search_links.narrower(look, query, found.shown),
         "files": [(kind.upper(), look.to.page(f"jobs.{kind}", q=text)) for kind in KINDS],
-        "wider": [] if found.shown else leads.wider(look, query),
+        "wider": [] if found.shown else search_links.wider(look, query),
         "first": look.to.page("jobs", q=text) if after or skip else "",
         **({"every": SEARCH_EVERY_S} if query.searches else {}),
     }
 
 
-def _onward(look: Look, query: Query, found: Found, skip: int) -> leads.Lead | None:
+def _onward(look: Look, query: Query, found: Found, skip: int) -> search_links.Lead | None:
     """The way to the next that match of those that were looked at, else to those that were not."""
     here = {"q": query.text, **({"after": after} if (after := look.query.get("after")) else {})}
     if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
-        return leads.Lead(f"The next {min(left, SHOWN_MAX)}", look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
+        return search_links.Lead(f"The next {min(left, SHOWN_MAX)}", look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
     if not found.next:
         return None
-    return leads.Lead("Look further" if query.searches else "The next ones",
+    return search_links.Lead("Look further" if query.searches else "The next ones",
                       look.to.page("jobs", q=query.text, after=found.next))
 
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.defining.argumentkeys import stored_tag
-from callboard.core.watching.search import Term, fits, pairs_of, terms_of
-from callboard.jobviews import view_of
-from callboard.web.jobtexts import value_text
+from callboard.core.definitions.argument_keys import stored_tag
+from callboard.core.monitoring.search import Term, fits, pairs_of, terms_of
+from callboard.reads.jobs import view_of
+from callboard.web.job_texts import value_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from callboard.core.records import JobRecord
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 _TEXT_MAX: Final = 2_000
 _TAGS_MAX: Final = 4

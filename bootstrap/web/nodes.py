@@ -6,13 +6,13 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import QueueError
-from callboard.core.notes.versions import versions_of
+from callboard.core.kv.versions import versions_of
+from callboard.core.monitoring.forecast import ends_ms
 from callboard.core.text.printable import span
-from callboard.core.watching.forecast import ends_ms
-from callboard.web import strips
-from callboard.web.coming import MINUTE_MS, SOON_MINUTES
+from callboard.web import charts
+from callboard.web.commands import ORDERS, Ask
 from callboard.web.failed import PAST_MINUTES
-from callboard.web.orders import ORDERS, Ask
+from callboard.web.upcoming import MINUTE_MS, SOON_MINUTES
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
     from callboard.core.records import JobRecord
     from callboard.status import NodeView, RunningView
-    from callboard.web.jobtexts import Line
-    from callboard.web.look import Look
+    from callboard.web.job_texts import Line
+    from callboard.web.page_context import Look
 
 LONG_S: Final = 10.0
 """Jobs that run longer have a line of their own."""
@@ -129,7 +129,7 @@ def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mappi
 
 def _area(look: Look, node: str, slots: int) -> Markup:
     busy = look.now.history.nodes.get(node) or [0.0] * PAST_MINUTES
-    return strips.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
+    return charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
 
 
 def _gone(look: Look, name: str, lost: Mapping[str, str]) -> Row:
@@ -144,6 +144,6 @@ def _run(look: Look, job: RunningView, record: JobRecord) -> Run:
     ahead = 0.0 if ends is None else min(100.0, (ends - now_ms) / MINUTE_MS / SOON_MINUTES * 100)
     return Run(
         look.line(record), look.to.job(job.id), span(seconds * 1_000),
-        strips.lane([strips.Stretch(start, 100, "runs")]),
+        charts.lane([charts.Stretch(start, 100, "runs")]),
         said if ends is None else look.times.day(ends, now_ms),
-        strips.lane([strips.Stretch(0, ahead, "hope")] if ends is not None else []))
+        charts.lane([charts.Stretch(0, ahead, "hope")] if ends is not None else []))

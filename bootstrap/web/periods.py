@@ -6,12 +6,12 @@ import threading
 from typing import TYPE_CHECKING, Final
 from weakref import WeakKeyDictionary
 
-from callboard.core.watching.periods import HOUR, SCALES
+from callboard.core.monitoring.periods import HOUR, SCALES
 from callboard.reads.periods import Periods
 
 if TYPE_CHECKING:
-    from callboard.core.watching.periods import Period, Scale
-    from callboard.web.look import Look
+    from callboard.core.monitoring.periods import Period, Scale
+    from callboard.web.page_context import Look
     from callboard.web.snapshot import Kept
 
 _LOCK: Final = threading.Lock()

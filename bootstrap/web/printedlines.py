@@ -7,12 +7,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import QueueError
-from callboard.core.notes import output
+from callboard.core.kv import output
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 EVENTS_MAX: Final = 200
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.web.coming import empty_at, outlook, reasons_of, stuck_of, waiting_told
+from callboard.web.upcoming import empty_at, outlook, reasons_of, stuck_of, waiting_told
 
 if TYPE_CHECKING:
-    from callboard.core.watching.attention import Stuck
+    from callboard.core.monitoring.attention import Stuck
     from callboard.status import QueueView
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 ROWS_MAX: Final = 1_000
 _TYPED_MAX: Final = 200

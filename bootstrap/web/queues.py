@@ -7,15 +7,17 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from markupsafe import Markup
 
 from callboard.core.errors import NotFound
-from callboard.core.limits.census import Names
 from callboard.core.limits.tenants import narrowed
+from callboard.core.limits.waiter_counts import Names
 from callboard.core.records import JobState
 from callboard.core.text.printable import span
-from callboard.reads.keywaits import key_waits
-from callboard.web import strips
+from callboard.reads.key_waits import key_waits
+from callboard.web import charts
 from callboard.web.access import Role
 from callboard.web.axis import orders_about
-from callboard.web.coming import (
+from callboard.web.commands import ORDERS, Ask
+from callboard.web.queuelist import listed
+from callboard.web.upcoming import (
     MINUTE_MS,
     SOON_MINUTES,
     empties,
@@ -25,20 +27,18 @@ from callboard.web.coming import (
     stop_told,
     waiting_told,
 )
-from callboard.web.orders import ORDERS, Ask
-from callboard.web.queuelist import listed
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from callboard.core.limits.tenants import TenantWait
+    from callboard.core.monitoring.attention import Stuck
+    from callboard.core.monitoring.forecast import Pace
+    from callboard.core.monitoring.minutes import QueueLine
+    from callboard.core.monitoring.waiting import Wait
     from callboard.core.records import JobRecord, QueueCounts
-    from callboard.core.watching.attention import Stuck
-    from callboard.core.watching.forecast import Pace
-    from callboard.core.watching.minutes import QueueLine
-    from callboard.core.watching.waiting import Wait
     from callboard.status import PoolStatus, QueueView
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 SHOWN: Final = 5
 """Jobs that run, and that are next."""
@@ -228,16 +228,16 @@ def _rows(look: Look, queue: QueueView, line: QueueLine, fast: Pace | None, minu
     new = round(fast.came) if fast else 0
     return [
         Row("Waiting", "; ".join(queue.apart), waiting_told(queue) or "0",
-            strips.area(waiting, top, "Jobs that waited, by the minute"),
+            charts.area(waiting, top, "Jobs that waited, by the minute"),
             f"grows by {queue.grows:,} a minute" if queue.grows else
             f"empty at {empty_at(look, minutes)}" if minutes is not None else "",
-            strips.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
-        Row("Finished", "a minute", f"{rate:,}", strips.bars(line.completed, line.failed, "Finished by the minute"),
+            charts.ramp(due, top, SOON_MINUTES, minutes) if due else _NOTHING, worse=queue.grows > 0),
+        Row("Finished", "a minute", f"{rate:,}", charts.bars(line.completed, line.failed, "Finished by the minute"),
             f"{new:,} new one{'s' * (new != 1)} a minute" if new else ""),
         Row("Wait before start", "longest of each minute", snapshot.age(queue.waits.due_since_ms),
-            strips.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
+            charts.waits(line.wait_s, "The longest wait of each minute"), "dotted: 1 min", faint=True),
         Row("Slots busy", "", queue.busy,
-            strips.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
+            charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")),
     ]
 
 

@@ -6,12 +6,12 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.scheduling.cron import next_after, parse, zone
-from callboard.core.scheduling.cronwords import in_words
+from callboard.core.scheduling.cron_description import in_words
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.core.text.printable import span
-from callboard.web import strips
-from callboard.web.coming import MINUTE_MS, next_tick_ms, title_of
-from callboard.web.orders import ORDERS, Ask
+from callboard.web import charts
+from callboard.web.commands import ORDERS, Ask
+from callboard.web.upcoming import MINUTE_MS, next_tick_ms, title_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord, ScheduleRow
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 DAY_MINUTES: Final = 1_440
 ROWS_MAX: Final = 500
@@ -102,5 +102,5 @@ def _day(look: Look, row: ScheduleRow, next_ms: int | None) -> Markup | str:
         ticks.append((at_ms - now_ms) / MINUTE_MS)
         at_ms = next_after(cron, at_ms)
     if len(ticks) > TICKS_MAX:
-        return strips.track(DAY_MINUTES, DAY_MINUTES, [], "day")
-    return strips.track(DAY_MINUTES, None, ticks, "day")
+        return charts.track(DAY_MINUTES, DAY_MINUTES, [], "day")
+    return charts.track(DAY_MINUTES, None, ticks, "day")

@@ -12,16 +12,16 @@ from urllib.parse import parse_qsl, urlencode
 
 from starlette.concurrency import run_in_threadpool
 
-from callboard.web.people import is_password
 from callboard.web.sessions import Session, key_of, opened, sealed
+from callboard.web.users import is_password
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Mapping, Sequence
 
     from starlette.requests import Request
 
-    from callboard.web.look import Links
-    from callboard.web.people import People
+    from callboard.web.page_context import Links
+    from callboard.web.users import People
 
 COOKIE: Final = "callboard_session"
 SESSION_S: Final = 12 * 3_600

@@ -6,11 +6,11 @@ import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from callboard.core.monitoring.minutes import MINUTE_MS, History
 from callboard.core.text.printable import span
-from callboard.core.watching.minutes import MINUTE_MS, History
 from callboard.web.failed import PAST_MINUTES, Failures
-from callboard.web.streamtail import StreamTails
-from callboard.web.veil import NodeNames
+from callboard.web.redaction import NodeNames
+from callboard.web.stream_tail import StreamTails
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -8,19 +8,19 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from callboard.client import Client
-from callboard.control.orders import this_user
-from callboard.core.cluster.commandcheck import BY_MAX
+from callboard.control.commands import this_user
+from callboard.core.cluster.command_check import BY_MAX
 from callboard.core.errors import InvalidArgument, Unavailable
 from callboard.core.text.printable import printable
 from callboard.web.access import RefusedError, is_loopback, role_of
 from callboard.web.application import PAGES, Site
-from callboard.web.arrival import Arrival, path_of
-from callboard.web.door import Door
+from callboard.web.authentication import Door
 from callboard.web.installation import installation_of
-from callboard.web.people import People
 from callboard.web.proxies import Proxies
+from callboard.web.request_origin import Arrival, path_of
 from callboard.web.server import WebServer, address_of
 from callboard.web.signin import Passwords
+from callboard.web.users import People
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.cluster.commandcheck import FORGET_MAX
+from callboard.core.cluster.command_check import FORGET_MAX
+from callboard.core.kv.causes import failed_for
 from callboard.core.messages import RetryJobs
-from callboard.core.notes.causes import failed_for
 from callboard.reads.family import remedies
 from callboard.web.bulk import Task
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from callboard.core.messages import Message
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 
 def retry_the_rest(look: Look, key: str, until_ms: int, jobs: int) -> None:

@@ -5,18 +5,18 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.notes.events import For
-from callboard.core.watching.asleep import wakes_ms
-from callboard.core.watching.sleepers import told_asleep
-from callboard.web.orders import ANSWERS, ORDERS
+from callboard.core.kv.events import For
+from callboard.core.monitoring.asleep import wakes_ms
+from callboard.core.monitoring.sleepers import told_asleep
+from callboard.web.commands import ANSWERS, ORDERS
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from callboard.core.monitoring.sleepers import Sleeper
     from callboard.core.records import JobRecord
-    from callboard.core.watching.sleepers import Sleeper
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import Look
 
 _REMEDY: Final = re.compile(r"; `callboard (?:send .*?` sends (?:it|an event)|[^`]*`(?:(?!\. [A-Z])[^;])*)")
 """Up to the end of its sentence. An event's name may have any characters."""

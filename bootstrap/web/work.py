@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.cluster.commandcheck import REASON_MAX, check_key_name
+from callboard.core.cluster.command_check import REASON_MAX, check_key_name
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.gatewhy import told_limit
+from callboard.core.limits.wait_reason import told_limit
 from callboard.core.records import KeyLimit
-from callboard.reads.keyuses import key_uses
-from callboard.reads.onekey import one_key
-from callboard.web import keyorders
-from callboard.web.jobtypes import job_types
-from callboard.web.keyrows import line_of, own_stop, until
+from callboard.reads.key_detail import one_key
+from callboard.reads.key_usage import key_uses
+from callboard.web import key_commands
+from callboard.web.job_types import job_types
+from callboard.web.key_rows import line_of, own_stop, until
 from callboard.web.periods import period_of
 
 if TYPE_CHECKING:
-    from callboard.reads.keyuses import KeyUses, KeyView
-    from callboard.web.look import Look
-    from callboard.web.orders import Ask
+    from callboard.reads.key_usage import KeyUses, KeyView
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import Look
 
 _CHOICES: Final = (("15", "15 min"), ("30", "30 min"), ("60", "1 h"), ("240", "4 h"))
 """For how long a stop may be chosen: minutes, and their words."""
@@ -53,20 +53,20 @@ def _toast(look: Look, uses: KeyUses) -> tuple[str, Ask | None] | None:
     """What the order did that the address tells of. It says what the store has, for anybody can make up an address."""
     query, now_ms = look.query, uses.keys.now_ms
     did, name = query.get("did"), query.get("of", "")
-    undo = keyorders.undo(query)
+    undo = key_commands.undo(query)
     try:
         check_key_name(name)
-        was = keyorders.limit_order(undo.fields)
+        was = key_commands.limit_order(undo.fields)
     except InvalidArgument:
         return None
     view, stop = uses.view(name), own_stop(name, uses.keys)
-    if did == keyorders.LIMIT:
+    if did == key_commands.LIMIT:
         before = None if was.running is was.rate is None else KeyLimit(was.running, was.rate, was.per_s)
         had = "no numbers of its own" if before is None else told_limit(before)
         text = f"{name} has {view.numbers} now{'' if query.get('undoes') else f'; it had {had}'}."
-    elif did == keyorders.STOP and stop is not None:
+    elif did == key_commands.STOP and stop is not None:
         text = f"{name} is stopped {until(look, stop, now_ms)}. {_wait(uses.behind(name))}."
-    elif did == keyorders.START and stop is None:
+    elif did == key_commands.START and stop is None:
         text = f"{name} starts again." if view.stop is None else f"{name} stays stopped with all of {view.stop.key}."
     else:
         return None
@@ -87,13 +87,13 @@ def _of_key(look: Look, name: str) -> dict[str, Any]:
         "sentence": f"{_wait(view.waiting, at_least=one.at_least)} for {name}{stopped}.",
         "tenants": one.tenants,
         "read": sum(callers.waiting for callers in one.callers), "worst": _worst(view, one.apart),
-        "stop": keyorders.button(keyorders.STOP, "Change the stop" if own else f"Stop {name}", name,
-                                 keyorders.stop_fields(own), "main"),
+        "stop": key_commands.button(key_commands.STOP, "Change the stop" if own else f"Stop {name}", name,
+                                 key_commands.stop_fields(own), "main"),
         "choices": [*((minutes, f"{words} later" if later else f"for {words}") for minutes, words in _CHOICES),
-                    (keyorders.NEVER, "until further notice")],
+                    (key_commands.NEVER, "until further notice")],
         "reason": own.reason if own else "", "reason_max": REASON_MAX,
-        "limit": keyorders.button(keyorders.LIMIT, "Set", name, keyorders.limit_fields(row.limit if row else None)),
-        "numbers": keyorders.limit_fields(view.limit or KeyLimit(1))}
+        "limit": key_commands.button(key_commands.LIMIT, "Set", name, key_commands.limit_fields(row.limit if row else None)),
+        "numbers": key_commands.limit_fields(view.limit or KeyLimit(1))}
 
 
 def _worst(view: KeyView, apart: tuple[KeyView, ...]) -> list[tuple[str, int]]:

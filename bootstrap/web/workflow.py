@@ -5,29 +5,29 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument, NotFound
-from callboard.core.notes.sagas import undone_by
+from callboard.core.kv.sagas import undone_by
+from callboard.core.monitoring.asleep import is_asleep
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState
 from callboard.core.text.printable import first_line, span
-from callboard.core.watching.asleep import is_asleep
-from callboard.core.watching.causes import error_of
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import Stage, plan_of, stages
-from callboard.flowviews import is_flow
-from callboard.jobviews import shown_result, view_of
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.reads.jobs import shown_result, view_of
 from callboard.reads.sleepers import sleepers_in, step_name_of
+from callboard.reads.workflows import is_flow
 from callboard.web import family, graph, waits
-from callboard.web.jobtexts import value_text
-from callboard.web.orders import ORDERS, Ask, step_label
+from callboard.web.commands import ORDERS, Ask, step_label
+from callboard.web.job_texts import value_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from callboard.core.monitoring.sleepers import Sleeper
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
-    from callboard.core.watching.sleepers import Sleeper
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
-    from callboard.web.jobtexts import Line
-    from callboard.web.look import Look
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
+    from callboard.web.job_texts import Line
+    from callboard.web.page_context import Look
 
 STEPS_MAX: Final = 200
 """Steps on the page; of more, those that are done are left out first."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import NotFound
+from callboard.core.monitoring.causes import error_of
 from callboard.core.records import JobState, PageMark
 from callboard.core.text.printable import span
-from callboard.core.watching.causes import error_of
-from callboard.core.workflows.flows import Stage, plan_of, stages
-from callboard.web.found import mark_of, mark_text
+from callboard.core.workflows.progress import Stage, plan_of, stages
 from callboard.web.jobs import SEARCH_EVERY_S
+from callboard.web.search import mark_of, mark_text
 from callboard.web.workflow import SAID_MAX, name_of
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, JobsInOrder
-    from callboard.web.look import Look
+    from callboard.web.page_context import Look
 
 SHOWN_MAX: Final = 50
 """Of one state."""

@@ -15,7 +15,7 @@ import msgspec
 
 from callboard.core.codec import BROADCAST_MAX_BYTES, FRAME_MAX_BYTES, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
-from callboard.core.storing.payloadkeys import key_bytes
+from callboard.core.storage.payload_keys import key_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

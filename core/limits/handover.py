@@ -1,4 +1,4 @@
-"""A pool's part in `successors.py`: when a job that holds a key completes, one that waits there for it starts at once.
+"""A pool's part in `prefetch.py`: when a job that holds a key completes, one that waits there for it starts at once.
 
 The store hears of that before it hears of any further end of this pool. Until then the job that has completed holds the
 key for its successor: so the leader, who knows nothing of it yet, gives the key to nobody else.

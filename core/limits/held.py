@@ -5,8 +5,8 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import TYPE_CHECKING
 
-from callboard.core.limits.gates import limit_of
-from callboard.core.limits.spent import Spent
+from callboard.core.limits.admission import limit_of
+from callboard.core.limits.rate_window import Spent
 from callboard.core.limits.stops import Stops
 
 if TYPE_CHECKING:

@@ -21,7 +21,7 @@ UNTOUCHED: Final = 8
 """With USED: a stop took the leave, and no node had. While the job is ready, it has cost its rates nothing."""
 _FOLLOWS: Final = 16
 SUCCESSOR: Final = USED | _FOLLOWS
-"""All flags of a job that does not hold its key yet (`successors.py`); with any others it does.
+"""All flags of a job that does not hold its key yet (`prefetch.py`); with any others it does.
 
 To a version that knows no successors it holds its key and has no leave: that one lets fewer in, and puts it off."""
 GAVE: Final = 32

@@ -12,7 +12,7 @@ from itertools import islice
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.lines import NO_TICKET, about_of
+from callboard.core.limits.wait_lists import NO_TICKET, about_of
 from callboard.core.records import Ticket
 
 if TYPE_CHECKING:

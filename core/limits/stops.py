@@ -1,4 +1,4 @@
-"""Which stop holds a key, and what people are told of it. `core/notes/stops.py` keeps them."""
+"""Which stop holds a key, and what people are told of it. `core/kv/stops.py` keeps them."""
 
 from __future__ import annotations
 

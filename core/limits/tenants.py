@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.limits.lines import key_of_line, queue_of_line, tenant_of_line, tenant_under_key
+from callboard.core.limits.wait_lists import key_of_line, queue_of_line, tenant_of_line, tenant_under_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from callboard.core.limits.census import Names
+    from callboard.core.limits.waiter_counts import Names
 
 TENANTS_MAX: Final = 20
 """Tenants that are listed: those with the most jobs. The others follow as one, without a name."""

@@ -17,6 +17,7 @@ from callboard.core.messages.base import (
     message,
     message_from,
 )
+from callboard.core.messages.broadcast import AskEvents, EventPage, Nudge, PostDue, SendNudge
 from callboard.core.messages.clients import (
     CLIENT_MESSAGES,
     AskStatus,
@@ -30,22 +31,7 @@ from callboard.core.messages.clients import (
     PushJobs,
     Refused,
 )
-from callboard.core.messages.election import (
-    Campaign,
-    CampaignAnswer,
-    ClusterChanged,
-    ElectionTick,
-    Lead,
-    Progress,
-    Renew,
-    RenewAnswer,
-    Resign,
-    ResignAnswer,
-    StepDown,
-    TermLost,
-    Trust,
-)
-from callboard.core.messages.orders import (
+from callboard.core.messages.commands import (
     LONG_ORDERS,
     ORDERS,
     AdoptCluster,
@@ -69,7 +55,21 @@ from callboard.core.messages.orders import (
     SetPaused,
     StopKey,
 )
-from callboard.core.messages.post import AskEvents, EventPage, Nudge, PostDue, SendNudge
+from callboard.core.messages.election import (
+    Campaign,
+    CampaignAnswer,
+    ClusterChanged,
+    ElectionTick,
+    Lead,
+    Progress,
+    Renew,
+    RenewAnswer,
+    Resign,
+    ResignAnswer,
+    StepDown,
+    TermLost,
+    Trust,
+)
 from callboard.core.messages.sessions import (
     Abandoned,
     AskMembers,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from callboard.core.messages.base import Message, message
-from callboard.core.messages.orders import ORDERS, AdoptCluster
+from callboard.core.messages.commands import ORDERS, AdoptCluster
 from callboard.core.records import NewJob, PoolReport
 
 

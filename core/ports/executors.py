@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.defining.jobspec import JobSpec
+    from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.execution.runs import ChildNote, RunEnd, RunningJob
     from callboard.core.records import Hand, Token, TokenRun
-    from callboard.core.running.runs import ChildNote, RunEnd, RunningJob
 
 
 class ExecutorEvents(Protocol):

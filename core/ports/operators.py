@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.notes.queues import QueueStore
+from callboard.core.kv.queues import QueueStore
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from callboard.core.notes.composed import Composed
-from callboard.core.notes.lines import LineStore
-from callboard.core.notes.queues import QueueStore
-from callboard.core.notes.store import NoteStore
+from callboard.core.kv.composed import Composed
+from callboard.core.kv.queues import QueueStore
+from callboard.core.kv.store import NoteStore
+from callboard.core.kv.wait_lists import LineStore
 from callboard.core.ports.board import BoardStore
 from callboard.core.ports.life import LifeStore
 from callboard.core.ports.operators import OperatorStore
-from callboard.core.storing.enderrors import CLOSED
+from callboard.core.storage.end_errors import CLOSED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
@@ -78,7 +78,7 @@ class LeaderStore(Protocol):
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
         """Read live sessions, what they hold, and how much is ready, each queue counted up to ready_limit.
 
-        A leader that caches sessions (`core/leading/surveys.py`) passes the number of its last `survey` or `look` as
+        A leader that caches sessions (`core/leader/session_cache.py`) passes the number of its last `survey` or `look` as
         `known`, or 0. The store may then return only the sessions that changed since, ignoring heartbeat counters. If
         it can't continue from that number, it returns all.
         """
@@ -135,7 +135,7 @@ class LeaderStore(Protocol):
 
         Jobs that finished as one range are one row, and their ids are pruned as one. Return the total of jobs and ids
         removed; if it is `limit` or more, another call may find more. This also removes ended sessions, recounts the
-        jobs that sessions hold, and follows the wall clock (see `core/storing/storeclock.py`).
+        jobs that sessions hold, and follows the wall clock (see `core/storage/store_clock.py`).
         """
         ...
 

@@ -14,6 +14,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from callboard.core.records.batches import (
+    Completed,
+    Hand,
+    NewJobs,
+    NewPack,
+    TakenJobs,
+    TokenRun,
+    jobs_in,
+    outcomes_in,
+)
 from callboard.core.records.jobs import (
     RESULT_TTL_S,
     Backoff,
@@ -31,34 +41,9 @@ from callboard.core.records.jobs import (
     Token,
     UniqueUntil,
 )
-from callboard.core.records.packs import (
-    Completed,
-    Hand,
-    NewJobs,
-    NewPack,
-    TakenJobs,
-    TokenRun,
-    jobs_in,
-    outcomes_in,
-)
 
 if TYPE_CHECKING:
-    from callboard.core.records.board import (
-        DueTime,
-        JobsInOrder,
-        MinuteNote,
-        PageMark,
-        WaitingCount,
-    )
-    from callboard.core.records.flows import (
-        FlowEnd,
-        FlowMove,
-        FlowNews,
-        FlowReceipt,
-        FlowRow,
-        News,
-    )
-    from callboard.core.records.gates import (
+    from callboard.core.records.admission import (
         GONE,
         LET_IN,
         GatedRow,
@@ -70,10 +55,12 @@ if TYPE_CHECKING:
         KeyStop,
         Ticket,
     )
-    from callboard.core.records.lines import (
-        Front,
-        Lines,
-        Waiter,
+    from callboard.core.records.board import (
+        DueTime,
+        JobsInOrder,
+        MinuteNote,
+        PageMark,
+        WaitingCount,
     )
     from callboard.core.records.nodes import (
         Assignment,
@@ -118,18 +105,31 @@ if TYPE_CHECKING:
         Term,
         TermClaim,
     )
+    from callboard.core.records.wait_lists import (
+        Front,
+        Lines,
+        Waiter,
+    )
+    from callboard.core.records.workflows import (
+        FlowEnd,
+        FlowMove,
+        FlowNews,
+        FlowReceipt,
+        FlowRow,
+        News,
+    )
 
 
-_LATER = ("nodes", "operators", "terms", "board", "flows", "gates", "lines")
+_LATER = ("nodes", "operators", "terms", "board", "workflows", "admission", "wait_lists")
 
 
 def __getattr__(name: str) -> Any:
     """Import the remaining records on first use. Worker processes don't need them."""
     if name.startswith("_") or name in _LATER:  # the submodules are looked up here while they are imported
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from callboard.core.records import board, flows, gates, lines, nodes, operators, terms  # noqa: PLC0415 - on demand
+    from callboard.core.records import admission, board, nodes, operators, terms, wait_lists, workflows  # noqa: PLC0415 - on demand
 
-    for part in (nodes, operators, terms, board, flows, gates, lines):
+    for part in (nodes, operators, terms, board, workflows, admission, wait_lists):
         if hasattr(part, name):
             globals()[name] = value = getattr(part, name)
             return value

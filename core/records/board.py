@@ -43,7 +43,7 @@ class MinuteNote(NamedTuple):
     Attributes:
         minute: Minutes since 1970, by the store's clock.
         part: The reporting pool of a session; empty for the leader.
-        data: See `core/watching/minutes.py`.
+        data: See `core/monitoring/minutes.py`.
     """
 
     minute: int
@@ -56,7 +56,7 @@ class WaitingCount(NamedTuple):
 
     Attributes:
         others: Jobs that wait for other jobs.
-        lines: Jobs that wait for admission; see `core/limits/gates.py`.
+        lines: Jobs that wait for admission; see `core/limits/admission.py`.
     """
 
     queue: str

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import NamedTuple, NewType
 
+from callboard.core.records.batches import TakenJobs
 from callboard.core.records.jobs import Token
-from callboard.core.records.packs import TakenJobs
 
 SessionId = NewType("SessionId", int)
 """The id of one registration of a node. The store issues increasing ids and never reuses one."""
@@ -122,7 +122,7 @@ class Look(NamedTuple):
         ready: A ready job could be assigned, given capacity.
         due_s: Seconds until the next job is due or expires; infinite if there is none.
         shelved: Unroutable jobs are waiting.
-        entries: The version of the guard `WRITTEN` in `core/notes/cron.py`. It changes when a cron entry is written,
+        entries: The version of the guard `WRITTEN` in `core/kv/cron.py`. It changes when a cron entry is written,
             paused or removed.
         number: As in `Survey`.
     """
@@ -153,12 +153,12 @@ class IsolatedAssignment(NamedTuple):
 
 
 class Shelf(NamedTuple):
-    """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leading/shelves.py`.
+    """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leader/unroutable.py`.
 
     Attributes:
         line: Their wait list.
         jobs: Their number, counted up to 1,000.
-        need: The signature that their arguments require, once one job was inspected; see `core/defining/needs.py`.
+        need: The signature that their arguments require, once one job was inspected; see `core/definitions/signature_compat.py`.
     """
 
     queue: str
@@ -194,7 +194,7 @@ class ShelfAssignment(NamedTuple):
 class StandingOrder(NamedTuple):
     """A direct-dispatch rule: a job pushed alone to the queue goes straight to a session's pool.
 
-    See `core/leading/standing.py`.
+    See `core/leader/direct_dispatch.py`.
 
     Attributes:
         most: The maximum number of jobs that the pool may then hold, including the new one.

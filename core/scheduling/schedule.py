@@ -23,7 +23,7 @@ from callboard.core.codec import SEALED
 from callboard.core.errors import CodecError, InvalidSchedule
 from callboard.core.records import Tick
 from callboard.core.scheduling.cron import newest_tick, next_after, parse, ticks_between
-from callboard.core.storing.ids import FLOW_NAME
+from callboard.core.storage.ids import FLOW_NAME
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob, ScheduleRow

@@ -12,14 +12,14 @@ from hashlib import blake2s
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.workflows.flowplan import JOBS_EVER_MAX, MORE, STEP_NAME_MAX, STEPS_MAX
+from callboard.core.workflows.plan import JOBS_EVER_MAX, MORE, STEP_NAME_MAX, STEPS_MAX
 from callboard.core.workflows.stages import Stage, ahead, stages
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.core.records import NewJob
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
 
 MARK_BYTES: Final = 6
 """The size of the fingerprint stored for each added job."""

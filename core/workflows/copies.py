@@ -9,7 +9,7 @@ import msgpack
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.storing.ids import is_member, within
+from callboard.core.storage.ids import is_member, within
 from callboard.core.workflows.inputs import INPUTS, inputs_of, pack_inputs
 
 if TYPE_CHECKING:

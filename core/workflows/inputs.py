@@ -16,8 +16,8 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.errors import CodecError
-from callboard.core.running.result import decode_result, packed_in
-from callboard.core.storing.ids import LONE, MEMBER, id_in_step
+from callboard.core.execution.result import decode_result, packed_in
+from callboard.core.storage.ids import LONE, MEMBER, id_in_step
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping

@@ -5,17 +5,17 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, FlowEnd, FlowMove
-from callboard.core.workflows.anew import ENDED
-from callboard.core.workflows.flowplan import At, Root, encode_plan
+from callboard.core.workflows.plan import At, Root, encode_plan
+from callboard.core.workflows.rerun import ENDED
 from callboard.core.workflows.stages import OVER, Stage, is_free, stage_of, stages, tolerated, turns
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from callboard.core.records import FlowRow
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
 
 LOOK_S: Final = 60.0
 """Seconds after which a workflow without changes is reconciled with its jobs.

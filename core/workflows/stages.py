@@ -6,12 +6,12 @@ from collections import Counter
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.workflows.flowplan import At
+from callboard.core.workflows.plan import At
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
-    from callboard.core.workflows.flowplan import FlowPlan, StepPlan
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
 
 BEGUN: Final = (At.OPEN, At.DONE, At.FAILED, At.STOPS, At.AGAIN)
 

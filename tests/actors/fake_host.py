@@ -6,9 +6,9 @@ import threading
 from collections import deque
 from concurrent.futures import ThreadPoolExecutor
 
-from callboard.core.defining.jobspec import JobSpec
+from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import TakenJobs, TokenRun
-from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 JOBS_THREAD = "fake-job"
 """How the names of the threads begin that stand for children; more of them start as they are needed."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from kit import eventually
 
+from callboard.core.execution.runs import SLOTS_MAX
+from callboard.core.kv.slots import DESIRED
+from callboard.core.kv.values import Change, Put
 from callboard.core.messages import Adjust, Crash, DesiredChanged
-from callboard.core.notes.slots import DESIRED
-from callboard.core.notes.values import Change, Put
 from callboard.core.records import Desired
-from callboard.core.running.runs import SLOTS_MAX
 
 
 @pytest.mark.parametrize(("ordered", "holds"), [(9, 9), (0, 0), (10**6, SLOTS_MAX), (-5, 0)])

@@ -8,10 +8,10 @@ import time
 
 import pytest
 
-from callboard.core.leading.due import DUE_TOPIC
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.messages import PushJobs
 from callboard.core.records import NewJob
-from callboard.core.running.runs import EndKind, RunEnd
 
 DELAY_S = 0.3
 TIMES = 7

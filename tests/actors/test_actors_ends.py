@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from kit import eventually
 
-from callboard.actors.ends import EndsBuffer
+from callboard.actors.completions import EndsBuffer
 from callboard.actors.outbox import BATCH_MAX, BATCH_MAX_BYTES, batch_size
+from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import Backoff, ErrorRecord, Held, JobState, Outcome, OutcomeKind, Step, Token
-from callboard.core.running.runs import EndKind, RunEnd
 
 
 @pytest.mark.parametrize("hook_fails", [False, True])

@@ -17,7 +17,7 @@ from callboard.core.codec import encode
 from callboard.core.errors import QueueFull
 from callboard.core.messages import PushJobs
 from callboard.core.records import NewJob
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 FULL = os.environ.get("CALLBOARD_FAULTS", "") == "full"
 BODY = encode({"a": {"text": "x" * 200}})

@@ -10,9 +10,12 @@ from fake_host import FakeExecutor
 from kit import eventually
 
 from callboard.actors import worker
-from callboard.actors.endevents import EndEvents
-from callboard.actors.ends import EndsBuffer
+from callboard.actors.completion_log import EndEvents
+from callboard.actors.completions import EndsBuffer
 from callboard.actors.outbox import frees_nothing
+from callboard.core.execution.held_jobs import Holding
+from callboard.core.execution.meter import Meter
+from callboard.core.execution.runs import ChildNote, EndKind, RunEnd
 from callboard.core.messages import Taken
 from callboard.core.records import (
     Completed,
@@ -27,9 +30,6 @@ from callboard.core.records import (
     TakenJob,
     Token,
 )
-from callboard.core.running.holding import Holding
-from callboard.core.running.meter import Meter
-from callboard.core.running.runs import ChildNote, EndKind, RunEnd
 
 HAND = Hand(TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE, None, None,
                      None, None, has_failed_hook=False, pushed_ms=0, due_ms=99_000), (b"",) * 5)

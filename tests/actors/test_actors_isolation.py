@@ -7,9 +7,9 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.core.leading import isolation
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.leader import isolation
 from callboard.core.records import JobState
-from callboard.core.running.runs import EndKind, RunEnd
 
 
 @pytest.fixture

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from kit import eventually
 
+from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.records import NewJob
-from callboard.core.running.prefetch import TAKE_MAX_BYTES
 
 SIZE = TAKE_MAX_BYTES // 8
 JOBS = 40

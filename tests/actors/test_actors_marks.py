@@ -10,10 +10,10 @@ import pytest
 from fake_host import FakeExecutor
 from kit import eventually
 
-from callboard.actors.marks import Marks
+from callboard.actors.start_marks import Marks
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import CancelResult, Epoch, Held, JobState, Token
-from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 SLOW_BEATS = {"session_ttl_s": 30.0}  # so that no heartbeat hears of what the mark is to hear of first
 

@@ -9,19 +9,19 @@ import pasts
 import pytest
 from kit import eventually
 
-from callboard.actors.minutes import PoolMinutes, to_next_minute_s
+from callboard.actors.minute_stats import PoolMinutes, to_next_minute_s
+from callboard.backends.store.encrypted import sealed
 from callboard.backends.store.memory import MemoryStore
-from callboard.backends.store.sealed import sealed
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.kv.periods import read_folded
+from callboard.core.kv.values import Change, Sweep
 from callboard.core.messages import MinuteDue
-from callboard.core.notes.periods import read_folded
-from callboard.core.notes.values import Change, Sweep
+from callboard.core.monitoring.minutes import History
+from callboard.core.monitoring.periods import HOUR
+from callboard.core.monitoring.rollups import by_minute, joined
 from callboard.core.records import ErrorRecord, OutcomeKind
-from callboard.core.running.runs import EndKind, RunEnd
-from callboard.core.storing.payloadkeys import PayloadKeys
-from callboard.core.watching.minutes import History
-from callboard.core.watching.periods import HOUR
-from callboard.core.watching.stretches import by_minute, joined
+from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.reads.periods import read_period
 
 

@@ -9,9 +9,9 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors import post
+from callboard.actors import broadcast
 from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, ClusterKeys, Kind, Sender, unseal
-from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
+from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.codec import encode
 from callboard.core.errors import ClusterUnavailable, CodecError
 from callboard.core.messages import (
@@ -207,7 +207,7 @@ def post_crash():
 
 def test_a_flood_is_bounded_and_the_node_answers_behind_it(bench, listening, monkeypatch):
     node = listening()
-    monkeypatch.setattr(post, "WAITING_MAX", 8)
+    monkeypatch.setattr(broadcast, "WAITING_MAX", 8)
     go, first = threading.Event(), threading.Event()
     inner = bench.cluster.nodes
 
@@ -264,7 +264,7 @@ def test_a_nudge_from_no_member_is_refused(bench, listening):
     refusal(bench, node, "unknown sender", message=Nudge(), kind=Kind.TELL, target=False, me="no member")
     bench.cluster.register(NodeInfo("other", "boot-other"), 60.0)
     before = node.events.named("cluster.message_refused")
-    threading.Event().wait(post.MEMBERS_EVERY_S)  # the backend is asked again after that
+    threading.Event().wait(broadcast.MEMBERS_EVERY_S)  # the backend is asked again after that
     Caller(bench, me="boot-other").say(None, Nudge(), Kind.TELL)
     assert isinstance(Caller(bench).ask(node, AskStatus()), NodeStatus)
     assert [line["reason"] for line in node.events.named("cluster.message_refused")[len(before):]] == []

@@ -8,11 +8,11 @@ import time
 import pytest
 from kit import eventually
 
-from callboard.actors.ends import progress_of
+from callboard.actors.completions import progress_of
 from callboard.core.errors import StoreUnavailable
+from callboard.core.execution.runs import ChildNote
 from callboard.core.messages import Adjust
 from callboard.core.records import Epoch, JobState
-from callboard.core.running.runs import ChildNote
 
 
 class Calls:

@@ -7,9 +7,9 @@ from kit import eventually
 
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.errors import StoreUnavailable
-from callboard.core.leading import pace
+from callboard.core.leader import batch_size
 from callboard.core.records import JobState
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 KEPT = 400
 LARGEST = 60
@@ -17,7 +17,7 @@ LARGEST = 60
 
 @pytest.fixture(autouse=True)
 def _small_batches(monkeypatch):
-    monkeypatch.setattr(pace, "FIRST", KEPT // 8)
+    monkeypatch.setattr(batch_size, "FIRST", KEPT // 8)
 
 
 def finished(bench):
@@ -49,7 +49,7 @@ def test_a_leader_prunes_until_nothing_is_over(bench):
 
 
 def test_a_leader_that_prunes_a_batch_now_and_then_is_caught(bench, monkeypatch):
-    monkeypatch.setattr(pace, "prune_pause_s", lambda *_: 30.0)
+    monkeypatch.setattr(batch_size, "prune_pause_s", lambda *_: 30.0)
     with pytest.raises(AssertionError):
         check_a_leader_prunes_until_nothing_is_over(bench, patience_s=1.0)
 
@@ -63,6 +63,6 @@ def test_a_leader_whose_store_fails_at_large_batches_goes_on_with_smaller_ones(b
     end_many(bench)
     prune = bench.store.prune
     monkeypatch.setattr(bench.store, "prune", impatient)
-    monkeypatch.setattr(pace, "LEAST", LARGEST // 2)
+    monkeypatch.setattr(batch_size, "LEAST", LARGEST // 2)
     bench.node("n2")
     eventually(lambda: finished(bench) == KEPT, 10.0, f"pruned to {KEPT}")

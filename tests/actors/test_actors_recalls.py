@@ -8,10 +8,10 @@ import pytest
 from kit import eventually
 
 from callboard.actors.commands import act_on
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.execution.prefetch import Supply
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.messages import PurgeQueue, StopKey
 from callboard.core.records import JobState, KeyLimit
-from callboard.core.running.prefetch import Supply
 
 IDS = ["j0", "j1", "j2"]
 

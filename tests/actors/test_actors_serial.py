@@ -7,10 +7,10 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.actors.flows import Flows
+from callboard.actors.workflows import Flows
 from callboard.core.errors import StoreUnavailable
 from callboard.core.limits import handover, serial
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import JobState
 
 IDS = [f"j{number}" for number in range(10)]
@@ -37,7 +37,7 @@ class Key:
 def key(bench, monkeypatch):
     monkeypatch.setattr(serial, "BATCH_MS", 600_000)  # however slow the machine is
     monkeypatch.setattr(handover, "PATIENCE_S", 60.0)
-    monkeypatch.setattr("callboard.core.limits.gates.spare_room", lambda *_: {"default": 4})
+    monkeypatch.setattr("callboard.core.limits.admission.spare_room", lambda *_: {"default": 4})
     made = Key(bench)
     yield made
     made.may_end.set()

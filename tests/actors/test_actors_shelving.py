@@ -7,12 +7,12 @@ import time
 
 from kit import eventually, hours_from
 
-from callboard.actors import shelving
+from callboard.actors import unroutable
 from callboard.core.codec import SEALED
-from callboard.core.defining.needs import mark
-from callboard.core.notes.hours import parse, set_hours
+from callboard.core.definitions.signature_compat import mark
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.kv.opening_hours import parse, set_hours
 from callboard.core.records import JobState, NewJob, Outcome, OutcomeKind, Plan
-from callboard.core.running.runs import EndKind, RunEnd
 
 QUICK = {"session_ttl_s": 1.0}
 
@@ -153,7 +153,7 @@ def test_a_child_that_does_not_know_what_its_node_registered_gets_it_again_slowl
 
 def test_arguments_that_fit_nowhere_wait_and_are_named_and_tried_now_and_then(bench, monkeypatch):
     """A function with **kwargs takes more than its node can say."""
-    monkeypatch.setattr(shelving, "OFFER_S", 0.3)
+    monkeypatch.setattr(unroutable, "OFFER_S", 0.3)
     tries, fits = [], threading.Event()
 
     def handler(job):

@@ -8,8 +8,8 @@ import pytest
 from kit import eventually
 
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits import handover, successors
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits import handover, prefetch
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import JobState, KeyLimit
 
 JOBS = 10
@@ -40,7 +40,7 @@ class Key:
 
 @pytest.fixture
 def key(bench, monkeypatch):
-    monkeypatch.setattr(successors, "BRIEF_MS", 60_000)  # however slow the machine is
+    monkeypatch.setattr(prefetch, "BRIEF_MS", 60_000)  # however slow the machine is
     monkeypatch.setattr(handover, "PATIENCE_S", 60.0)
     made = Key(bench)
     yield made

@@ -1,6 +1,6 @@
 """A Worker's takes never pile up: with a store that answers slower than it is rung, outcomes would wait behind all."""
 
-from callboard.actors.takes import Takes
+from callboard.actors.fetcher import Takes
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import TakenJobs
 

@@ -6,8 +6,8 @@ import pytest
 from kit import eventually
 
 from callboard.actors.base import WORKER
-from callboard.actors.ends import EndsBuffer
-from callboard.actors.takes import Takes
+from callboard.actors.completions import EndsBuffer
+from callboard.actors.fetcher import Takes
 from callboard.core.codec import SEALED
 from callboard.core.messages import EndsReady, TakeAnswered
 from callboard.core.records import Hand, SessionId, Step, TakenJob, TakenJobs, Token

@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 from kit import eventually
 
-from callboard.actors.running import Running
+from callboard.actors.progress import Running
+from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.messages import AskStatus, CancelJobs, Freed, NodeStatus, Refused, Scale
 from callboard.core.records import CancelResult, Desired, JobState, Token
-from callboard.core.running.runs import EndKind, RunEnd
 
 
 def test_jobs_run_once_each_and_are_completed(bench):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.actors import flows
-from callboard.actors.gates import Gating
-from callboard.backends.executors.runjob import Runs
+from callboard.actors import workflows
+from callboard.actors.admission import Gating
+from callboard.backends.executors.job_runner import Runs
 from callboard.backends.system import NS, boot_ns
-from callboard.core.notes.attempts import recounted
-from callboard.core.running.runs import RunEnd
-from callboard.core.running.verdict import QueueDefaults, outcome_of
+from callboard.core.execution.outcome import QueueDefaults, outcome_of
+from callboard.core.execution.runs import RunEnd
+from callboard.core.kv.attempts import recounted
+from callboard.fakes.current_queue import running_jobs_of
 from callboard.queue import Queue
-from callboard.standins.drained import running_jobs_of
 from callboard.testing.engine import execute, no_note
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class Days:
     def lead(self) -> None:
         """The leader does all that it has to do now."""
         self.rig.store.promote_due(self.rig.epoch, 1_000)
-        flows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
+        workflows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
 
     def take(self) -> TakenJob | None:
         self.rig.assign(self.session)

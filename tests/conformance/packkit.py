@@ -18,7 +18,7 @@ from callboard.core.records import (
     OutcomeKind,
     Plan,
 )
-from callboard.core.storing.hands import hands_of
+from callboard.core.storage.assignments import hands_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

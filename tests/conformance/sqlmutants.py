@@ -10,7 +10,7 @@ import pytest
 from storekit import Rig
 
 from callboard.backends.store.sql import SqlStore, node
-from callboard.backends.store.sql.finding import Finding
+from callboard.backends.store.sql.job_locks import Finding
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import StaleEpoch
 from callboard.core.records import OutcomeKind

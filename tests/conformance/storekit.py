@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from callboard.core.errorrecord import decode_error, encode_error
-from callboard.core.leading.shelves import shelf_line
+from callboard.core.error_record import decode_error, encode_error
+from callboard.core.leader.unroutable import shelf_line
 from callboard.core.records import (
     Assignment,
     AssignReceipt,
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.ports import JobStore
-    from callboard.core.storing.retention import Retention
+    from callboard.core.storage.retention import Retention
 
 BOOM = encode_error(ErrorRecord("ValueError", "boom"))
 KEEPING = [kind for kind in OutcomeKind if kind is not OutcomeKind.PURGED]

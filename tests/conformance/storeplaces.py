@@ -14,11 +14,11 @@ from servers import shared
 from storekit import FakeClock, Place, Rig, Settings
 
 from callboard.backends.clock import SystemClock
+from callboard.backends.store.encrypted import sealed
 from callboard.backends.store.memory import MemoryStore
 from callboard.backends.store.redis import RedisStoreOptions, open_redis
-from callboard.backends.store.sealed import sealed
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_postgresql, open_sqlite
-from callboard.core.storing.payloadkeys import PayloadKeys
+from callboard.core.storage.payload_keys import PayloadKeys
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -386,7 +386,7 @@ def test_a_broadcast_that_cannot_be_ours_is_left_out(site):
 
 
 def test_threads_end_with_the_backend_though_they_wait_in_queries(site, monkeypatch):
-    for module in ("backend", "bells"):  # no query ends by itself meanwhile
+    for module in ("backend", "notifier"):  # no query ends by itself meanwhile
         monkeypatch.setattr(f"callboard.backends.cluster.consul.{module}.HOLD_S", 300.0)
     before = set(threading.enumerate())
     a = site.open()

@@ -14,10 +14,10 @@ import test_cluster_members as members
 import test_cluster_notes as notes
 from cluster_kit import ClusterRig, notes_place
 
+from callboard.backends.cluster.kv import NotesCluster
 from callboard.backends.cluster.memory import MemoryCluster
-from callboard.backends.cluster.notes import NotesCluster
-from callboard.core.notes import broadcasts, leases
-from callboard.core.notes.cluster import Counter
+from callboard.core.kv import broadcasts, leases
+from callboard.core.kv.cluster import Counter
 
 EXPIRY = election.test_the_loser_is_told_when_the_winner_dies_and_not_before_its_ttl
 VOID = notes.test_a_lease_that_cannot_be_ours_or_a_clock_that_was_set_holds_nobody_up

@@ -9,12 +9,12 @@ import pytest
 from cluster_kit import LEASES, ON_NOTES, ClusterRig, Inbox, info, leads, notes_of, write
 from kit import eventually
 
-from callboard.backends.cluster import notes
+from callboard.backends.cluster import kv
 from callboard.core.codec import BROADCAST_MAX_BYTES, decode, encode
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
-from callboard.core.notes import broadcasts
-from callboard.core.notes.cluster import first_notes
-from callboard.core.notes.values import Drop, Put, Sweep
+from callboard.core.kv import broadcasts
+from callboard.core.kv.cluster import first_notes
+from callboard.core.kv.values import Drop, Put, Sweep
 
 rig = cluster_kit.rig
 pytestmark = pytest.mark.parametrize("rig", ON_NOTES, indirect=True)
@@ -226,7 +226,7 @@ def test_who_is_always_overtaken_gives_up_and_says_why(rig: ClusterRig, monkeypa
         rig.b.broadcast(b"other")
         before_next_write(rig.a, overtake)
 
-    monkeypatch.setattr(notes, "TRIES_MAX", 3)
+    monkeypatch.setattr(kv, "TRIES_MAX", 3)
     before_next_write(rig.a, overtake)
     with pytest.raises(ClusterUnavailable, match="in the way 3 times"):
         rig.a.broadcast(b"mine")
@@ -334,7 +334,7 @@ def test_who_fell_behind_the_cap_gets_what_is_left_and_goes_on(rig: ClusterRig, 
 
 
 def test_one_lock_more_than_the_limit_is_refused_and_expired_ones_make_room(rig: ClusterRig, monkeypatch):
-    monkeypatch.setattr(notes, "LOCKS_MAX", 3)
+    monkeypatch.setattr(kv, "LOCKS_MAX", 3)
     tokens = [rig.a.acquire_lock(f"k{n}", "h", 30.0) for n in range(3)]
     with pytest.raises(ClusterUnavailable, match="limit"):
         rig.a.acquire_lock("one more", "h", 30.0)
@@ -346,7 +346,7 @@ def test_one_lock_more_than_the_limit_is_refused_and_expired_ones_make_room(rig:
 
 
 def test_one_node_more_than_the_limit_is_refused_and_those_that_are_in_stay(rig: ClusterRig, monkeypatch):
-    monkeypatch.setattr(notes, "NODES_MAX", 2)
+    monkeypatch.setattr(kv, "NODES_MAX", 2)
     rig.a.register(info("a"), 30.0)
     rig.a.register(info("b"), 30.0)
     with pytest.raises(ClusterUnavailable, match="limit"):

@@ -11,7 +11,7 @@ from cluster_servers import KINDS, OPEN, edit, prepare
 from kit import eventually
 from servers import mariadbserver, shared
 
-from callboard.backends.socket_bells import SocketBells
+from callboard.backends.socket_notifier import SocketBells
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import NodeInfo
 

@@ -7,13 +7,13 @@ from dataclasses import replace
 import pytest
 from storekit import BOOM, Rig, ids, job
 
-from callboard.actors import flows
+from callboard.actors import workflows as flows
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import DueTime, JobState, MinuteNote, NewJob, OutcomeKind, WaitingCount
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
 
 MINUTE = 60.0
 

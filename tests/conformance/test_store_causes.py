@@ -7,15 +7,15 @@ from collections import Counter
 import pytest
 from storekit import Rig, held
 
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError
-from callboard.core.notes import causes
-from callboard.core.notes.causes import count_on, failed_for, read_counted
-from callboard.core.notes.runs import CAUSES
-from callboard.core.notes.values import Change, Put
+from callboard.core.kv import causes
+from callboard.core.kv.causes import count_on, failed_for, read_counted
+from callboard.core.kv.runs import CAUSES
+from callboard.core.kv.values import Change, Put
+from callboard.core.monitoring.causes import Cause, added
 from callboard.core.records import ErrorRecord, Outcome, OutcomeKind
-from callboard.core.watching.causes import Cause, added
-from callboard.runtime.causecounter import CauseCounter
+from callboard.runtime.cause_counter import CauseCounter
 
 
 def key(kind: str) -> str:

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 from storekit import Rig, info, pools
 
-from callboard.core.leading.surveys import Kept, merge
+from callboard.core.leader.session_cache import Kept, merge
 from callboard.core.records import JobState, Plan, SessionId, StandingOrder
 
 CHANGES = ("redis", "memory")

@@ -11,9 +11,9 @@ import callboard
 from callboard import Workflow, result
 from callboard.actors.commands import act_on
 from callboard.core.errors import PayloadTooLarge
+from callboard.core.kv.cron import CRON
+from callboard.core.kv.values import InLine
 from callboard.core.messages import RunSchedule
-from callboard.core.notes.cron import CRON
-from callboard.core.notes.values import InLine
 from callboard.core.scheduling.schedule import due, ticks_of
 
 if TYPE_CHECKING:

@@ -11,15 +11,15 @@ import pytest
 from dayskit import DAY_S, Days
 
 import callboard
-from callboard.actors.waking import wake
-from callboard.backends.executors import jobwaits
-from callboard.core.defining.hooks import hooks
+from callboard.actors.wakeups import wake
+from callboard.backends.executors.durable import job_waits
+from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import StaleEpoch
-from callboard.core.notes import events
-from callboard.core.notes.runs import AWAITS, EVENT, STEP, WAKES
+from callboard.core.execution.memory import deeds, read_pages, whole
+from callboard.core.kv import events
+from callboard.core.kv.runs import AWAITS, EVENT, STEP, WAKES
 from callboard.core.records import JobState, OutcomeKind
-from callboard.core.running.memory import deeds, read_pages, whole
-from callboard.pushes import sending
+from callboard.pushes import events as sending
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -259,14 +259,14 @@ def test_the_deadline_holds_though_the_job_has_not_woken_up(days: Days):
 
 
 def test_who_has_said_that_it_waits_looks_once_more(days: Days, monkeypatch: pytest.MonkeyPatch):
-    job_id, say = days.queue.push(approve.bind()), jobwaits.JobWaits._say
+    job_id, say = days.queue.push(approve.bind()), job_waits.JobWaits._say
 
     def late(self, awaited):
         days.queue.send(job_id, "approved", "just now")
         days.lead()
         return say(self, awaited)
 
-    monkeypatch.setattr(jobwaits.JobWaits, "_say", late)
+    monkeypatch.setattr(job_waits.JobWaits, "_say", late)
     days.work()
     assert days.result(job_id) == "just now"
     assert AWAITS not in notes_left(days.rig)

@@ -11,10 +11,10 @@ import callboard
 from callboard import current_job, event
 from callboard.actors.commands import act_on
 from callboard.core.errors import Conflict
+from callboard.core.kv import sagas
+from callboard.core.kv.children import children_of
+from callboard.core.kv.runs import AWAITS, SAGA, UNDO
 from callboard.core.messages import PurgeQueue
-from callboard.core.notes import sagas
-from callboard.core.notes.children import children_of
-from callboard.core.notes.runs import AWAITS, SAGA, UNDO
 from callboard.core.records import JobState, OutcomeKind
 
 DID = []

@@ -15,12 +15,12 @@ from kit import eventually
 from webkit import EVIL, Board
 
 import callboard
-from callboard.core.notes.events import event_id
-from callboard.core.notes.runs import AWAITS, DATA, EVENT, put_steps
-from callboard.core.notes.values import Change, Drop, Put
+from callboard.core.kv.events import event_id
+from callboard.core.kv.runs import AWAITS, DATA, EVENT, put_steps
+from callboard.core.kv.values import Change, Drop, Put
+from callboard.core.monitoring.asleep import due_ms_of
+from callboard.core.monitoring.timeline import timeline
 from callboard.core.records import JobState
-from callboard.core.watching.asleep import due_ms_of
-from callboard.core.watching.timeline import timeline
 from callboard.healthcheck import HealthChecker
 from callboard.reads.histories import read_history
 from callboard.reads.reasons import reason_of

@@ -10,13 +10,13 @@ from storekit import BOOM, ids
 
 import callboard
 from callboard.actors.commands import act_on
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
+from callboard.core.kv.runs import PROGRESS
+from callboard.core.kv.values import Change, Put
+from callboard.core.kv.waits import read_waits
 from callboard.core.messages import CancelJob
-from callboard.core.notes.runs import PROGRESS
-from callboard.core.notes.values import Change, Put
-from callboard.core.notes.waits import read_waits
+from callboard.core.monitoring.timeline import timeline
 from callboard.core.records import OutcomeKind, Progress, QueueLimits
-from callboard.core.watching.timeline import timeline
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -10,11 +10,11 @@ from dayskit import Days
 
 import callboard
 from callboard import current_job
-from callboard.backends.executors.stepmemory import StepMemory, jobs_come_from
-from callboard.backends.store.sql.notes import NotePart
+from callboard.backends.executors.durable.step_memory import StepMemory, jobs_come_from
+from callboard.backends.store.sql.kv import NotePart
 from callboard.core.codec import decode
-from callboard.core.notes.runs import STEP, WAKES, read_memory
-from callboard.core.notes.values import InLine
+from callboard.core.kv.runs import STEP, WAKES, read_memory
+from callboard.core.kv.values import InLine
 from callboard.core.records import JobState, Outcome, OutcomeKind
 
 DONE = []

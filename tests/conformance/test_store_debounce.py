@@ -13,11 +13,11 @@ import callboard
 from callboard import Unique
 from callboard.actors.commands import act_on
 from callboard.core.errors import CodecError, StaleEpoch
+from callboard.core.kv import debounce
+from callboard.core.kv.compare_and_set import ask_guard
+from callboard.core.kv.cron import DEBOUNCED, WRITTEN
+from callboard.core.kv.values import Change, Put, These
 from callboard.core.messages import CancelJob, PurgeQueue
-from callboard.core.notes import debounce
-from callboard.core.notes.cron import DEBOUNCED, WRITTEN
-from callboard.core.notes.guarded import ask_guard
-from callboard.core.notes.values import Change, Put, These
 from callboard.core.records import CancelResult, QueueLimits
 from callboard.reads.reasons import reason_of
 

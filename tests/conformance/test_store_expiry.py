@@ -15,7 +15,7 @@ from callboard.core.records import (
     SessionId,
     Step,
 )
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 
 def expired(rig: Rig, job_id: str = "a") -> bool:

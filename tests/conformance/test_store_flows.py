@@ -1,4 +1,4 @@
-"""Workflows: jobs that wait for others. core/workflows/flows.py decides; here a store carries it out."""
+"""Workflows: jobs that wait for others. core/workflows/progress.py decides; here a store carries it out."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 from storekit import BOOM, Rig, job
 
-from callboard.actors import flows
+from callboard.actors import workflows
 from callboard.core.errors import Conflict
 from callboard.core.records import CancelResult, JobState, NewJob, OutcomeKind, Token
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import LOOK_ENDED_S, LOOK_S, pack_addition, pack_body
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import LOOK_ENDED_S, LOOK_S, pack_addition, pack_body
 
 S = JobState
 
@@ -31,7 +31,7 @@ def jobs_of(flow: str, *steps: StepPlan, **options: object) -> list[NewJob]:
 
 def settle(rig: Rig) -> int:
     """The leader deals with all news; how many jobs became ready."""
-    return flows.settle(rig.store, rig.epoch, 500)
+    return workflows.settle(rig.store, rig.epoch, 500)
 
 
 def run(rig: Rig, session, *job_ids: str, kind: OutcomeKind = OutcomeKind.COMPLETED, result: bytes | None = None):
@@ -211,7 +211,7 @@ def test_a_late_copy_of_a_move_changes_nothing(rig: Rig):
     settle(rig)
     run(rig, session, "f~a")
     found = rig.store.flow_news(rig.epoch, 10)
-    from callboard.core.workflows.flows import move_of  # noqa: PLC0415
+    from callboard.core.workflows.progress import move_of  # noqa: PLC0415
 
     move = move_of(found.flows[0], found.news, 10)
     assert rig.store.advance_flows(rig.epoch, [move]) == (1, 1)
@@ -224,7 +224,7 @@ def test_nothing_rests_on_a_failure_that_was_retried_meanwhile(rig: Rig):
     session = rig.node()
     run(rig, session, "f~a", kind=OutcomeKind.FAILED)
     found = rig.store.flow_news(rig.epoch, 10)
-    from callboard.core.workflows.flows import move_of  # noqa: PLC0415
+    from callboard.core.workflows.progress import move_of  # noqa: PLC0415
 
     move = move_of(found.flows[0], found.news, 10)
     assert move.rests
@@ -241,7 +241,7 @@ def test_more_news_than_are_read_at_once_are_dealt_with_although_a_step_failed(r
         rig.succeed(session, one, OutcomeKind.FAILED if one.id == "f~a" else OutcomeKind.COMPLETED)
     again: frozenset[str] = frozenset()
     for _ in range(10):
-        again = flows.advance(rig.store, rig.epoch, 2, again).again
+        again = workflows.advance(rig.store, rig.epoch, 2, again).again
     assert rig.state("f~tell") is S.READY
 
 

@@ -1,15 +1,15 @@
-"""Jobs that must be let in, by limits or shares. core/limits/gates.py decides; here a store carries it out."""
+"""Jobs that must be let in, by limits or shares. core/limits/admission.py decides; here a store carries it out."""
 
 from __future__ import annotations
 
 import pytest
 from storekit import BOOM, Rig, held, job
 
-from callboard.actors import flows
-from callboard.actors.gates import Gating
+from callboard.actors import workflows
+from callboard.actors.admission import Gating
 from callboard.core.errors import StaleEpoch
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import KEY, RESTS, SHARE, TENANT, unpack_joined
+from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.wait_lists import KEY, RESTS, SHARE, TENANT, unpack_joined
 from callboard.core.records import (
     GONE,
     LET_IN,
@@ -23,11 +23,11 @@ from callboard.core.records import (
     OutcomeKind,
     Plan,
 )
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.lines import GATE_LATER
-from callboard.core.storing.news import GATE
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.wait_lists import GATE_LATER
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
 
 S = JobState
 
@@ -40,7 +40,7 @@ class Leader:
         self.gating = Gating(rig.store)
 
     def settle(self) -> int:
-        return flows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
+        return workflows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
 
 
 @pytest.fixture
@@ -270,7 +270,7 @@ def test_a_retried_job_is_not_let_in_before_its_failure_is_heard(rig: Rig, leade
     rig.store.retry_failed("a", None)
     rig.clock.advance(2)
     for _ in range(10):
-        flows.advance(rig.store, rig.epoch, 1, (), leader.gating)
+        workflows.advance(rig.store, rig.epoch, 1, (), leader.gating)
     assert (rig.state("a"), line_of(rig, "a")) == (S.READY, LET_IN)
 
 
@@ -395,7 +395,7 @@ def test_a_job_that_is_retried_at_once_does_not_wait_for_the_next_delayed_one(ri
     rig.succeed(session, rig.run_one(session), OutcomeKind.FAILED, error=BOOM)
     rig.store.retry_failed("a", None)
     rig.clock.advance(1.0)
-    flows.settle(rig.store, rig.epoch, news_max, leader.gating)
+    workflows.settle(rig.store, rig.epoch, news_max, leader.gating)
     assert rig.state("a") is S.READY
 
 

@@ -9,9 +9,9 @@ import pytest
 from storekit import BOOM, Rig, job
 from test_store_gates import Leader, limited
 
-from callboard.actors import flows
+from callboard.actors import workflows
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ def check_old_news_and_a_look_do_not_let_in_two(rig: Rig) -> None:
     rig.store.push(limited("b", keys=("another", "k")))
     rig.clock.advance(61)
     for _ in range(15):
-        flows.advance(rig.store, rig.epoch, 1, (), leader.gating)
+        workflows.advance(rig.store, rig.epoch, 1, (), leader.gating)
         assert [rig.state(one) for one in "ab"].count(S.READY) <= 1
     assert [rig.state(one) for one in "ab"].count(S.READY) == 1
 

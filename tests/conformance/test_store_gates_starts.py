@@ -5,9 +5,9 @@ from __future__ import annotations
 from storekit import Rig, job
 from test_store_gates import Leader, limited, line_of
 
-from callboard.core.limits.lines import KEY
+from callboard.core.kv.start_permits import give_leave_back, take_leave, tell_started
 from callboard.core.limits.permits import AGAIN_S
-from callboard.core.notes.starts import give_leave_back, take_leave, tell_started
+from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
 S = JobState

@@ -10,14 +10,14 @@ from test_store_gates import Leader, limited, line_of
 
 from callboard.core.codec import decode
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.gatewords import About, pack_about
-from callboard.core.limits.lines import KEY
+from callboard.core.kv import admission as notes
+from callboard.core.kv.start_permits import take_leave
+from callboard.core.kv.stops import order_stop, stopped
+from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.limits.permits import AGAIN_S
+from callboard.core.limits.wait_lists import KEY
 from callboard.core.messages import StopKey
-from callboard.core.notes import gates as notes
-from callboard.core.notes.starts import take_leave
-from callboard.core.notes.stops import order_stop, stopped
-from callboard.core.notes.values import Change, InLine, Put
 from callboard.core.records import JobState, KeyLimit, KeyRow, OutcomeKind
 
 S = JobState

@@ -13,13 +13,13 @@ from test_store_gates import Leader, line_of
 from test_store_gates_stops import stop
 
 from callboard.core.codec import encode
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.kv.start_permits import hand_over, take_leave
 from callboard.core.limits.handover import Handover
-from callboard.core.limits.lines import KEY
+from callboard.core.limits.key_spec import About, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S, SUCCESSOR, USED
-from callboard.core.notes.starts import hand_over, take_leave
+from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind, TakenJob
-from callboard.reads.keyuses import key_uses
+from callboard.reads.key_usage import key_uses
 from callboard.reads.reasons import reason_of
 
 S = JobState

@@ -11,8 +11,8 @@ from storekit import held
 from test_store_gates import Leader, limited
 
 import callboard
-from callboard.actors.gates import LOOK_S
-from callboard.core.notes.values import Change
+from callboard.actors.admission import LOOK_S
+from callboard.core.kv.values import Change
 from callboard.core.records import JobState, Outcome, OutcomeKind, PoolReport, QueueShare
 
 if TYPE_CHECKING:

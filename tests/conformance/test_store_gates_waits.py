@@ -8,15 +8,15 @@ from storekit import Rig, job
 from test_store_gates import Leader, limited
 from test_store_gates_stops import stop
 
-from callboard.actors import census
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.actors import waiter_counts
 from callboard.core.limits.held import Why
+from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.monitoring.periods import HOUR
 from callboard.core.records import KeyLimit
-from callboard.core.watching.periods import HOUR
-from callboard.reads import keywaits
-from callboard.reads.keyuses import key_uses
-from callboard.reads.keywaits import key_waits, read_keys
-from callboard.reads.onekey import one_key
+from callboard.reads import key_waits as keywaits
+from callboard.reads.key_detail import one_key
+from callboard.reads.key_usage import key_uses
+from callboard.reads.key_waits import key_waits, read_keys
 from callboard.reads.periods import read_period
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def test_who_stood_back_has_an_age_too(rig: Rig):
 
 
 def test_very_many_are_counted_by_the_leader_and_by_no_reader(rig: Rig, monkeypatch: pytest.MonkeyPatch):
-    for module in (keywaits, census):
+    for module in (keywaits, waiter_counts):
         monkeypatch.setattr(module, "WAITING_MAX", 20)
     rig.store.set_key("account:*", KeyLimit(0))
     stop(rig, "stripe")

@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 from storekit import Rig, ids, job
 
+from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.records import Assignment, AssignReceipt, JobState, Plan, SessionId
-from callboard.core.running.prefetch import TAKE_MAX_BYTES
 
 MIB = 1 << 20
 FIT = TAKE_MAX_BYTES // MIB

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from storekit import BOOM, KEEPING, Rig
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.lifecycle import Event
 from callboard.core.records import Assignment, JobState, OutcomeKind, Plan, RunRecord
-from callboard.core.storing.history import HISTORY_MAX
+from callboard.core.storage.history import HISTORY_MAX
 
 ENDS = {
     OutcomeKind.RETRY: Event.RETRY,

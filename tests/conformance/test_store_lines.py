@@ -6,15 +6,15 @@ import pytest
 from storekit import BOOM, Rig, held, job
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.leading.shelves import shelf_line
+from callboard.core.kv.runs import OF_A_JOB, put_steps
+from callboard.core.kv.values import Change, InLine, Move
+from callboard.core.leader.unroutable import shelf_line
 from callboard.core.lifecycle import Event
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import KEY, TENANT
-from callboard.core.notes.runs import OF_A_JOB, put_steps
-from callboard.core.notes.values import Change, InLine, Move
+from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.wait_lists import KEY, TENANT
 from callboard.core.records import Front, JobState, OutcomeKind, Progress
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.lines import ALONE, FLOW, FOR_GATE, GATE_LATER, LATER, STEP, state_in
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_GATE, GATE_LATER, LATER, STEP, state_in
 
 KEYED = pack_about(About("q", ("k",), None, 0))
 

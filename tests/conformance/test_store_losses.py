@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from storekit import BOOM, Rig, ids, pools
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.lifecycle import Event
 from callboard.core.records import (
     IsolatedAssignment,

@@ -34,8 +34,8 @@ from storeoperators import OperatorActs
 from storeplaces import PLACES, rigs
 
 from callboard.core.errors import QueueFull, SessionEnded, StaleEpoch, TermRefused
-from callboard.core.leading.shelves import shelf_line
-from callboard.core.leading.surveys import Kept, merge
+from callboard.core.leader.session_cache import Kept, merge
+from callboard.core.leader.unroutable import shelf_line
 from callboard.core.records import (
     Assignment,
     Completed,
@@ -52,7 +52,7 @@ from callboard.core.records import (
     ShelfAssignment,
     outcomes_in,
 )
-from callboard.core.storing.ids import split_id
+from callboard.core.storage.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

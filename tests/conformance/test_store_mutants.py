@@ -36,9 +36,9 @@ from callboard.backends.store.memory.table import Table
 from callboard.backends.store.sql import SqlStore, producer, release
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.tx import Tx
+from callboard.core.execution import prefetch
 from callboard.core.lifecycle import Event
 from callboard.core.records import Released, ScheduleRow
-from callboard.core.running import prefetch
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -23,18 +23,18 @@ from storeplaces import PLACES, rigs
 from test_store_mutants_redis import in_lua
 from test_store_twins import Twins
 
-from callboard.actors import gates as leading
+from callboard.actors import admission as leading
 from callboard.backends.store.memory import base, table
-from callboard.backends.store.memory import notes as memory_notes
+from callboard.backends.store.memory import kv as memory_notes
 from callboard.backends.store.redis import scripts
 from callboard.backends.store.sql import changes, producer
-from callboard.backends.store.sql import notes as sql_notes
+from callboard.backends.store.sql import kv as sql_notes
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
-from callboard.core.limits import gates as deciding
-from callboard.core.limits.gates import Gates
+from callboard.core.kv import start_permits as leaves
+from callboard.core.kv import workflows as composed
+from callboard.core.limits import admission as deciding
+from callboard.core.limits.admission import Gates
 from callboard.core.limits.permits import Start
-from callboard.core.notes import flows as composed
-from callboard.core.notes import starts as leaves
 from callboard.core.records import JobState
 
 if TYPE_CHECKING:

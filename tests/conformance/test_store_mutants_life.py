@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, Phase, settings
 from hypothesis.stateful import run_state_machine_as_test
 from mutantkit import Patch, Plant, expect_caught, pairs
 
-from callboard.backends.store.memory import MemoryStore, nodes, notes, table
+from callboard.backends.store.memory import MemoryStore, kv, nodes, table
 from callboard.backends.store.memory.rows import JobRow, QueueRow
 from callboard.backends.store.memory.table import Table
 from callboard.backends.store.memory.unique import UniqueKeys
@@ -45,8 +45,8 @@ def marks_by_id_alone(patch: Patch) -> None:
 
 def progress_of_any_run(patch: Patch) -> None:
     """What is said of a job is kept, whichever run says it."""
-    holds = notes.holds
-    patch.setattr(notes, "holds", lambda change, facts: holds(change._replace(run=None), facts))
+    holds = kv.holds
+    patch.setattr(kv, "holds", lambda change, facts: holds(change._replace(run=None), facts))
 
 
 def the_last_mark_counts(patch: Patch) -> None:

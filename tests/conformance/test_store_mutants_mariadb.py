@@ -39,9 +39,9 @@ from sqlmutants import (
 from storeplaces import mariadb_place, rigs
 
 from callboard.backends.store.sql import producer
-from callboard.backends.store.sql.mariadb.bells import MariadbBells
 from callboard.backends.store.sql.mariadb.connection import MariadbConnection
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
+from callboard.backends.store.sql.mariadb.notifier import MariadbBells
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import QueueError
 

@@ -22,8 +22,8 @@ from callboard.backends.store.memory.table import Table
 from callboard.core.errors import QueueError
 from callboard.core.lifecycle import Event
 from callboard.core.records import Completed, Hand, JobState, NewPack, Token
-from callboard.core.storing import hands
-from callboard.core.storing.ids import split_id
+from callboard.core.storage import assignments
+from callboard.core.storage.ids import split_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -113,7 +113,7 @@ def a_handful_counts_the_first_body_of_each_pack(real):
     return handful
 
 
-@instead_of(hands, "_follows", finishing.test_a_run_completes_jobs_at_their_second_attempt)
+@instead_of(assignments, "_follows", finishing.test_a_run_completes_jobs_at_their_second_attempt)
 def a_hand_has_jobs_that_differ(_real, before, job):
     return job.ref == before.ref + 1
 

@@ -19,8 +19,8 @@ from storeplaces import redis_place, rigs
 from test_store_mutants_redis import fresh_scripts, in_lua  # noqa: F401 - the former is a fixture
 
 from callboard.core.errors import QueueFull
+from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.records import JobState
-from callboard.core.running.prefetch import TAKE_MAX_BYTES
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -8,11 +8,11 @@ import pytest
 import test_store_gates_stops as stops
 from test_store_mutants_flows import expect_caught, replaced
 
-from callboard.core.limits import gates as deciding
-from callboard.core.limits.gates import Gates
+from callboard.core.kv import admission as numbers
+from callboard.core.kv import stops as noted
+from callboard.core.limits import admission as deciding
+from callboard.core.limits.admission import Gates
 from callboard.core.limits.stops import Stops
-from callboard.core.notes import gates as numbers
-from callboard.core.notes import stops as noted
 from callboard.core.records import KeyStop
 
 if TYPE_CHECKING:

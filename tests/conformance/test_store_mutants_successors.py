@@ -9,10 +9,10 @@ import pytest
 import test_store_gates_successors as suite
 from test_store_mutants_flows import expect_caught, replaced
 
-from callboard.core.limits.gates import Gates
+from callboard.core.kv import start_permits, stops
+from callboard.core.limits.admission import Gates
 from callboard.core.limits.permits import USED
-from callboard.core.limits.successors import Successors
-from callboard.core.notes import starts, stops
+from callboard.core.limits.prefetch import Successors
 from callboard.core.records import KeyLimit, OutcomeKind
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from mutantkit import Check, Plant
 
-CHAINS, HANDING_OVER = starts.chains_of, starts._handing_over
+CHAINS, HANDING_OVER = start_permits.chains_of, start_permits._handing_over
 BUGS: dict[str, tuple[Plant, Check]] = {
     "the leader does not read who has taken over": (
         replaced(Gates, "successors", ()),
@@ -29,16 +29,16 @@ BUGS: dict[str, tuple[Plant, Check]] = {
         replaced(Gates, "promote", lambda *_: []),
         partial(suite.test_a_key_that_was_not_handed_over_goes_to_the_oldest_successor, kind=OutcomeKind.FAILED)),
     "the giver keeps its leave": (
-        replaced(starts, "without_leave", lambda flags: flags),
+        replaced(start_permits, "without_leave", lambda flags: flags),
         suite.test_a_node_that_dies_after_a_handover_leaves_no_more_with_leave_than_the_key_lets),
     "those between keep theirs": (
-        replaced(starts, "chains_of", lambda told: [(chain[0], chain[-1]) for chain in CHAINS(told)]),
+        replaced(start_permits, "chains_of", lambda told: [(chain[0], chain[-1]) for chain in CHAINS(told)]),
         suite.test_a_handover_that_is_told_again_with_the_next_one_leaves_one_leave),
     "a late handover counts": (
-        replaced(starts, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(run=None)),
+        replaced(start_permits, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(run=None)),
         suite.test_a_handover_that_comes_after_its_session_has_ended_does_nothing),
     "a handover undoes a stop": (
-        replaced(starts, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(expects=())),
+        replaced(start_permits, "_handing_over", lambda *told: HANDING_OVER(*told)._replace(expects=())),
         suite.test_a_handover_is_told_though_its_notes_are_written_meanwhile),
     "a stop leaves them waiting": (
         replaced(stops, "without_leave", lambda flags: flags | USED),

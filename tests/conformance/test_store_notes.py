@@ -9,8 +9,7 @@ import pytest
 from storekit import BOOM, WAIT_S, ids, job, pools
 
 from callboard.core.errors import Conflict, InvalidArgument, QueueFull, StaleEpoch
-from callboard.core.lifecycle import Event
-from callboard.core.notes.values import (
+from callboard.core.kv.values import (
     ABSENT,
     ID_MAX,
     LINE_MAX,
@@ -25,6 +24,7 @@ from callboard.core.notes.values import (
     Sweep,
     These,
 )
+from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, OutcomeKind, Token
 
 S = JobState

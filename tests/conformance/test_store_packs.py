@@ -8,6 +8,7 @@ from storekit import Rig, held, ids, job, pools
 from test_store_bells import Ear
 
 from callboard.core.errors import QueueFull, StaleEpoch
+from callboard.core.execution.prefetch import TAKE_MAX_BYTES
 from callboard.core.records import (
     Assignment,
     Backoff,
@@ -19,9 +20,8 @@ from callboard.core.records import (
     QueueLimits,
     Step,
 )
-from callboard.core.running.prefetch import TAKE_MAX_BYTES
-from callboard.core.storing.ids import PACK_PLACES
-from callboard.core.storing.packs import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES
+from callboard.core.storage.batches import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES
+from callboard.core.storage.ids import PACK_PLACES
 
 # Pushed ---------------------------------------------------------------------------------------------------------------
 

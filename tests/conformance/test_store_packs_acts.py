@@ -13,7 +13,7 @@ from storekit import BOOM, Rig, held, ids, pools
 from storeplaces import memory_place, rigs
 
 from callboard.core.errors import QueueError
-from callboard.core.leading.shelves import shelf_line
+from callboard.core.leader.unroutable import shelf_line
 from callboard.core.records import Held, JobState, NewJobs, Outcome, OutcomeKind, Progress, Token
 
 if TYPE_CHECKING:

@@ -10,8 +10,8 @@ from storekit import BOOM, Rig, held, ids, pools
 from test_store_await import await_end, silent
 from test_store_bells import Ear
 
-from callboard.core.notes.runs import OF_A_JOB
-from callboard.core.notes.values import InLine
+from callboard.core.kv.runs import OF_A_JOB
+from callboard.core.kv.values import InLine
 from callboard.core.records import (
     Completed,
     FinishReceipt,
@@ -23,7 +23,7 @@ from callboard.core.records import (
     Token,
     outcomes_in,
 )
-from callboard.core.storing.packs import PACK_MAX_BYTES, SHARES_MAX_BYTES
+from callboard.core.storage.batches import PACK_MAX_BYTES, SHARES_MAX_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable

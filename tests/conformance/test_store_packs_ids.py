@@ -10,8 +10,8 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.core.errors import NotFound, QueueFull
 from callboard.core.records import JobState, OutcomeKind, QueueLimits
-from callboard.core.storing.ids import HEAD
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.ids import HEAD
+from callboard.core.storage.retention import Retention
 
 PACK = pack(1, 6)
 JOBS, IDS = PACK.each(), names(PACK)

@@ -7,9 +7,9 @@ from packkit import check_counts, complete, drain, give, names, pack, push, push
 from storekit import BOOM, Rig, held, ids, job, pools
 from test_store_await import await_end
 
-from callboard.core.leading.shelves import shelf_line
+from callboard.core.leader.unroutable import shelf_line
 from callboard.core.records import Front, Outcome, OutcomeKind, Released
-from callboard.core.storing.lines import LATER, SHELF
+from callboard.core.storage.wait_lists import LATER, SHELF
 
 # Rescue ---------------------------------------------------------------------------------------------------------------
 

@@ -11,7 +11,7 @@ from test_store_await import await_end
 
 from callboard.core.errors import Conflict
 from callboard.core.records import CancelResult, JobState, Outcome, OutcomeKind
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from callboard.core.records import TakenJob

@@ -15,7 +15,7 @@ from test_store_concurrent import sql
 from test_store_lone_redis import everything
 
 from callboard.core.records import Outcome, OutcomeKind, Progress
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -15,8 +15,8 @@ from test_store_packs_acts import comparable
 
 from callboard.core.errors import QueueError
 from callboard.core.records import JobState, Outcome, OutcomeKind
-from callboard.core.storing.packs import PACK_MAX_BYTES
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.batches import PACK_MAX_BYTES
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -17,7 +17,7 @@ from test_store_concurrent import Act
 from test_store_serial import Cluster, serial
 
 import callboard
-from callboard.core.notes import tags
+from callboard.core.kv import tags
 from callboard.core.records import NewJobs
 from callboard.queue import Queue
 

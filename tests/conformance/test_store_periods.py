@@ -3,10 +3,10 @@
 import pasts
 from storekit import Rig
 
-from callboard.core.notes.periods import PERIOD, fold, read_folded
-from callboard.core.notes.values import Change, InLine, Put
-from callboard.core.watching.periods import DAY, HOUR, SCALES, WEEK
-from callboard.core.watching.stretches import KeyUse
+from callboard.core.kv.periods import PERIOD, fold, read_folded
+from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.monitoring.periods import DAY, HOUR, SCALES, WEEK
+from callboard.core.monitoring.rollups import KeyUse
 from callboard.reads.periods import Periods, read_period
 
 

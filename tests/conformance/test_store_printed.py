@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from kit import eventually
 
 import callboard
-from callboard.actors import printed
+from callboard.actors import output_writer
 from callboard.core.errors import StoreUnavailable
-from callboard.core.notes import output
-from callboard.core.notes.output import Line, Printed
-from callboard.core.notes.runs import DATA
-from callboard.core.notes.values import Change, InLine, Put
+from callboard.core.kv import output
+from callboard.core.kv.output import Line, Printed
+from callboard.core.kv.runs import DATA
+from callboard.core.kv.values import Change, InLine, Put
 from callboard.core.records import Completed, JobState
 from callboard.queue import Queue
 
@@ -94,15 +94,15 @@ class Away:
 
 
 def test_lines_wait_for_the_store_within_a_bound_and_what_is_lost_is_told(rig: Rig, monkeypatch):
-    monkeypatch.setattr(printed, "PAUSE_S", 0.01)
+    monkeypatch.setattr(output_writer, "PAUSE_S", 0.01)
     rig.push("a", "b")
     store, lost = Away(rig.store), []
-    writer = printed.PrintedLines(store, rig.clock, lambda *told: lost.append(told))
+    writer = output_writer.PrintedLines(store, rig.clock, lambda *told: lost.append(told))
     writer.add("a", 1, "job.output", {"stream": "stdout", "line": "x" * 3_000 + "\ud800"})
     assert store.asked.wait(30)
     writer.add("a", 1, "job.output_dropped", {"lines": 7})
     writer.add("a", 1, "job.output", {"stream": "stderr", "line": "last"})
-    monkeypatch.setattr(printed, "WAITING_MAX", 0)
+    monkeypatch.setattr(output_writer, "WAITING_MAX", 0)
     writer.add("b", 1, "job.output", {"stream": "stdout", "line": "no room"})
     store.back.set()
     eventually(lambda: len(texts(rig)) == 3, 30, "the lines are written")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from storekit import BOOM, Rig, ids
 
 from callboard.core.records import JobState, OutcomeKind
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 KEEP = Retention(finished_max=3, finished_age_s=100.0, failed_max=2, failed_age_s=1_000.0, ids_age_s=10_000.0)
 

@@ -9,7 +9,7 @@ from storekit import BOOM, Rig, held, ids, job
 
 from callboard.core.errors import QueueFull
 from callboard.core.records import Backoff, JobState, NewJob, OutcomeKind, Step
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from collections.abc import Callable

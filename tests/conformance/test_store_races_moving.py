@@ -15,9 +15,9 @@ from storeplaces import PLACES, rigs
 from test_store_bells import Ear
 from test_store_concurrent import Act, before_commit, give, heard, sql
 
+from callboard.core.kv.runs import PROGRESS
+from callboard.core.kv.values import Change, Move, These
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.notes.runs import PROGRESS
-from callboard.core.notes.values import Change, Move, These
 from callboard.core.records import CancelResult, JobState, Outcome, OutcomeKind, Progress
 
 if TYPE_CHECKING:

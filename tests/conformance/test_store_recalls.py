@@ -9,16 +9,16 @@ from storekit import job
 from test_store_gates import Leader, limited
 
 from callboard.actors.commands import act_on, obey
+from callboard.core.execution.outcome import not_let_in
+from callboard.core.kv import debounce
+from callboard.core.kv.changes import read_changes
+from callboard.core.kv.cron import DEBOUNCED
+from callboard.core.kv.recalls import RECALL, recalls_for
+from callboard.core.kv.start_permits import take_leave
+from callboard.core.kv.stops import stopped
+from callboard.core.kv.values import Change, InLine, Put
 from callboard.core.messages import Done, PurgeQueue, PurgeTenant, StopKey
-from callboard.core.notes import debounce
-from callboard.core.notes.changes import read_changes
-from callboard.core.notes.cron import DEBOUNCED
-from callboard.core.notes.recalls import RECALL, recalls_for
-from callboard.core.notes.starts import take_leave
-from callboard.core.notes.stops import stopped
-from callboard.core.notes.values import Change, InLine, Put
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
-from callboard.core.running.verdict import not_let_in
 
 if TYPE_CHECKING:
     from storekit import Rig

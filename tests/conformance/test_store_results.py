@@ -6,7 +6,7 @@ import pytest
 from storekit import BOOM, KEEPING, Rig, held
 
 from callboard.core.records import FinishReceipt, JobState, Outcome, OutcomeKind
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 
 def complete(rig: Rig, job_id: str = "a", result: bytes | None = b"\x2a", **options: object):

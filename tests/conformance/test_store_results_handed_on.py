@@ -11,10 +11,10 @@ from dayskit import DAY_S, Days
 
 import callboard
 from callboard import Workflow, chain, chord, result
-from callboard.backends.resultfiles import result_files
-from callboard.core.notes import largeends
-from callboard.core.notes.large import files_of
-from callboard.core.notes.runs import DATA
+from callboard.backends.result_files import result_files
+from callboard.core.kv import largeends
+from callboard.core.kv.large_results import files_of
+from callboard.core.kv.runs import DATA
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -8,16 +8,16 @@ import pytest
 from dayskit import Days
 
 import callboard
-from callboard.backends.resultfiles import result_files
+from callboard.backends.result_files import result_files
 from callboard.core.errors import CodecError, StaleToken
-from callboard.core.notes import largeends
-from callboard.core.notes.large import LARGE, PART_BYTES, files_of, put_aside, whole
-from callboard.core.notes.runs import DATA
-from callboard.core.notes.values import Change, Put
+from callboard.core.execution.result import reference_in
+from callboard.core.kv import largeends
+from callboard.core.kv.large_results import LARGE, PART_BYTES, files_of, put_aside, whole
+from callboard.core.kv.runs import DATA
+from callboard.core.kv.values import Change, Put
 from callboard.core.records import JobState
-from callboard.core.running.result import reference_in
-from callboard.core.storing.seals import sealing_of
-from callboard.jobviews import shown_result
+from callboard.core.storage.key_fingerprints import sealing_of
+from callboard.reads.jobs import shown_result
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -10,7 +10,7 @@ from dayskit import Days
 import callboard
 from callboard.actors.commands import act_on
 from callboard.core.errors import NotFound
-from callboard.core.leading.retrynow import waits_to_retry
+from callboard.core.leader.retry_now import waits_to_retry
 from callboard.core.messages import RetryFailed
 from callboard.core.records import JobState, KeyLimit
 

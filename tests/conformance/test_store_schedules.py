@@ -10,9 +10,9 @@ from storekit import Rig, job
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import Conflict, QueueFull
-from callboard.core.notes import guarded
-from callboard.core.notes.cron import CRON, entry_put
-from callboard.core.notes.values import Change, These
+from callboard.core.kv import compare_and_set
+from callboard.core.kv.cron import CRON, entry_put
+from callboard.core.kv.values import Change, These
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
 
 TEMPLATE = NewJob("nightly", "app.report", "q", b"\x80", priority=3, max_attempts=2, timeout_s=1.5,
@@ -312,7 +312,7 @@ def test_a_tick_that_a_pause_overtakes_does_not_fire(rig: Rig, monkeypatch):
 
 
 def test_who_is_overtaken_each_time_is_told_so(rig: Rig, monkeypatch):
-    monkeypatch.setattr(guarded, "TRIES_MAX", 3)
+    monkeypatch.setattr(compare_and_set, "TRIES_MAX", 3)
     windows = iter(range(3))
     between_read_and_write(rig, monkeypatch, lambda: rig.store.put_schedule(ROW._replace(window_s=next(windows))), 3)
     with pytest.raises(Conflict, match="others changed schedule 'nightly' 3 times"):

@@ -9,12 +9,12 @@ import pytest
 from storekit import BOOM, Rig, ids, job
 from test_store_gates import Leader, limited
 
-from callboard.actors import flows
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.actors import workflows
+from callboard.core.kv.start_permits import take_leave
+from callboard.core.kv.turns import job_with_turn
+from callboard.core.kv.values import Change
+from callboard.core.limits.key_spec import About, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S
-from callboard.core.notes.starts import take_leave
-from callboard.core.notes.turns import job_with_turn
-from callboard.core.notes.values import Change
 from callboard.core.records import JobState, NewJob, OutcomeKind
 from callboard.reads.reasons import reason_of
 
@@ -127,7 +127,7 @@ def test_the_end_of_a_purged_job_takes_no_turn_from_a_new_one_with_its_id(rig: R
     rig.store.push(serial("a"))
     rig.store.purge("q")
     rig.store.push(serial("a", "b"))
-    assert flows.advance(rig.store, rig.epoch, 1, gating=cluster.leader.gating).ready == 1
+    assert workflows.advance(rig.store, rig.epoch, 1, gating=cluster.leader.gating).ready == 1
     assert cluster.drain() == "a b"
 
 

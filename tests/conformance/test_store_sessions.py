@@ -7,8 +7,8 @@ from storekit import BOOM, Rig, info, pools
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import Conflict, SessionEnded
-from callboard.core.notes.slots import DESIRED, desired_puts, draining_put
-from callboard.core.notes.values import Change, Put, These
+from callboard.core.kv.slots import DESIRED, desired_puts, draining_put
+from callboard.core.kv.values import Change, Put, These
 from callboard.core.records import Desired, JobState, OutcomeKind, Released, SessionId
 
 

@@ -7,10 +7,10 @@ import threading
 import pytest
 from storekit import WAIT_S, Rig, claim, held, ids
 
-from callboard.actors.shelving import with_needs
-from callboard.core.defining.needs import mark as mark_of
+from callboard.actors.unroutable import with_needs
+from callboard.core.definitions.signature_compat import mark as mark_of
 from callboard.core.errors import StaleEpoch
-from callboard.core.leading.shelves import digest, shelf_line, takes, unknown
+from callboard.core.leader.unroutable import digest, shelf_line, takes, unknown
 from callboard.core.records import (
     Assignment,
     CancelResult,
@@ -24,7 +24,7 @@ from callboard.core.records import (
     ShelfAssignment,
     Shelves,
 )
-from callboard.core.storing.seals import UNSEALED, mark
+from callboard.core.storage.key_fingerprints import UNSEALED, mark
 
 NAME = "app.work"
 SHELF = shelf_line("q", NAME)

@@ -11,7 +11,7 @@ from storekit import BOOM, Rig, held, ids
 from storeplaces import PLACES, rigs
 from test_store_concurrent import sql
 
-from callboard.backends.store.sql import changes, claiming, cuts, prune, reads
+from callboard.backends.store.sql import changes, claims, prune, range_cuts, reads
 from callboard.core.records import JobState, Outcome, OutcomeKind, Progress
 
 if TYPE_CHECKING:
@@ -72,8 +72,8 @@ def test_rows_come_and_go(rig: Rig, check: Any):
 
 
 @pytest.mark.parametrize(("module", "name", "check"), [
-    (claiming, "drop_expiries", check_a_note_of_expiry_is_there_while_the_job_waits),
-    (cuts, "drop_expiries", check_a_note_of_expiry_is_there_while_the_job_waits),
+    (claims, "drop_expiries", check_a_note_of_expiry_is_there_while_the_job_waits),
+    (range_cuts, "drop_expiries", check_a_note_of_expiry_is_there_while_the_job_waits),
     (changes, "put_expiries", check_a_note_of_expiry_is_there_while_the_job_waits),
     (changes, "drop_lives", check_nothing_is_left_of_jobs_that_are_gone),
     (prune, "drop_lives", check_nothing_is_left_of_jobs_that_are_gone),

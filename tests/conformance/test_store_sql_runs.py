@@ -19,10 +19,10 @@ from test_store_concurrent import Act, before_commit, heard, sql
 from test_store_races_moving import behind
 from test_store_sql_rows import select
 
-from callboard.backends.store.sql import again, assign, changes, cuts, node, producer, prune
-from callboard.backends.store.sql.claiming import Choice
-from callboard.backends.store.sql.finding import Finding
-from callboard.backends.store.sql.fronts import FIRST_ROWS, Fronts
+from callboard.backends.store.sql import assign, changes, node, producer, prune, range_cuts, tx_retry
+from callboard.backends.store.sql.claims import Choice
+from callboard.backends.store.sql.job_locks import Finding
+from callboard.backends.store.sql.lock_sizing import FIRST_ROWS, Fronts
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.core.errors import QueueError
@@ -327,7 +327,7 @@ def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind:
             assert not late[0].is_done()
 
     flush = node.Completing.flush
-    monkeypatch.setattr(again, "_CLASHES_MAX", 1)
+    monkeypatch.setattr(tx_retry, "_CLASHES_MAX", 1)
     monkeypatch.setattr(node.Completing, "flush", lambda self: mark_later() or flush(self))
     monkeypatch.setattr(Finding, "attempt", lambda *given: (read(*given), mark_later())[0])
     failed = [Outcome(held(one), kind, error=BOOM) for one in jobs[1:3]]
@@ -399,7 +399,7 @@ PLANTED = {
         "sqlite", check_a_pack_goes_its_way_in_a_few_rows, setting(node.Completing, "runs", lambda _self, ended: [
             one for run in ended for one in run.each()])),
     "pieces get no note": (
-        "sqlite", check_each_run_that_waits_has_a_note_of_expiry, setting(cuts, "put_expiries", nothing)),
+        "sqlite", check_each_run_that_waits_has_a_note_of_expiry, setting(range_cuts, "put_expiries", nothing)),
     "pruning leaves bodies": ("sqlite", check_a_pack_goes_with_its_last_run, setting(prune, "drop_bodies", nothing)),
     "single jobs keep no head": (
         "sqlite", check_an_empty_pack_stays_as_long_as_its_single_jobs,

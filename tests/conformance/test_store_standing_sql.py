@@ -11,7 +11,7 @@ import test_store_standing as standing
 from sqlmutants import edit
 from storeplaces import PLACES, rigs
 
-from callboard.backends.store.sql import standing as orders
+from callboard.backends.store.sql import direct_dispatch as orders
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 

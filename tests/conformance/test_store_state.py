@@ -7,8 +7,8 @@ from dayskit import Days
 
 import callboard
 from callboard import current_job
-from callboard.core.notes import state
-from callboard.core.notes.values import Change
+from callboard.core.kv import state
+from callboard.core.kv.values import Change
 from callboard.core.records import Outcome, OutcomeKind
 
 RUNS = []

@@ -11,11 +11,11 @@ from kit import eventually
 from storekit import WAIT_S
 
 import callboard
-from callboard import current_job, streams
-from callboard.core.notes.runs import DATA, STEP
+from callboard import current_job
+from callboard.core.kv.runs import DATA, STEP
 from callboard.core.records import OutcomeKind
 from callboard.queue import Queue
-from callboard.reads import results
+from callboard.reads import results, streams
 
 GO = threading.Semaphore(0)
 

@@ -10,15 +10,16 @@ import pytest
 from dayskit import Days
 
 import callboard
-from callboard import Unique, Workflow, jobviews, result
+from callboard import Unique, Workflow, result
 from callboard.actors.commands import act_on
 from callboard.actors.pruner import Pruner
 from callboard.core.config import NodeConfig
 from callboard.core.errors import InvalidArgument
+from callboard.core.kv import debounce, tags
+from callboard.core.kv.values import Change, InLine, Put
 from callboard.core.messages import PushJobs
-from callboard.core.notes import debounce, tags
-from callboard.core.notes.values import Change, InLine, Put
-from callboard.core.storing.packs import place_of
+from callboard.core.storage.batches import place_of
+from callboard.reads import jobs
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -62,7 +63,7 @@ class Counted:
 
 @pytest.fixture
 def days(rig: Rig, monkeypatch) -> Days:
-    monkeypatch.setattr(jobviews, "_index_helps", lambda *_: True)  # else so few jobs are looked at one by one
+    monkeypatch.setattr(jobs, "_index_helps", lambda *_: True)  # else so few jobs are looked at one by one
     return Days(rig)
 
 

@@ -6,11 +6,11 @@ from typing import TYPE_CHECKING
 
 from test_store_gates import Leader, limited
 
-from callboard.actors import census
+from callboard.actors import waiter_counts
 from callboard.core.limits import tenants
-from callboard.core.limits.lines import tenant_and_keys
 from callboard.core.limits.tenants import Part, TenantWait
-from callboard.reads import keywaits
+from callboard.core.limits.wait_lists import tenant_and_keys
+from callboard.reads import key_waits
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -28,13 +28,13 @@ def test_a_reader_and_the_leader_count_the_same(rig: Rig, monkeypatch):
     monkeypatch.setattr(tenants, "TENANTS_MAX", 1)
     rig.store.push([*limited(*"abcde", keys=("the api:1",), tenant="a b"), *limited("f", keys=("the api:1",))])
     rig.store.push(limited("g", keys=(), tenant="small"))
-    assert keywaits.key_waits(rig.store).tenants == (TenantWait("a b", 5, (Part("", "q", 5),)), TenantWait("", 1))
+    assert key_waits.key_waits(rig.store).tenants == (TenantWait("a b", 5, (Part("", "q", 5),)), TenantWait("", 1))
     (leader := Leader(rig)).settle()
-    counted = keywaits.key_waits(rig.store).tenants
+    counted = key_waits.key_waits(rig.store).tenants
     assert counted == (TenantWait("a b", 5, (Part("the api:*", "", 5),)),)
-    for module in (census, keywaits):
+    for module in (waiter_counts, key_waits):
         monkeypatch.setattr(module, "WAITING_MAX", 1)
     rig.clock.advance(10.0)
     leader.settle()
-    waits = keywaits.key_waits(rig.store)
+    waits = key_waits.key_waits(rig.store)
     assert (waits.tenants, waits.counted_ms is not None) == (counted, True)

@@ -23,16 +23,16 @@ from storekit import BOOM, Rig, held, job
 from storeplaces import PLACES, rigs
 from test_store_flows import jobs_of, step
 
-from callboard.actors import flows
-from callboard.actors.gates import Gating
+from callboard.actors import workflows
+from callboard.actors.admission import Gating
 from callboard.core.errors import QueueError
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import unpack_joined
+from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState, KeyLimit, NewJobs, Outcome, OutcomeKind
-from callboard.core.storing.ids import flow_of, is_member
-from callboard.core.storing.news import GATE
-from callboard.core.workflows.flowplan import At
-from callboard.core.workflows.flows import all_to_look_at, moves_of, pack_addition
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.ids import flow_of, is_member
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import all_to_look_at, moves_of, pack_addition
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -145,7 +145,7 @@ class Twins(RuleBasedStateMachine):
     @rule(times=st.sampled_from([1, 2, 5]))
     def lead(self, times: int) -> None:
         def advance(twin: Twin) -> object:
-            done = flows.advance(twin.store, twin.rig.epoch, 500, twin.again, twin.gating)
+            done = workflows.advance(twin.store, twin.rig.epoch, 500, twin.again, twin.gating)
             twin.again = done.again
             return done
 

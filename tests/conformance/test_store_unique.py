@@ -17,7 +17,7 @@ from callboard.core.records import (
     QueueLimits,
     UniqueUntil,
 )
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 from storekit import Rig, job
 
+from callboard.core.kv import waits
+from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.notes import waits
-from callboard.core.notes.values import Change, Move
+from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.monitoring import waiting
+from callboard.core.monitoring.waiting import Wait, Waits
 from callboard.core.records import NewJob
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.watching import waiting
-from callboard.core.watching.waiting import Wait, Waits
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
 
 
 def read(rig: Rig):
@@ -61,7 +61,7 @@ def test_the_age_is_that_of_who_was_passed_over(rig: Rig):
 @pytest.fixture
 def few(monkeypatch):
     """Stores count ten, and fronts have five."""
-    for module in ("core.watching.waiting", "backends.store.sql.board", "backends.store.redis.board"):
+    for module in ("core.monitoring.waiting", "backends.store.sql.board", "backends.store.redis.board"):
         monkeypatch.setattr(f"callboard.{module}.WAITING_MAX", 10)
     monkeypatch.setattr(waits, "_GATED_MAX", 5)
 

@@ -7,9 +7,13 @@ from typing import TYPE_CHECKING
 import pytest
 from storekit import job
 
-from callboard.control.orders import carry_out
+from callboard.control.commands import carry_out
 from callboard.core.codec import decode, encode
 from callboard.core.errors import NotFound, StoreUnavailable
+from callboard.core.kv import changes, versions
+from callboard.core.kv.changes import CHANGE, KEPT_MS, read_changes, record_leader
+from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.kv.versions import VERSION, Started, note_start, versions_of
 from callboard.core.messages import (
     CancelJob,
     DrainNode,
@@ -22,12 +26,8 @@ from callboard.core.messages import (
     SetPaused,
     StopKey,
 )
-from callboard.core.notes import changes, versions
-from callboard.core.notes.changes import CHANGE, KEPT_MS, read_changes, record_leader
-from callboard.core.notes.values import Change, InLine, Put
-from callboard.core.notes.versions import VERSION, Started, note_start, versions_of
+from callboard.core.monitoring.change_text import was_of, words_of
 from callboard.core.records import ScheduleRow
-from callboard.core.watching.changewords import was_of, words_of
 
 if TYPE_CHECKING:
     from storekit import Rig
@@ -98,7 +98,7 @@ def test_an_order_holds_though_it_can_not_be_kept(rig: Rig, monkeypatch, caplog)
     def away(*_):
         raise StoreUnavailable("gone just then")
 
-    monkeypatch.setattr("callboard.actors.ordered.record", away)
+    monkeypatch.setattr("callboard.actors.audit.record", away)
     give(rig, SetPaused("q", paused=True))
     assert rig.counts().paused
     assert "missing in the list of changes: gone just then" in caplog.text

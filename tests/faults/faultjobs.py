@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from callboard import Backoff, PermanentError, current_job, job
-from callboard.backends.executors.shared import SharedState
+from callboard.backends.executors.shared_memory import SharedState
 
 _files = {}
 

@@ -9,7 +9,7 @@ from callboard.backends.cluster.base import ClusterBase
 from callboard.backends.store.sql import SqlStore, leader
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import QueueError, StaleEpoch
-from callboard.core.limits import successors
+from callboard.core.limits import prefetch
 
 ACTS = ("survey", "assign", "promote_due", "end_session", "prune", "fire_ticks")
 
@@ -112,7 +112,7 @@ def keeps_its_lease():
 
 def all_jobs_are_brief():
     """No bug: a key gets successors however slow the machine is."""
-    successors.BRIEF_MS = 600_000
+    prefetch.BRIEF_MS = 600_000
 
 
 LEADER_PLANTS = (leader_acts, no_epoch_check, epoch_checked_apart, any_cluster_leads, keeps_its_lease,

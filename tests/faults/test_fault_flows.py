@@ -11,7 +11,7 @@ from faultstores import KINDS
 from kit import eventually
 
 from callboard import chain, chord, result
-from callboard.core.storing.ids import flow_of
+from callboard.core.storage.ids import flow_of
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
 

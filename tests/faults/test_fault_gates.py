@@ -15,10 +15,10 @@ from faultstores import KINDS
 from kit import eventually
 
 import callboard
-from callboard.core.limits.lines import KEY
+from callboard.core.kv.admission import HOLDS
+from callboard.core.kv.values import InLine
 from callboard.core.limits.permits import SUCCESSOR
-from callboard.core.notes.gates import HOLDS
-from callboard.core.notes.values import InLine
+from callboard.core.limits.wait_lists import KEY
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(900 if FULL else 120)]
 

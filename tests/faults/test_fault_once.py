@@ -8,7 +8,7 @@ from faultstores import SHORT, with_mutants
 from kit import eventually
 from test_fault_kills import Killer, Load
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
 

@@ -12,7 +12,7 @@ from faulthistory import COMPLETED, FAILED, LOSSES_MAX, TERMINAL, Run, Violation
 from faultkit import FULL, boot_s, tell, within
 from faultstores import SHORT, with_mutants
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(300 if FULL else 120)]
 

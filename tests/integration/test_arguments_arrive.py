@@ -17,8 +17,8 @@ from executor_kit import lasting_hosts
 
 import callboard
 from callboard.core.errors import InvalidArgument, Unserialisable
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 from callboard.testing import assert_pushed, drain, memory_queue
 
 BERLIN = ZoneInfo("Europe/Berlin")

@@ -14,8 +14,8 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session
 
 import callboard
-from callboard.backends.store.sql.from_loop import within
-from callboard.backends.storethreads import threads_of
+from callboard.backends.store.sql.async_push import within
+from callboard.backends.store_threads import threads_of
 from callboard.core.errors import InvalidArgument, QueueFull
 
 WAIT_S = 20.0

@@ -13,7 +13,7 @@ from callboard.celery.current import apps
 from callboard.celery.exceptions import TaskRevokedError, Unsupported
 from callboard.celery.result import result_from_tuple
 from callboard.celery.routes import served
-from callboard.core.storing.ids import flow_of
+from callboard.core.storage.ids import flow_of
 
 add = tasks.add.s
 total = tasks.total

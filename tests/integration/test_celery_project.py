@@ -12,9 +12,9 @@ from kit import eventually
 import callboard
 from callboard import testing
 from callboard.celery import Celery
+from callboard.cli.celery_apps import disagreement, speaks_of_celery, tell_if_overlooked
 from callboard.config.sources import Config
-from callboard.core.defining.jobspec import JobSpec
-from callboard.runtime.celeryapps import disagreement, speaks_of_celery, tell_if_overlooked
+from callboard.core.definitions.job_spec import JobSpec
 
 WAIT_S = 60
 PROJECT = {

@@ -17,6 +17,7 @@ from callboard import testing
 from callboard.backends.executors.app import SCRIPT_NAME
 from callboard.celery import Celery, Task, chain
 from callboard.celery.current import apps
+from callboard.celery.exception_data import from_data
 from callboard.celery.exceptions import (
     EncodeError,
     Ignore,
@@ -29,7 +30,6 @@ from callboard.celery.exceptions import (
 )
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
 from callboard.celery.jobs import bound
-from callboard.celery.raised import from_data
 from callboard.celery.rates import rate_key, rate_of
 from callboard.core.records import KeyLimit
 

@@ -13,7 +13,7 @@ import callboard
 from callboard import sentry, testing
 from callboard.celery import Celery
 from callboard.celery.current import apps
-from callboard.core.defining.hooks import hooks
+from callboard.core.definitions.hooks import hooks
 
 
 @pytest.fixture

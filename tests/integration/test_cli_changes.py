@@ -6,10 +6,10 @@ import pytest
 from clikit import Place
 from kit import eventually
 
-from callboard.config.appversion import VARIABLE, app_version, commit_of
-from callboard.control.orders import this_user
+from callboard.config.app_version import VARIABLE, app_version, commit_of
+from callboard.control.commands import this_user
 from callboard.core.errors import InvalidArgument
-from callboard.core.notes.changes import read_changes
+from callboard.core.kv.changes import read_changes
 from callboard.messages import SetPaused
 
 ONE, TWO = "1" * 40, "2" * 40

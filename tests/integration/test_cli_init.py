@@ -22,7 +22,7 @@ from servers import shared
 
 import callboard
 from callboard.cli import init, starters
-from callboard.cli.ownwheel import write_wheel
+from callboard.cli.wheel import write_wheel
 from callboard.stores import migrate_store
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pasts
 from clikit import Place
 
-from callboard.core.watching.stretches import KeyUse
+from callboard.core.monitoring.rollups import KeyUse
 
 
 def test_it_says_who_eats_the_time_and_how_that_was_yesterday(tmp_path):

@@ -8,7 +8,7 @@ import pytest
 from clikit import Place
 from kit import eventually
 
-from callboard.control.orders import this_user
+from callboard.control.commands import this_user
 from callboard.core.errors import InvalidArgument
 
 

@@ -15,7 +15,7 @@ from kit import eventually, family
 
 from callboard.backends.executors.options import KINDS
 from callboard.client import Client
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.records import JobState
 
 DUMPS = """

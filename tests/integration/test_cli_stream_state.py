@@ -10,9 +10,9 @@ from webkit import EVIL, Board
 
 import callboard
 from callboard.cli.main import run
-from callboard.core.notes import state, streams
-from callboard.core.notes.runs import STATE
-from callboard.core.notes.values import Change, Put
+from callboard.core.kv import state, streams
+from callboard.core.kv.runs import STATE
+from callboard.core.kv.values import Change, Put
 from callboard.core.records import Token
 from callboard.web.access import Role
 

@@ -10,11 +10,11 @@ from kit import eventually
 from prompt_toolkit.input import create_pipe_input
 from prompt_toolkit.output import DummyOutput
 
-from callboard.cli.toplive import Top
-from callboard.cli.topscreen import Place as Screen
-from callboard.cli.topscreen import screen
+from callboard.cli.top_live import Top
+from callboard.cli.top_screen import Place as Screen
+from callboard.cli.top_screen import screen
+from callboard.core.monitoring.minutes import Tally, leaders_note
 from callboard.core.records import OutcomeKind
-from callboard.core.watching.minutes import Tally, leaders_note
 from callboard.web.snapshot import Kept, read_snapshot
 
 

@@ -5,7 +5,7 @@ import threading
 import pytest
 from kit import eventually
 
-from callboard.backends.cluster.follow import Follower
+from callboard.backends.cluster.subscriptions import Follower
 from callboard.core.errors import ClusterUnavailable
 
 WAIT_S = 20.0

@@ -8,7 +8,7 @@ import pytest
 from kit import eventually
 
 from callboard.backends.cluster.sql import SqliteCluster
-from callboard.backends.socket_bells import SocketBells
+from callboard.backends.socket_notifier import SocketBells
 from callboard.backends.store.sql import open_sqlite
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
 from callboard.core.records import NewJob, NodeInfo, TermClaim

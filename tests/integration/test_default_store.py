@@ -11,7 +11,7 @@ from kit import eventually, in_child
 
 import callboard
 from callboard import connections
-from callboard.config.beside import cluster_beside
+from callboard.config.local_defaults import cluster_beside
 
 WAIT_S = 20.0
 

@@ -10,7 +10,7 @@ from kit import eventually
 
 from callboard.backends.cluster.etcd import backend as module
 from callboard.backends.cluster.etcd import requests as ask
-from callboard.backends.cluster.etcd.bells import EtcdBells
+from callboard.backends.cluster.etcd.notifier import EtcdBells
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import LockToken
 

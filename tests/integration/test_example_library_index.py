@@ -19,7 +19,7 @@ from kit import eventually
 
 from callboard import testing
 from callboard.backends.clock import SystemClock
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.records import JobRecord, JobState
 from callboard.stores import open_store
 

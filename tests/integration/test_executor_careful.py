@@ -10,9 +10,9 @@ import pytest
 from executor_kit import lasting_hosts, lines, pids
 from kit import eventually
 
-from callboard.backends.executors import pooljobs
-from callboard.core.running.placement import Need
-from callboard.core.running.runs import EndKind
+from callboard.backends.executors import pool_jobs
+from callboard.core.execution.placement import Need
+from callboard.core.execution.runs import EndKind
 
 
 @pytest.fixture(params=["process", "thread", "asyncio"])
@@ -135,8 +135,8 @@ def test_it_is_not_poised_behind_another_job(rig, tmp_path):
 
 
 def test_one_that_is_queued_behind_others_is_caught(rig, tmp_path, monkeypatch):
-    real = pooljobs.place
-    monkeypatch.setattr(pooljobs, "place",
+    real = pool_jobs.place
+    monkeypatch.setattr(pool_jobs, "place",
                         lambda line, loads: real([(time_s, Need.ROOM, jobs) for time_s, _, jobs in line], loads))
     rig.pool.jobs.expectations.add("gate", 1, 0.0001)  # known to be short: others may wait behind it
     with pytest.raises(AssertionError):

@@ -9,7 +9,7 @@ from executor_kit import CLOCK, lines, pids, running
 from kit import eventually
 
 from callboard.backends.executors.options import ExecutorOptions
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.runs import EndKind
 
 KINDS = ["process", "thread", "asyncio"]
 

@@ -11,7 +11,7 @@ import pytest
 from executor_kit import CLOCK, alive, lasting_hosts, lines, pids, running
 from kit import eventually
 
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.runs import EndKind
 
 KINDS = ["process", "thread", "asyncio"]
 MIB = 1 << 20

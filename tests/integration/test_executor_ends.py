@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from executor_kit import ODD_APP, id_of, lines, running
 
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
+from callboard.core.execution.runs import EndKind
 from callboard.core.records import ErrorRecord, Step
-from callboard.core.running.runs import EndKind
 
 
 @pytest.fixture(scope="module", params=["process", "thread", "asyncio"])

@@ -9,12 +9,12 @@ import pytest
 from executor_kit import lasting_hosts, pids
 from kit import eventually
 
-from callboard.backends.executors import childbase
-from callboard.backends.executors.childbase import NEWS_NS, WAKE_RUNS, Account
+from callboard.backends.executors import child_base
+from callboard.backends.executors.child_base import NEWS_NS, WAKE_RUNS, Account
 from callboard.backends.executors.children import Children
-from callboard.backends.executors.shared import LOOK
+from callboard.backends.executors.shared_memory import LOOK
 from callboard.backends.executors.wire import FromChild, frame
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.runs import EndKind
 
 hosts = lasting_hosts()
 JOBS = 300
@@ -78,7 +78,7 @@ def sent():
 
 @pytest.fixture
 def account(sent, monkeypatch):
-    monkeypatch.setattr(childbase, "boot_ns", lambda: 0)
+    monkeypatch.setattr(child_base, "boot_ns", lambda: 0)
     memory = SimpleNamespace(words=[0] * 8)
     made = Account(SimpleNamespace(send=sent.append), memory)
     completes(made)

@@ -8,17 +8,17 @@ import pytest
 from executor_kit import CLOCK, id_of, lasting_hosts, lines, pids
 from kit import eventually
 
-from callboard.backends.executors import link, watch
+from callboard.backends.executors import link, watchdog
 from callboard.backends.executors.children import Children
-from callboard.backends.executors.poolcontext import PoolContext
-from callboard.backends.executors.pooljobs import PoolJobs
-from callboard.backends.executors.shared import CELL_MAX_BYTES, RING
+from callboard.backends.executors.pool_context import PoolContext
+from callboard.backends.executors.pool_jobs import PoolJobs
+from callboard.backends.executors.shared_memory import CELL_MAX_BYTES, RING
 from callboard.backends.executors.wire import BATCH_MAX_BYTES, ToChild
 from callboard.core.codec import FRAME_MAX_BYTES
-from callboard.core.running.prefetch import Expectations
-from callboard.core.running.result import decode_result, encode_result
-from callboard.core.running.runs import EndKind
-from callboard.core.storing.hands import hands_of
+from callboard.core.execution.prefetch import Expectations
+from callboard.core.execution.result import decode_result, encode_result
+from callboard.core.execution.runs import EndKind
+from callboard.core.storage.assignments import hands_of
 
 hosts = lasting_hosts(app=(str(Path(__file__).with_name("executor_hands_app.py")),), kill_grace_s=5.0)
 DONE = [EndKind.COMPLETED]
@@ -28,7 +28,7 @@ DONE = [EndKind.COMPLETED]
 def rig(hosts, request, monkeypatch):
     """One slot. Its jobs count as quick whatever they take, so all of a hand waits in the child."""
     monkeypatch.setattr(Expectations, "of", lambda *_: 0.000_001)
-    monkeypatch.setattr(watch.Watch, "_stalled", lambda *_: None)
+    monkeypatch.setattr(watchdog.Watch, "_stalled", lambda *_: None)
     with hosts.running(request.param, 1) as made:
         made.run("acts")
         yield made
@@ -150,7 +150,7 @@ def test_its_rest_does_not_start_when_the_lease_has_passed(rig, log):
 
 def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
     monkeypatch.setattr(PoolContext, "hurries", lambda _, child: child.held > child.slots)
-    monkeypatch.setattr(watch.Watch, "look", lambda *_: None)  # results are left to a look that never comes
+    monkeypatch.setattr(watchdog.Watch, "look", lambda *_: None)  # results are left to a look that never comes
     (dying,), heard = rig.pool.children.links, Children._heard
     monkeypatch.setattr(Children, "_heard", lambda children, child: child is dying or heard(children, child))
     tokens = hand(rig, ["waits"] + ["returns", ""] * 5 + ["dies"] + [""] * 5, log)

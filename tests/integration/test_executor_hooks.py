@@ -14,8 +14,8 @@ from kit import ROOT
 
 import callboard
 from callboard.core.errors import AppImportFailed
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 
 APP = str(Path(__file__).with_name("hooks_app.py"))
 KINDS = ["process", "thread", "asyncio"]

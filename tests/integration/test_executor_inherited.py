@@ -11,8 +11,8 @@ import pytest
 from executor_kit import Hosts, running
 from servers import shared
 
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 
 APP = str(Path(__file__).with_name("inherited_app.py"))
 KINDS = ["process", "thread", "asyncio"]

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from executor_kit import id_of, lasting_hosts
 
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 
 hosts = lasting_hosts(app=(str(Path(__file__).with_name("threads_app.py")),))
 

@@ -8,8 +8,8 @@ import pytest
 from executor_kit import lasting_hosts
 from kit import eventually
 
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 
 APP = str(Path(__file__).with_name("leavings_app.py"))
 hosts = lasting_hosts(app=(APP,))

@@ -8,7 +8,7 @@ import pytest
 from executor_kit import running
 from kit import eventually
 
-from callboard.core.running.result import decode_result
+from callboard.core.execution.result import decode_result
 
 APP = str(Path(__file__).with_name("loops_app.py"))
 KINDS = ("process", "thread", "asyncio")

@@ -6,8 +6,8 @@ import pytest
 from executor_kit import ODD_APP, id_of, lasting_hosts, lines
 from kit import eventually
 
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 
 hosts = lasting_hosts(app=(ODD_APP,))
 

@@ -12,9 +12,10 @@ import pytest
 from executor_kit import CLOCK, alive, pids, running
 from kit import eventually
 
-from callboard.backends.executors import host, resting
+from callboard.backends.executors import guard_link as resting
+from callboard.backends.executors import host
 from callboard.backends.executors.guard import SHELL
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.runs import EndKind
 
 
 @pytest.fixture(params=["thread", "asyncio"])

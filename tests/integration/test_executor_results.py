@@ -8,9 +8,9 @@ import pytest
 from executor_kit import lasting_hosts
 
 from callboard.core.errors import ResultLost
+from callboard.core.execution.result import decode_result, is_lost
+from callboard.core.execution.runs import EndKind
 from callboard.core.records import Step
-from callboard.core.running.result import decode_result, is_lost
-from callboard.core.running.runs import EndKind
 
 APP = str(Path(__file__).with_name("executor_result_app.py"))
 PLAIN = {"a": [1, "two"]}

@@ -12,8 +12,8 @@ from executor_kit import lasting_hosts, running
 from kit import eventually
 from servers import shared
 
-from callboard.core.running.result import decode_result
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.runs import EndKind
 
 KINDS = ("process", "thread", "asyncio")
 TIMEOUT_S = 1.0

@@ -12,8 +12,8 @@ import pytest
 import callboard
 from callboard import HealthChecker, Thresholds, testing
 from callboard.core.errors import InvalidArgument
+from callboard.core.monitoring.health import Alert
 from callboard.core.records import NewJob
-from callboard.core.watching.health import Alert
 
 WAIT_S = 20.0
 

@@ -43,7 +43,7 @@ def test_what_is_heavy_would_be_seen() -> None:
     assert heavy_after("import callboard, sqlalchemy.sql") == {"sqlalchemy"}
 
 
-REDIS_ALONE = "from callboard.runtime.redis_alone import import_redis_alone; import_redis_alone('redis://')"
+REDIS_ALONE = "from callboard.runtime.redis_import import import_redis_alone; import_redis_alone('redis://')"
 
 
 def loaded(program: str) -> set[str]:
@@ -89,4 +89,4 @@ def test_a_template_loads_nothing_that_few_jobs_need() -> None:
     """Each page of it that a child touches is that child's own from then on."""
     modules = loaded("import callboard.backends.executors.template")
     assert "mmap" in modules, "else each child loads it for itself"
-    assert not modules & {"hashlib", "pathlib", "callboard.core.workflows.flows", "callboard.core.leading.shelves"}
+    assert not modules & {"hashlib", "pathlib", "callboard.core.workflows.progress", "callboard.core.leader.unroutable"}

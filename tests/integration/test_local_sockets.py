@@ -15,15 +15,15 @@ import pytest
 from controlkit import exactly, receive, serving
 from kit import eventually
 
-from callboard.backends import socket_bells
+from callboard.backends import socket_notifier
 from callboard.backends.local_sockets import PortSockets, door_of
-from callboard.backends.socket_bells import SocketBells
-from callboard.control import server as control_server
+from callboard.backends.socket_notifier import SocketBells
 from callboard.control import socket_client, socket_file
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
-from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
+from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.errors import Unavailable
+from callboard.runtime import control_server
 
 WAIT_S = 20.0
 STRANGERS = {"nothing": b"", "a guess": b"x" * 16, "much": b"x" * 60_000}
@@ -31,9 +31,9 @@ STRANGERS = {"nothing": b"", "a guess": b"x" * 16, "much": b"x" * 60_000}
 
 @pytest.fixture
 def base(monkeypatch, tmp_path):
-    monkeypatch.setattr(socket_bells, "runtime_bases", lambda: iter([tmp_path / "callboard"]))
+    monkeypatch.setattr(socket_notifier, "runtime_bases", lambda: iter([tmp_path / "callboard"]))
     monkeypatch.setattr("callboard.backends.runtime_dir.runtime_bases", lambda: iter([tmp_path / "callboard"]))
-    monkeypatch.setattr(socket_bells, "local_sockets", PortSockets())
+    monkeypatch.setattr(socket_notifier, "local_sockets", PortSockets())
     monkeypatch.setattr(selectors, "DefaultSelector", selectors.SelectSelector)  # Windows has no other
     return tmp_path / "callboard"
 
@@ -105,7 +105,7 @@ def test_a_ring_removes_what_makes_no_sense(base, bells):
 
 
 def test_what_a_cleaner_removed_comes_back(base, bells, monkeypatch):
-    monkeypatch.setattr(socket_bells, "LOOK_S", 0.05)
+    monkeypatch.setattr(socket_notifier, "LOOK_S", 0.05)
     heard = threading.Semaphore(0)
     bells.listen("leader", heard.release)
     shutil.rmtree(base)

@@ -17,9 +17,9 @@ from pymysql.err import MySQLError
 from servers.mariadbserver import connect, cut
 from storesteps import claim, node_of
 
-from callboard.backends.bells import Bells
+from callboard.backends.notifier import Bells
 from callboard.backends.store.sql import open_mariadb
-from callboard.backends.store.sql.mariadb import bells, ears
+from callboard.backends.store.sql.mariadb import listener, notifier
 from callboard.backends.store.sql.mariadb.connection import STATEMENT_TIMEOUT_S, MariadbConnection
 from callboard.core.records import Plan
 
@@ -47,7 +47,7 @@ class NoSockets:
 
 @pytest.fixture(autouse=True)
 def _far(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(bells, "SocketBells", NoSockets)
+    monkeypatch.setattr(notifier, "SocketBells", NoSockets)
 
 
 @pytest.fixture(params=KINDS)
@@ -95,7 +95,7 @@ def test_it_is_heard_soon(two):
         assert ear.hears()
         waits.append(time.monotonic() - began_s)
     print(f"p50 {statistics.median(waits) * 1000:.1f} ms, max {max(waits) * 1000:.1f} ms")  # noqa: T201 - measured
-    assert statistics.median(waits) < ears.LOOKS_S + 0.2
+    assert statistics.median(waits) < listener.LOOKS_S + 0.2
 
 
 def test_ones_own_ring_is_heard_once(two):
@@ -194,7 +194,7 @@ def test_a_ring_is_as_old_as_the_server_says(url: str, two, monkeypatch: pytest.
 def test_old_rings_are_forgotten(url: str, two, monkeypatch: pytest.MonkeyPatch):
     one, other = two
     asked(url, "INSERT INTO callboard_bells VALUES ('job-old', 1, 'x', 1)")
-    monkeypatch.setattr(bells, "_TIDY_S", 0.0)
+    monkeypatch.setattr(notifier, "_TIDY_S", 0.0)
     ear = Ear(one, "leader")
     for _ in range(2):  # the second comes after the first one's tidying
         other.ring("leader")
@@ -231,8 +231,8 @@ def test_the_server_waits_longer_than_other_statements_may_take(two, monkeypatch
 
 @pytest.mark.parametrize("kind", ["mariadb"])
 def test_who_rings_need_not_wait_for_who_listens(url: str, two, monkeypatch: pytest.MonkeyPatch):
-    monkeypatch.setattr(ears, "LIVELY_S", 0.0)
-    monkeypatch.setattr(ears, "LOOKS_S", 3.0)
+    monkeypatch.setattr(listener, "LIVELY_S", 0.0)
+    monkeypatch.setattr(listener, "LOOKS_S", 3.0)
     one, _ = two
     one.listen("leader", lambda: None)
     waits = "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'DO sleep%' OR state = 'User sleep'"
@@ -282,7 +282,7 @@ def test_the_commit_of_a_callers_own_transaction_is_heard(url: str, two, delay_s
 
 
 def test_the_connection_for_rings_is_closed_while_nobody_rings(two, monkeypatch):
-    monkeypatch.setattr(bells, "_REST_S", 0.05)
+    monkeypatch.setattr(notifier, "_REST_S", 0.05)
     one, other = two
     made, connects = [], one._bells._connect
     one._bells._connect = lambda answer_s: made.append(connects(answer_s)) or made[-1]
@@ -296,7 +296,7 @@ def test_the_connection_for_rings_is_closed_while_nobody_rings(two, monkeypatch)
 
 def test_a_bell_that_is_closed_before_the_server_answers_leaves_nothing():
     """Else a program that awaits results for long grows, beside a busy server."""
-    heard = ears.Ears(None, {}, Bells("test-bells"), "me", callers=False)
+    heard = listener.Ears(None, {}, Bells("test-bells"), "me", callers=False)
     topic = Topic("job-1")
     alive = weakref.ref(topic)
     heard.know([topic], [])

@@ -19,7 +19,7 @@ from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb.connection import IDLE_TRANSACTION_S, LOCK_WAIT_S, READ_TIMEOUT_S
 from callboard.core.errors import PushOutcomeUnknown, StoreUnavailable
 from callboard.core.records import Held, JobState, Outcome, OutcomeKind
-from callboard.core.storing.packs import place_of
+from callboard.core.storage.batches import place_of
 
 WAIT_S = 30.0
 

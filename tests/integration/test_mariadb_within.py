@@ -15,7 +15,7 @@ from storesteps import claim, finish_all, node_of, plan
 
 from callboard.backends.store.sql import SqlStoreOptions, open_mariadb
 from callboard.core.errors import InvalidArgument, QueueFull
-from callboard.core.notes.values import Put
+from callboard.core.kv.values import Put
 from callboard.core.records import JobState
 
 

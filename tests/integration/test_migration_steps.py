@@ -25,8 +25,8 @@ from servers import shared
 from stored_data import STORES, load, text_file
 from test_migrations import RIGHTS, as_it_is, asked, execute
 
-from callboard.actors.flows import settle
-from callboard.actors.gates import Gating
+from callboard.actors.admission import Gating
+from callboard.actors.workflows import settle
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.migration import ledger, redis_jobs, redis_parts, run, sql_parts
 from callboard.backends.store.migration.links import SqliteLink
@@ -38,9 +38,9 @@ from callboard.backends.store.migration.sql import OldSql
 from callboard.config.addresses import with_table
 from callboard.control import migration
 from callboard.control.migration import administrators_sql, migrate_all
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
-from callboard.core.notes.values import InLine
+from callboard.core.kv.values import InLine
 from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan, PoolReport, QueueShare, TermClaim
 from callboard.stores import migrate_store, open_cluster, open_store
 

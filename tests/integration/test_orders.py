@@ -12,11 +12,11 @@ from controlkit import serving
 from kit import eventually
 
 import callboard
-from callboard.control.orders import this_user
+from callboard.control.commands import this_user
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.limits.key_spec import About, Tenant, pack_about
 from callboard.core.messages import ORDERS, AskStatus, Done, OrderGiven, RetryJobs, encode_message
 from callboard.core.records import NewJob, ScheduleRow
 from callboard.messages import PushJobs, SetPaused

@@ -11,7 +11,7 @@ from postgresqlkit import edit, opened
 from servers import shared
 from storesteps import claim, node_of, plan
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import InvalidArgument
 from callboard.core.records import Held, JobState, NewJob, Progress
 

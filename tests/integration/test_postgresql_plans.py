@@ -13,7 +13,7 @@ from servers import shared
 from storesteps import claim, node_of
 from storesteps import plan as assigning
 
-from callboard.backends.store.sql.jobrow import AWAITED
+from callboard.backends.store.sql.job_row import AWAITED
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
 from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect

@@ -9,12 +9,12 @@ import pytest
 from kit import eventually, state_of
 
 from callboard.backends.processes import Processes
-from callboard.core.cluster.lives import Life, boot_id_of, life_of
+from callboard.core.cluster.process_identity import Life, boot_id_of, life_of
 
 TELL = """
 import sys
 from callboard.backends.processes import Processes
-from callboard.core.cluster.lives import boot_id_of
+from callboard.core.cluster.process_identity import boot_id_of
 print(boot_id_of("ab12", Processes().own()), flush=True)
 sys.stdin.read()
 """

@@ -11,10 +11,10 @@ from servers import shared
 
 import callboard
 from callboard import testing
-from callboard.core.defining.hooks import hooks
+from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, QueueFull, Unserialisable
 from callboard.core.records import QueueLimits
-from callboard.pushes import inbatches
+from callboard.pushes import batches
 
 AHEAD = 1_000
 MANY = 5_000
@@ -27,7 +27,7 @@ def streamed(value: object) -> None:
 
 @pytest.fixture(autouse=True)
 def ahead(monkeypatch):
-    monkeypatch.setattr(inbatches, "AHEAD_MAX", AHEAD)
+    monkeypatch.setattr(batches, "AHEAD_MAX", AHEAD)
 
 
 @pytest.fixture(params=["memory", "sqlite", "redis"])
@@ -56,14 +56,14 @@ def test_its_first_jobs_are_written_while_it_is_read(queue):
             yield streamed.bind(number)
 
     ids = queue.push_many(jobs())
-    assert max(behind) <= AHEAD + inbatches.BATCH, "so many are read ahead, and as many may be on their way"
+    assert max(behind) <= AHEAD + batches.BATCH, "so many are read ahead, and as many may be on their way"
     assert len(set(ids)) == waiting(queue) == MANY
     assert [queue.job(ids[at]).arguments["value"] for at in (0, 499, 500, MANY - 1)] == [0, 499, 500, MANY - 1]
 
 
 @pytest.mark.parametrize("given", [list, iter])
 def test_a_queue_without_room_for_joined_batches_takes_each_that_fits(queue, given, monkeypatch):
-    monkeypatch.setattr(inbatches, "AHEAD_MAX", MANY)
+    monkeypatch.setattr(batches, "AHEAD_MAX", MANY)
     queue.store.set_limits("default", QueueLimits(max_depth=3_700))
     with pytest.raises(QueueFull):
         queue.push_many(given([streamed.bind(number) for number in range(2 * MANY)]))
@@ -72,7 +72,7 @@ def test_a_queue_without_room_for_joined_batches_takes_each_that_fits(queue, giv
 
 
 def test_a_full_queue_that_the_generator_meets_is_its_own_error(queue, monkeypatch):
-    monkeypatch.setattr(inbatches, "AHEAD_MAX", 3_000)
+    monkeypatch.setattr(batches, "AHEAD_MAX", 3_000)
 
     def jobs():
         yield from (streamed.bind(number) for number in range(3_200))
@@ -84,8 +84,8 @@ def test_a_full_queue_that_the_generator_meets_is_its_own_error(queue, monkeypat
 
 
 def test_large_arguments_are_not_read_far_ahead(queue, monkeypatch):
-    monkeypatch.setattr(inbatches, "AHEAD_MAX", MANY)
-    monkeypatch.setattr(inbatches, "AHEAD_MAX_BYTES", 100_000)
+    monkeypatch.setattr(batches, "AHEAD_MAX", MANY)
+    monkeypatch.setattr(batches, "AHEAD_MAX_BYTES", 100_000)
     behind = []
 
     def jobs():
@@ -95,7 +95,7 @@ def test_large_arguments_are_not_read_far_ahead(queue, monkeypatch):
             yield streamed.bind("x" * 1_000)
 
     queue.push_many(jobs())
-    assert max(behind) <= 2 * inbatches.BATCH
+    assert max(behind) <= 2 * batches.BATCH
     assert waiting(queue) == MANY
 
 
@@ -109,7 +109,7 @@ def test_what_is_checked_before_one_is_written(queue, jobs, written):
     good = [streamed.bind(number) for number in range(MANY)]
     with pytest.raises(Unserialisable):
         queue.push_many(jobs(good, streamed.bind(object())))
-    assert written <= waiting(queue) <= written + inbatches.BATCH
+    assert written <= waiting(queue) <= written + batches.BATCH
 
 
 def test_what_it_raises_comes_out_and_the_same_ids_make_no_job_twice(queue):

@@ -14,17 +14,17 @@ import pytest
 
 import callboard
 from callboard import testing
-from callboard.backends.store.sealed import Sealer
-from callboard.core.defining.hooks import hooks
+from callboard.backends.store.encrypted import Sealer
+from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, PayloadTooLarge, Unserialisable
-from callboard.core.leading.due import DUE_TOPIC
+from callboard.core.leader.due import DUE_TOPIC
 from callboard.core.records import NewPack, PushReceipt
-from callboard.core.storing.ids import ids_from, split_id
-from callboard.core.storing.packs import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
-from callboard.core.storing.payloadkeys import PayloadKeys
-from callboard.pushes import pushing
+from callboard.core.storage.batches import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
+from callboard.core.storage.ids import ids_from, split_id
+from callboard.core.storage.payload_keys import PayloadKeys
+from callboard.pushes import job_template
+from callboard.pushes.batches import BATCH
 from callboard.pushes.ids import new_job_id, new_job_ids, new_pack_ids
-from callboard.pushes.inbatches import BATCH
 
 
 @callboard.job
@@ -250,7 +250,7 @@ def test_a_single_push_has_its_own_options_whatever_the_last_one_had(queue):
 
 
 def test_single_pushes_hand_their_packer_on_but_not_the_room_of_a_large_job(queue, monkeypatch):
-    monkeypatch.setattr(pushing, "_spare_packers", spare := [])
+    monkeypatch.setattr(job_template, "_spare_packers", spare := [])
     kept = []
     for value in (1, 2, "x" * SHARES_MAX_BYTES, 3):
         queue.push(packed.bind(value))
@@ -259,8 +259,8 @@ def test_single_pushes_hand_their_packer_on_but_not_the_room_of_a_large_job(queu
 
 
 def test_jobs_that_are_alike_are_not_looked_at_one_by_one(queue, monkeypatch):
-    looked_at, encode_body = [], pushing.encode_body
-    monkeypatch.setattr(pushing, "encode_body", lambda *given: looked_at.append(given[1]) or encode_body(*given))
+    looked_at, encode_body = [], job_template.encode_body
+    monkeypatch.setattr(job_template, "encode_body", lambda *given: looked_at.append(given[1]) or encode_body(*given))
     queue.push_many(some(BATCH + 2))
     assert looked_at == [{"value": 0}, {"value": BATCH}]
 

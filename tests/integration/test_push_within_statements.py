@@ -21,8 +21,8 @@ from callboard.backends.store.sql import SqlStoreOptions, open_mariadb, open_pos
 from callboard.backends.store.sql.mariadb.caller_transaction import CallerConnection
 from callboard.backends.store.sql.postgresql.connection import PostgresqlConnection
 from callboard.core.errors import InvalidArgument, PushOutcomeUnknown, QueueFull, SchemaTooNew, StoreUnavailable
-from callboard.core.leading.due import DUE_TOPIC
-from callboard.core.limits.gatewords import About, Tenant, pack_about
+from callboard.core.leader.due import DUE_TOPIC
+from callboard.core.limits.key_spec import About, Tenant, pack_about
 from callboard.core.records import JobState, NewJob, Plan, QueueLimits, TermClaim
 
 WAIT_S = 20.0

@@ -7,7 +7,7 @@ import threading
 import pytest
 
 import callboard
-from callboard.core.leading.due import DUE_TOPIC
+from callboard.core.leader.due import DUE_TOPIC
 
 
 @callboard.job

@@ -9,7 +9,8 @@ import pytest
 from clikit import Place
 
 import callboard
-from callboard import jobviews, testing
+from callboard import testing
+from callboard.reads import jobs
 
 
 @callboard.job(max_attempts=1, tags=["sums"])
@@ -75,7 +76,7 @@ def test_jobs_are_found_by_what_they_are(queue):
 
 
 def test_a_search_looks_at_so_many_jobs_and_says_where_it_goes_on(queue, monkeypatch):
-    monkeypatch.setattr(jobviews, "LOOKED_AT_MAX", 400)
+    monkeypatch.setattr(jobs, "LOOKED_AT_MAX", 400)
     first = queue.push(finds_nothing.bind())
     queue.push_many(add_up.bind(n) for n in range(500))
     page = queue.jobs(name="finds_nothing")

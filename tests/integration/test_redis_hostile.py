@@ -12,7 +12,7 @@ import redis
 from servers import shared
 
 from callboard.backends.store.redis import open_redis, rows
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import CodecError, QueueError, StoreError
 from callboard.core.records import (
     Assignment,
@@ -28,7 +28,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.storing.lines import LATER
+from callboard.core.storage.wait_lists import LATER
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

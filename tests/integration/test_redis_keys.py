@@ -15,8 +15,8 @@ from servers import shared
 
 from callboard.backends.store.redis import RedisStoreOptions, open_redis
 from callboard.core.errors import StoreError
-from callboard.core.leading.shelves import shelf_line
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.leader.unroutable import shelf_line
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import (
     Assignment,
     Held,

@@ -16,9 +16,9 @@ from servers import shared
 from test_redis_hostile import GARBAGE
 from test_redis_keys import Scene
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import StoreError
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import (
     Assignment,
     Completed,

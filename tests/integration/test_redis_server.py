@@ -129,7 +129,7 @@ def test_who_listens_no_more_leaves_no_channel_and_nothing_of_it_is_waited_for(s
 
 def test_words_of_bells_come_whole_and_in_order_whoever_reads_them(server: RedisServer, monkeypatch):
     """redis-py reads what is long, and with it some of what follows; the socket itself is asked for the rest."""
-    monkeypatch.setattr("callboard.backends.store.redis.bells._QUIET_S", 3_600.0)  # nothing is found by a later look
+    monkeypatch.setattr("callboard.backends.store.redis.notifier._QUIET_S", 3_600.0)  # nothing is found by a later look
     with opened(server.url) as store, client(server) as admin:
         bells, heard = store._bells, queue.SimpleQueue()
         store.listen("words", lambda: heard.put(bells.said))
@@ -143,7 +143,7 @@ def test_words_of_bells_come_whole_and_in_order_whoever_reads_them(server: Redis
 
 
 def test_a_connection_of_bells_that_is_quiet_is_asked_whether_it_lives(server: RedisServer, monkeypatch):
-    monkeypatch.setattr("callboard.backends.store.redis.bells._QUIET_S", 0.05)
+    monkeypatch.setattr("callboard.backends.store.redis.notifier._QUIET_S", 0.05)
     with opened(server.url) as store, client(server) as admin:
         rung = threading.Semaphore(0)
         store.listen("leader", rung.release)

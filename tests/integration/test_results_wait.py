@@ -10,8 +10,9 @@ import pytest
 
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.memory import MemoryStore
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.errors import InvalidArgument, JobFailed, NotFound, ResultLost, ResultTimeout
+from callboard.core.execution.result import encode_result, lost_result
 from callboard.core.records import (
     Assignment,
     ErrorRecord,
@@ -25,7 +26,6 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.running.result import encode_result, lost_result
 from callboard.reads.async_results import await_result
 from callboard.reads.results import wait_result
 

@@ -18,8 +18,8 @@ from clikit import JOBS, Place, queue_of
 from kit import eventually
 
 from callboard.cli.main import run
+from callboard.core.execution.result import decode_result
 from callboard.core.records import JobState, NewJob
-from callboard.core.running.result import decode_result
 
 OLD_JOBS = JOBS + """
 @callboard.job(version="1")

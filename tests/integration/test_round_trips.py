@@ -20,9 +20,9 @@ from callboard.backends.cluster.redis import open_redis_cluster
 from callboard.backends.cluster.server.mariadb import MariadbCluster
 from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
-from callboard.core.errorrecord import encode_error
-from callboard.core.leading.shelves import shelf_line
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.error_record import encode_error
+from callboard.core.leader.unroutable import shelf_line
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import (
     Assignment,
     ErrorRecord,

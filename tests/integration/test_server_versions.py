@@ -13,7 +13,7 @@ from servers import shared
 from sqlitekit import job, lead, node, outcome, run
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.store.redis import opening
+from callboard.backends.store.redis import server_check
 from callboard.backends.store.sql.postgresql import session
 from callboard.core.errors import StoreError, StoreUnavailable
 from callboard.core.records import NodeInfo
@@ -79,7 +79,7 @@ def test_a_managed_redis_does_as_well(program: str, appendonly: bool):  # noqa: 
 
 
 def test_a_redis_that_is_too_old_is_named(monkeypatch):
-    monkeypatch.setattr(opening, "_VERSION_MIN", (99, 0))
+    monkeypatch.setattr(server_check, "_VERSION_MIN", (99, 0))
     with shared.redis_database() as url, pytest.raises(StoreError, match=r"Redis \d+\.\S+ is too old; callboard needs"):
         open_store(url, SystemClock())
 

@@ -4,7 +4,7 @@ import pytest
 from sqlitekit import SqlStoreOptions, job, lead, opened
 
 from callboard.core.records import JobState
-from callboard.core.storing.storeclock import STEADY_S
+from callboard.core.storage.store_clock import STEADY_S
 
 HOUR_S = 3_600.0
 

@@ -9,7 +9,7 @@ from sqlitekit import SqlStoreOptions, check_counters, edit, job, lead, node, op
 
 from callboard.core.errors import Conflict
 from callboard.core.records import Assignment, IsolatedAssignment, JobState, OutcomeKind, Plan
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 _LOG = logging.getLogger(__name__)
 QUEUES = ("q", "r")

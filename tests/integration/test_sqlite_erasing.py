@@ -10,7 +10,7 @@ from sqlitekit import job, lead, node, opened, outcome, run
 from callboard.backends.store.sql import SqlStoreOptions
 from callboard.backends.store.sql.sqlite import database
 from callboard.core.records import NewJob, NewJobs, NewPack, OutcomeKind
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 ADDRESS = b"grace.h@example.org"
 HEAD = "018bcfe56800f" + "1" * 15

@@ -9,9 +9,9 @@ from kit import eventually
 
 from callboard import testing
 from callboard.backends.executors.options import KINDS
+from callboard.core.execution.runs import EndKind
 from callboard.core.job import current_job
 from callboard.core.records import JobState
-from callboard.core.running.runs import EndKind
 
 APP = """
 import callboard, os

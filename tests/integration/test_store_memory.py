@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from callboard.backends.bells import Bells
+from callboard.backends.notifier import Bells
 from callboard.backends.store.memory import MemoryStore, table
 from callboard.core.errors import QueueFull, StoreUnavailable
 from callboard.core.records import (
@@ -22,7 +22,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.retention import Retention
 
 WAIT_S = 20.0
 

@@ -256,7 +256,7 @@ def test_the_traceback_begins_in_the_user_s_code(queue: callboard.Queue):
     assert error is not None
     assert "test_testing_drain.py" in error.traceback
     assert "engine.py" not in error.traceback
-    assert "runjob.py" not in error.traceback
+    assert "job_runner.py" not in error.traceback
 
 
 def test_unique_keys_and_pauses_hold(queue: callboard.Queue):

@@ -14,7 +14,7 @@ from clikit import Place
 from kit import eventually
 
 import callboard
-from callboard.core.defining.hooks import hooks
+from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, QueueFull
 
 APP = Path(__file__).with_name("tracing_app.py")

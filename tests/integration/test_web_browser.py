@@ -22,9 +22,9 @@ from clikit import Place, queue_of
 from kit import ROOT, eventually
 
 from callboard import Workflow
-from callboard.control.orders import this_user
+from callboard.control.commands import this_user
+from callboard.core.monitoring.minutes import Tally, leaders_note
 from callboard.core.records import NewJob, OutcomeKind, QueueCounts
-from callboard.core.watching.minutes import Tally, leaders_note
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 QUEUES = ("emails:2", "payments:1", "webhooks:1", "exports:1", "imports:4", "reports:1", "search:1")

@@ -11,13 +11,13 @@ import pytest
 from changekit import DAY, Earlier, a_bad_night
 from webkit import EVIL, Board, without_nodes
 
-from callboard.control.orders import carry_out
+from callboard.control.commands import carry_out
+from callboard.core.kv.changes import CHANGE, read_changes
+from callboard.core.kv.values import Change, Put
+from callboard.core.kv.versions import Started, note_start
 from callboard.core.messages import Scale, SetKeyLimit
-from callboard.core.notes.changes import CHANGE, read_changes
-from callboard.core.notes.values import Change, Put
-from callboard.core.notes.versions import Started, note_start
 from callboard.core.records import KeyLimit
-from callboard.web.look import Times
+from callboard.web.page_context import Times
 
 BEGAN = "At {}, charge began to fail: 3 minutes after version 2.14.0 came."
 

@@ -18,8 +18,8 @@ from callboard.config.sources import Config
 from callboard.core.errors import InvalidArgument
 from callboard.core.records import NewJob
 from callboard.web.application import PAGES
-from callboard.web.people import line_of
 from callboard.web.standalone import site_of
+from callboard.web.users import line_of
 
 PROXY, STRANGER = "10.0.0.7", "203.0.113.9"
 NAMED = {"web_user_header": "X-Forwarded-User", "web_proxies": (PROXY,), "web_role": "operate"}

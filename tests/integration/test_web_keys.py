@@ -9,10 +9,10 @@ import pytest
 from pasts import keys_minute, write
 from webkit import EVIL, Board, body, without_nodes
 
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.monitoring.key_rates import key_pace
+from callboard.core.monitoring.rollups import KeyUse, Stretch
 from callboard.core.records import KeyLimit, NewJob
-from callboard.core.watching.keypace import key_pace
-from callboard.core.watching.stretches import KeyUse, Stretch
 
 ODD = '<b onclick="evil()">&'
 

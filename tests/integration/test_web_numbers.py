@@ -10,23 +10,23 @@ from kit import eventually
 from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
-from callboard.actors.minutes import note_waiting
-from callboard.backends.store.sealed import sealed
+from callboard.actors.minute_stats import note_waiting
+from callboard.backends.store.encrypted import sealed
 from callboard.cli.status import _show
-from callboard.cli.topscreen import Place, screen
+from callboard.cli.top_screen import Place, screen
 from callboard.config.settings import NodeSettings
 from callboard.core.codec import SEALED
+from callboard.core.kv import causes
+from callboard.core.kv.stops import order_stop
+from callboard.core.kv.values import Change, Move, These
 from callboard.core.lifecycle import Event
 from callboard.core.messages import MinuteDue, StopKey
-from callboard.core.notes import causes
-from callboard.core.notes.stops import order_stop
-from callboard.core.notes.values import Change, Move, These
+from callboard.core.monitoring.minutes import leaders_minute
 from callboard.core.records import KeyLimit, NewJob
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.payloadkeys import PayloadKeys
-from callboard.core.watching.minutes import leaders_minute
-from callboard.core.workflows.flows import pack_body
-from callboard.runtime.causecounter import CauseCounter
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.payload_keys import PayloadKeys
+from callboard.core.workflows.progress import pack_body
+from callboard.runtime.cause_counter import CauseCounter
 from callboard.runtime.node import Node
 from callboard.web import failed
 from callboard.web.snapshot import Kept, read_snapshot

@@ -16,12 +16,12 @@ from storesteps import claim, node_of, plan
 from webkit import EVIL, OURS, Board, body, without_nodes
 
 import callboard
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.workflows.flowplan import At, StepPlan
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
 from callboard.web.application import FORM_MAX_BYTES, PAGES, Site
 from callboard.web.reads import Reads
 
@@ -282,8 +282,8 @@ def test_a_search_says_what_it_looked_at_and_goes_on(board, monkeypatch):
     some = board.page("jobs", q="state:delayed to:u11*@x")
     assert "11 jobs match." in some
     assert "All 120 delayed jobs were looked at." in some
-    monkeypatch.setattr("callboard.web.found.LOOKS_S", -1.0)
-    monkeypatch.setattr("callboard.web.found._SLICE", 50)
+    monkeypatch.setattr("callboard.web.search.LOOKS_S", -1.0)
+    monkeypatch.setattr("callboard.web.search._SLICE", 50)
     board.site._reads.renew()
     assert "jobs were looked at; there are more" in board.page("jobs", q="state:delayed to:u11*")
 

@@ -20,14 +20,14 @@ import callboard
 import callboard.web
 from callboard.config.sources import Config
 from callboard.core.body import encode_body
-from callboard.core.errorrecord import encode_error
-from callboard.core.limits.gatewords import About, pack_about
+from callboard.core.error_record import encode_error
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import ErrorRecord, Held, NewJob, Outcome, OutcomeKind, ScheduleRow
 from callboard.core.scheduling.schedule import tick_job_id
 from callboard.web.application import PAGES
-from callboard.web.people import line_of
 from callboard.web.server import WebServer
 from callboard.web.standalone import site_of
+from callboard.web.users import line_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 WIDTHS = (390, 1024, 1440)

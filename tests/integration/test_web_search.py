@@ -11,10 +11,11 @@ from storesteps import claim, node_of, plan
 from webkit import Board, without_nodes
 
 import callboard
-from callboard import Workflow, jobviews
+from callboard import Workflow
 from callboard.core.body import encode_body
 from callboard.core.records import KeyLimit, NewJob, Outcome, OutcomeKind
-from callboard.web import found
+from callboard.reads import jobs
+from callboard.web import search
 
 
 @callboard.job(name="search.charge", queue="pay", tags=["customer:{customer}"], limit="account:{customer}")
@@ -29,9 +30,9 @@ def mail(number: int) -> None:
 
 @pytest.fixture
 def url(monkeypatch):
-    monkeypatch.setattr(found, "LOOKED_AT_MAX", 100)
+    monkeypatch.setattr(search, "LOOKED_AT_MAX", 100)
     monkeypatch.setattr("callboard.web.jobs.LOOKED_AT_MAX", 100)
-    monkeypatch.setattr(found, "BESIDE_INDEX", 10)
+    monkeypatch.setattr(search, "BESIDE_INDEX", 10)
     yield from without_nodes(monkeypatch)
 
 
@@ -202,12 +203,12 @@ def test_a_delayed_retry_is_retried_now_by_who_may(url, board):
 def test_jobs_of_an_earlier_version_are_found_in_a_small_store_and_by_a_scan(board, monkeypatch):
     queue = board.client.queue
     queue.store.push([NewJob("old", "any", "mail", encode_body("any", {}, {"t": ["customer:1"]}))])
-    monkeypatch.setattr(jobviews, "LOOKED_AT_MAX", 1)
+    monkeypatch.setattr(jobs, "LOOKED_AT_MAX", 1)
     assert [job.id for job in queue.jobs(tag="customer:1")] == ["old"], "no job is in the index"
     new = queue.push(charge.bind(1))
     assert [job.id for job in queue.jobs(tag="customer:1")] == [new]
     assert [job.id for job in queue.jobs(tag="customer:1", scan=True)] == [new, "old"]
-    monkeypatch.setattr(jobviews, "LOOKED_AT_MAX", 3)
+    monkeypatch.setattr(jobs, "LOOKED_AT_MAX", 3)
     assert [job.id for job in queue.jobs(tag="customer:1")] == [new, "old"]
 
 
@@ -218,7 +219,7 @@ def crawl(address: str) -> None:
 
 @pytest.mark.parametrize("indexed", [False, True])
 def test_a_tag_that_was_shortened_is_found_as_it_is_spelled(board, monkeypatch, indexed):
-    monkeypatch.setattr(jobviews, "_index_helps", lambda *_: indexed)
+    monkeypatch.setattr(jobs, "_index_helps", lambda *_: indexed)
     queue, address = board.client.queue, "https://example.org/" + "Chapter/" * 12
     job_id, _other = (queue.push(crawl.bind(address + end)) for end in "12")
     queue.push_many(map(mail.bind, range(150 * indexed)))

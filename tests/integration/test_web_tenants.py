@@ -11,14 +11,14 @@ from numberskit import MadeUp, read
 from webkit import Board, without_nodes
 
 from callboard.core.body import encode_body
+from callboard.core.kv.changes import DEPLOY, Changed, Changes
+from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.limits.lines import line_of
-from callboard.core.notes.changes import DEPLOY, Changed, Changes
-from callboard.core.notes.values import Change, Move
+from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.wait_lists import line_of
 from callboard.core.records import NewJob, Outcome, OutcomeKind
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.workflows.flows import pack_body
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.workflows.progress import pack_body
 from callboard.web import axis, headline
 
 EVIL = "<script>alert(1)</script>"

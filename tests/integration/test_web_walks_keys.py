@@ -11,7 +11,7 @@ from clikit import Place
 from kit import eventually
 from pasts import keys_minute, pools_minute, write
 
-from callboard.core.watching.stretches import KeyUse
+from callboard.core.monitoring.rollups import KeyUse
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]  # a browser on a busy machine
 

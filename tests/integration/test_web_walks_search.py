@@ -11,7 +11,7 @@ from clikit import Place
 from kit import eventually
 
 from callboard.core.body import encode_body
-from callboard.core.notes import output, tags
+from callboard.core.kv import output, tags
 from callboard.core.records import NewJob, NewJobs, NewPack
 from callboard.pushes.ids import new_pack_ids
 

@@ -9,10 +9,10 @@ from storesteps import claim, node_of, plan
 from webkit import EVIL, Board, without_nodes
 
 from callboard import Workflow, result
-from callboard.actors import flows
-from callboard.core.errorrecord import encode_error
+from callboard.actors import workflows
+from callboard.core.error_record import encode_error
+from callboard.core.execution.result import encode_result
 from callboard.core.records import ErrorRecord, Held, JobState, NewJob, Outcome, OutcomeKind
-from callboard.core.running.result import encode_result
 from callboard.web.access import Role
 
 BOOM = encode_error(ErrorRecord(f"E{EVIL}", f"said {EVIL}"))
@@ -41,14 +41,14 @@ class Node:
 
     def run(self, fails=(), returns=42):
         """All that is ready, once; then what comes of it."""
-        flows.settle(self.store, self.epoch, 500)
+        workflows.settle(self.store, self.epoch, 500)
         self.store.assign(self.epoch, plan(self.session, 100, "default"))
         for one in self.store.take(self.session, ["default"]):
             held = Held(one.ref, one.id, one.token)
             outcome = Outcome(held, OutcomeKind.FAILED, error=BOOM) if one.id.partition("~")[2] in fails else (
                 Outcome(held, OutcomeKind.COMPLETED, result=encode_result(returns)))
             self.store.finish(self.session, [outcome])
-        flows.settle(self.store, self.epoch, 500)
+        workflows.settle(self.store, self.epoch, 500)
 
 
 def shop(jobs):

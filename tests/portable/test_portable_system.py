@@ -14,15 +14,15 @@ from callboard.backends import system
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.sql import SqliteCluster
 from callboard.backends.processes import Processes
-from callboard.backends.socket_bells import SocketBells
+from callboard.backends.socket_notifier import SocketBells
 from callboard.backends.store.sql.sqlite.store import open_sqlite
-from callboard.core.cluster.lives import boot_id_of, life_of
+from callboard.core.cluster.process_identity import boot_id_of, life_of
 
 TELLS = """
 import sys
 from callboard.backends import system
 from callboard.backends.processes import Processes
-from callboard.core.cluster.lives import boot_id_of
+from callboard.core.cluster.process_identity import boot_id_of
 ballast = b"x" * (100 << 20)
 print(system.boot_id(), system.boot_ns(), boot_id_of("ab12", Processes().own()), flush=True)
 sys.stdin.read()

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 import callboard
 from callboard import testing
-from callboard.api.credentials import make_token, now_ms
+from callboard.config.api_tokens import make_token, now_ms
 from callboard.config.environment_keys import job_secrets
 from callboard.core.grants import SKEW_MS, ApiKeys, ApiToken, Link, matches
-from callboard.core.notes.events import answers_at
-from callboard.core.notes.revocations import revoke
+from callboard.core.kv.events import answers_at
+from callboard.core.kv.revocations import revoke
 
 OTHER_KEY = "another key of another installation"
 OF_A_JOB = [("GET", ""), ("GET", "/result"), ("GET", "/stream?after=end"), ("POST", "/events/approved"),

@@ -18,19 +18,19 @@ from kit import eventually
 from servers import shared
 
 from callboard.backends.clock import SystemClock
+from callboard.backends.store.encrypted import Sealer, sealed
 from callboard.backends.store.memory import MemoryStore
-from callboard.backends.store.sealed import Sealer, sealed
 from callboard.client import Client
 from callboard.connections import connect
 from callboard.core.codec import SEALED, encode
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule, JobFailed
 from callboard.core.events import LEFT_OUT
+from callboard.core.execution.result import decode_result
 from callboard.core.messages import PushJobs
 from callboard.core.records import JobState, NewJob, ScheduleRow
-from callboard.core.running.result import decode_result
 from callboard.core.scheduling.schedule import due
-from callboard.core.storing.payloadkeys import PayloadKeys
+from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.stores import open_cluster, open_store
 
 VARIABLE = "CALLBOARD_PAYLOAD_KEY"

@@ -8,15 +8,15 @@ from simmutants import each, expect_caught
 
 from callboard.actors import dispatcher
 from callboard.actors.heartbeat import Heartbeat
-from callboard.actors.leading import Leading
-from callboard.actors.marks import Marks
+from callboard.actors.leadership import Leading
+from callboard.actors.start_marks import Marks
 from callboard.actors.worker import Worker
 from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow
 from callboard.backends.store.memory.table import Table
 from callboard.core import lifecycle
 from callboard.core.cluster import election
-from callboard.core.cluster.lives import has_ended, life_of
+from callboard.core.cluster.process_identity import has_ended, life_of
 from callboard.core.messages import LeaseExtended
 from callboard.core.records import Epoch, JobState, Released, Token
 from callboard.testing.simulation import machine

@@ -9,10 +9,10 @@ from simmutants import each, expect_caught
 
 from callboard.backends.store.memory import MemoryStore, base
 from callboard.backends.store.memory.table import Table
-from callboard.core.notes import flows as composed
+from callboard.core.kv import workflows as composed
 from callboard.core.records import JobState
-from callboard.core.workflows import flows, mover
-from callboard.core.workflows.flowplan import At
+from callboard.core.workflows import mover, progress
+from callboard.core.workflows.plan import At
 from callboard.testing.simulation import Simulation
 
 
@@ -39,7 +39,7 @@ def rule_2_results_are_not_kept(patch):
 
 
 def rule_4_nobody_waits_for_what_was_added(patch):
-    add = flows._add
+    add = progress._add
 
     def added(plan, by, data):
         after = {step.name: step.after for step in plan.steps}
@@ -47,7 +47,7 @@ def rule_4_nobody_waits_for_what_was_added(patch):
         for step in plan.steps:
             step.after = after.get(step.name, step.after)
 
-    patch(flows, "_add", added)
+    patch(progress, "_add", added)
 
 
 def rule_4_any_run_adds_steps(patch):
@@ -81,7 +81,7 @@ def cancelled_workflows_go_on(patch):
 
 
 def failed_steps_are_done(patch):
-    patch(flows, "_at", lambda *_: At.DONE)
+    patch(progress, "_at", lambda *_: At.DONE)
 
 
 MUTANTS = (

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors import gates as leading
-from callboard.core.limits import gates
-from callboard.core.limits.gates import Gates
+from callboard.actors import admission as leading
+from callboard.core.kv import start_permits
+from callboard.core.limits import admission
+from callboard.core.limits.admission import Gates
 from callboard.core.limits.permits import Start
-from callboard.core.limits.spent import Spent
+from callboard.core.limits.rate_window import Spent
 from callboard.core.limits.window import AHEAD
-from callboard.core.notes import starts
 from callboard.core.records import LET_IN, JobState
 
 
@@ -40,12 +40,12 @@ def rule_6_the_leader_never_looks(patch):
 
 
 def what_waits_for_a_key_holds_up_others(patch):
-    patch(gates, "line_of", lambda _about, _key: f"{gates.KEY}besieged")
+    patch(admission, "line_of", lambda _about, _key: f"{admission.KEY}besieged")
 
 
 def tenants_come_in_the_order_of_their_names(patch):
     patch(Gates, "_turns", lambda self, _now_ms: [
-        (line, AHEAD * self._slots_of("b")) for line in sorted(self._lines) if line.startswith(gates.TENANT)][:1])
+        (line, AHEAD * self._slots_of("b")) for line in sorted(self._lines) if line.startswith(admission.TENANT)][:1])
 
 
 def a_rate_counts_nothing(patch):
@@ -65,7 +65,7 @@ def rule_8_a_rate_counts_when_jobs_are_let_in(patch):
 
 
 def rule_9_who_comes_again_starts_without_leave(patch):
-    patch(starts, "start_of", lambda *_, **__: Start.NOW)
+    patch(start_permits, "start_of", lambda *_, **__: Start.NOW)
 
 
 MUTANTS = (

@@ -5,9 +5,9 @@ from __future__ import annotations
 from simmutants import each, expect_caught
 
 from callboard.actors.outbox import Outbox
+from callboard.core.execution import held_jobs
+from callboard.core.execution.held_jobs import Holding
 from callboard.core.records import Completed, Hand, Held, TokenRun
-from callboard.core.running import holding
-from callboard.core.running.holding import Holding
 
 
 def a_run_names_one_job_more(patch):
@@ -27,7 +27,7 @@ def all_jobs_of_a_hand_have_one_id(patch):
 
 def a_run_begins_at_its_hands_first_job(patch):
     def completed(self, run):
-        hands = self._many.get(holding._key(run.token), ())
+        hands = self._many.get(held_jobs._key(run.token), ())
         return [Completed(one.hand.held(0), run.jobs) for one in hands if one.among(run)] or real(self, run)
 
     real = Holding.completed

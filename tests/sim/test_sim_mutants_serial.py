@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.starts import Starts
-from callboard.core.limits.gates import Gates
+from callboard.actors.start_permits import Starts
+from callboard.core.kv import admission, state
+from callboard.core.limits.admission import Gates
 from callboard.core.limits.handover import PoolTurns
-from callboard.core.limits.lines import NO_TICKET, SERIAL, about_of
-from callboard.core.notes import gates, state
+from callboard.core.limits.wait_lists import NO_TICKET, SERIAL, about_of
 from callboard.core.records import Outcome, OutcomeKind
-from callboard.core.storing import placing
+from callboard.core.storage import placement
 from callboard.testing.simulation.run import has_entities
 
 SEEDS = tuple(filter(has_entities, range(1_000)))
 
 
 def rule_1_priority_counts(patch):
-    first_line = placing.first_line
-    patch(placing, "first_line", lambda gate, delay_ms: (
+    first_line = placement.first_line
+    patch(placement, "first_line", lambda gate, delay_ms: (
         first_line(gate, delay_ms)[0], delay_ms or NO_TICKET - 60_000 * about_of(gate).priority))
 
 
@@ -28,7 +28,7 @@ def rule_1_a_delayed_job_joins_the_front(patch):
 
 
 def rule_2_a_new_leader_reads_no_tickets(patch):
-    patch(gates, "read_tickets", lambda *_: ())
+    patch(admission, "read_tickets", lambda *_: ())
 
 
 def rule_2_a_delayed_job_needs_no_ticket(patch):

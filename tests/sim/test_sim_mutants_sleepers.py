@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from simmutants import SEEDS, each, expect_caught
 
-from callboard.actors import waking as acting
-from callboard.backends.executors import jobwaits
-from callboard.backends.executors.eventwaits import Receive
-from callboard.backends.executors.jobwaits import JobWaits
-from callboard.backends.executors.waits import Sleep
+from callboard.actors import wakeups as acting
+from callboard.backends.executors.durable import job_waits
+from callboard.backends.executors.durable.event_waits import Receive
+from callboard.backends.executors.durable.job_waits import JobWaits
+from callboard.backends.executors.durable.waits import Sleep
 from callboard.core import lifecycle
-from callboard.core.leading import waking
+from callboard.core.kv import events
+from callboard.core.kv.runs import EVENT
+from callboard.core.kv.values import Change, Drop
+from callboard.core.leader import wakeups
 from callboard.core.lifecycle import Due, Event, Transition
-from callboard.core.notes import events
-from callboard.core.notes.runs import EVENT
-from callboard.core.notes.values import Change, Drop
 from callboard.core.records import JobState, Step
 from callboard.testing.simulation.run import has_sleepers
 
@@ -36,8 +36,8 @@ def who_has_said_that_it_waits_does_not_look_again(patch):
 
 
 def a_call_does_not_stay_for_who_runs(patch):
-    on_its_way = waking.is_on_its_way
-    patch(waking, "is_on_its_way", lambda job, seen: seen.states.get(job) is not S.RUNNING and on_its_way(job, seen))
+    on_its_way = wakeups.is_on_its_way
+    patch(wakeups, "is_on_its_way", lambda job, seen: seen.states.get(job) is not S.RUNNING and on_its_way(job, seen))
 
 
 def a_call_does_not_stay_for_who_has_just_fallen_asleep(patch):
@@ -49,7 +49,7 @@ def an_event_goes_when_it_was_used(patch):
 
     def using(self, seen):
         take(self, seen)
-        jobwaits.store_of_jobs().note([Change([Drop(EVENT, self.event_ids()[0])])])
+        job_waits.store_of_jobs().note([Change([Drop(EVENT, self.event_ids()[0])])])
 
     patch(Receive, "take", using)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.takes import Takes
-from callboard.backends.store.memory import base, leader, standing
+from callboard.actors.fetcher import Takes
+from callboard.backends.store.memory import base, direct_dispatch, leader
 from callboard.backends.store.memory.table import Table
 
 
@@ -17,17 +17,17 @@ def an_order_outlives_its_epoch(patch):
         self._table.waiting = waiting
         return epoch
 
-    patch(standing, "_in_force", lambda table, _epoch: table.waiting)
+    patch(direct_dispatch, "_in_force", lambda table, _epoch: table.waiting)
     patch(leader.LeaderActs, "begin_term", still_waiting)
 
 
 def a_job_overtakes_one_that_is_ready(patch):
-    patch(standing, "_in_force", lambda table, epoch: table.epoch == epoch)  # else a ring for that one ends the order
-    patch(standing, "_overtakes", lambda *_: False)
+    patch(direct_dispatch, "_in_force", lambda table, epoch: table.epoch == epoch)  # else a ring for that one ends the order
+    patch(direct_dispatch, "_overtakes", lambda *_: False)
 
 
 def a_silent_node_is_given_jobs(patch):
-    patch(standing, "beats", lambda *_: True)
+    patch(direct_dispatch, "beats", lambda *_: True)
 
 
 def pauses_and_drains_do_not_count(patch):

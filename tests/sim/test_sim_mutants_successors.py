@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.starts import Starts
-from callboard.core.limits.gates import Gates
+from callboard.actors.start_permits import Starts
+from callboard.core.kv import start_permits
+from callboard.core.limits.admission import Gates
 from callboard.core.limits.handover import PoolKeys
 from callboard.core.limits.permits import SUCCESSOR, Start
-from callboard.core.notes import starts
 from callboard.testing.simulation.run import has_successors
 
 SEEDS = tuple(filter(has_successors, range(400)))
 
 
 def rule_17_a_successor_starts_at_once(patch):
-    start_of = starts.start_of
-    patch(starts, "start_of", lambda flags, **more: Start.NOW if flags == SUCCESSOR else start_of(flags, **more))
+    start_of = start_permits.start_of
+    patch(start_permits, "start_of", lambda flags, **more: Start.NOW if flags == SUCCESSOR else start_of(flags, **more))
 
 
 def rule_17_any_key_will_do(patch):
@@ -29,7 +29,7 @@ def rule_18_a_handover_is_not_told(patch):
 
 
 def rule_18_the_giver_keeps_its_leave(patch):
-    patch(starts, "without_leave", lambda flags: flags)
+    patch(start_permits, "without_leave", lambda flags: flags)
 
 
 def rule_19_the_leader_does_not_read_who_has_taken_over(patch):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors import surveys
+from callboard.actors import session_cache
 from callboard.backends.store.memory import operators
 from callboard.backends.store.memory.changes import Changes
 from callboard.backends.store.memory.table import Table
@@ -37,13 +37,13 @@ def a_drained_node_is_not_noted(patch):
 
 
 def sessions_that_ended_are_kept(patch):
-    merge = surveys.merge
+    merge = session_cache.merge
 
     def trusting(kept, survey):
         return merge(kept, survey) or merge(kept, survey._replace(live=len({*kept.views, *(
             view.session for view in survey.sessions)})))
 
-    patch(surveys, "merge", trusting)
+    patch(session_cache, "merge", trusting)
 
 
 MUTANTS = (what_a_session_gets_is_not_noted, what_a_session_is_rid_of_is_not_noted, a_drained_node_is_not_noted,

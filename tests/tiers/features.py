@@ -23,7 +23,7 @@ FEATURES = {
     "assigning": ("leading", "assign", "dispatch", "survey", "take", "shelv", "standing", "sim_"),
     "election": ("elect", "leader", "terms", "candidates", "rival", "failover", "cluster"),
     "sessions": ("session", "heartbeat", "suspicion", "losses", "kills", "stale", "poison", "_once"),
-    "executors": ("executor", "worker", "core/running", "verdict", "retry"),
+    "executors": ("executor", "worker", "core/execution", "verdict", "retry"),
     "limits": ("limits", "gates", "keyed", "keywaits", "_key.", "hours", "successors", "shares", "shops",
                "recalls", "tenants", "serial", "turns", "entit"),
     "durable": ("days", "steps", "stepmemory", "jobwaits", "sleep", "waking", "await", "remember", "childjobs",

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 from kit import in_child
 
-from callboard.backends import storethreads
-from callboard.backends.storethreads import FEW, StoreThreads
+from callboard.backends import store_threads
+from callboard.backends.store_threads import FEW, StoreThreads
 from callboard.core.errors import StoreUnavailable
 
 WAIT_S = 20.0
@@ -45,8 +45,8 @@ def test_a_few_threads_do_for_a_store_that_answers():
 @pytest.mark.parametrize("answers", [True, False])
 def test_who_waited_is_given_up_only_if_the_store_answered_nobody(monkeypatch, answers):
     clock = SimpleNamespace(monotonic=lambda: clock.now, now=100.0)
-    monkeypatch.setattr(storethreads, "time", clock)
-    monkeypatch.setattr(storethreads, "FEW", 1)
+    monkeypatch.setattr(store_threads, "time", clock)
+    monkeypatch.setattr(store_threads, "FEW", 1)
     threads, begun, goes_on = StoreThreads("x"), threading.Event(), threading.Event()
 
     def hang():
@@ -71,7 +71,7 @@ def test_who_waited_is_given_up_only_if_the_store_answered_nobody(monkeypatch, a
 
 
 def test_who_is_cancelled_before_its_turn_does_nothing(monkeypatch):
-    monkeypatch.setattr(storethreads, "FEW", 1)
+    monkeypatch.setattr(store_threads, "FEW", 1)
     threads, begun, goes_on, done = StoreThreads("x"), threading.Event(), threading.Event(), []
 
     async def main():
@@ -110,7 +110,7 @@ def test_a_forked_child_has_threads_of_its_own():
 def test_a_program_that_ends_lets_what_has_begun_finish():
     program = """
 import asyncio, threading
-from callboard.backends.storethreads import StoreThreads
+from callboard.backends.store_threads import StoreThreads
 begun, ends = threading.Event(), threading.Event()
 def push():
     begun.set()

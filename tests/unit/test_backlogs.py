@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from callboard.backends.store.memory import MemoryStore
+from callboard.core.monitoring.minutes import Tally, leaders_note
 from callboard.core.records import OutcomeKind, QueueCounts
-from callboard.core.watching.minutes import Tally, leaders_note
 from callboard.reads.backlogs import backlogs_s
 
 NOW_MS = 1_700_000_000_000 - 1_700_000_000_000 % 60_000

@@ -15,7 +15,7 @@ from callboard.celery.schedules import crontab, maybe_schedule, schedule
 from callboard.core.records import ScheduleRow
 from callboard.core.registry import registry
 from callboard.core.scheduling.schedule import overdue
-from callboard.pushes.pushing import job_of_spec
+from callboard.pushes.job_template import job_of_spec
 
 HOUR_S = 3_600
 DAY_S = 24 * HOUR_S

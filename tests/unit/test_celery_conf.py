@@ -21,9 +21,9 @@ from callboard.celery.app.task import _FROM_SETTINGS
 from callboard.celery.current import apps
 from callboard.celery.defaults import DEFAULTS
 from callboard.celery.exceptions import NotKept, Unsupported
+from callboard.celery.node_settings import of_app
 from callboard.celery.rates import rate_key
 from callboard.celery.settings import SETTINGS, Settings, setting_of
-from callboard.celery.wishes import of_app
 from callboard.celery.worker import begin_child
 
 

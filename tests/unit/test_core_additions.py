@@ -18,7 +18,7 @@ from callboard.core.workflows.additions import (
     name_of_more,
     not_yet,
 )
-from callboard.core.workflows.flowplan import At, FlowPlan, StepPlan
+from callboard.core.workflows.plan import At, FlowPlan, StepPlan
 
 
 def step(name: str, *after: str, jobs: int = 1, many: bool = False, at: At = At.WAITS) -> StepPlan:

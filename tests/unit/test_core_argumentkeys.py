@@ -11,11 +11,11 @@ import pytest
 import callboard
 from callboard import Tenant, Unique, Workflow, result
 from callboard.core.body import read_body
-from callboard.core.cluster.socketmessages import KnownJobs
-from callboard.core.limits.gatewords import unpack_about
+from callboard.core.cluster.socket_messages import KnownJobs
+from callboard.core.limits.key_spec import unpack_about
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.registry import registry
-from callboard.pushes.pushing import job_of_spec
+from callboard.pushes.job_template import job_of_spec
 from callboard.testing import FakeClock, drain, memory_queue
 
 

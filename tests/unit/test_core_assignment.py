@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core.leading.assignment import Credits, plan
+from callboard.core.leader.assignment import Credits, plan
 from callboard.core.records import (
     IsolatedJob,
     NodeInfo,

@@ -1,11 +1,11 @@
-"""core/watching/attention.py: who is called, and who is not."""
+"""core/monitoring/attention.py: who is called, and who is not."""
 
 from __future__ import annotations
 
 import pytest
 
+from callboard.core.monitoring.attention import Stuck, burst, stuck
 from callboard.core.records import QueueCounts
-from callboard.core.watching.attention import Stuck, burst, stuck
 
 
 def counts(queue, ready=0, delayed=0, *, paused=False):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from callboard.core.leading.backlog import KEPT_MAX, READ_MAX, Backlog
+from callboard.core.leader.backlog import KEPT_MAX, READ_MAX, Backlog
 
 NOW_MS = 10_000_000
 

@@ -1,10 +1,9 @@
-"""core/watching/causes.py: failed jobs by what they have in common, as the list changes."""
+"""core/monitoring/causes.py: failed jobs by what they have in common, as the list changes."""
 
 from __future__ import annotations
 
-from callboard.core.errorrecord import encode_error
-from callboard.core.records import ErrorRecord, JobRecord, JobState, Token
-from callboard.core.watching.causes import (
+from callboard.core.error_record import encode_error
+from callboard.core.monitoring.causes import (
     CAUSES_MAX,
     OTHERS,
     SLICES_MAX,
@@ -17,9 +16,10 @@ from callboard.core.watching.causes import (
     own_lines,
     slice_of,
 )
+from callboard.core.records import ErrorRecord, JobRecord, JobState, Token
 
 TRACEBACK = """Traceback (most recent call last):
-  File "/srv/venv/lib/python3.12/site-packages/callboard/core/defining/definition.py", line 95, in call
+  File "/srv/venv/lib/python3.12/site-packages/callboard/core/definitions/definition.py", line 95, in call
     return callee.target(**body.arguments)
   File "/srv/shop/mail.py", line 74, in send
     smtp(to)

@@ -7,8 +7,8 @@ import signal
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.childdeath import SlotState, fates, may_be_a_stop
-from callboard.core.running.runs import EndKind
+from callboard.core.execution.child_death import SlotState, fates, may_be_a_stop
+from callboard.core.execution.runs import EndKind
 
 Q, S, C, R = SlotState.QUEUED, SlotState.STARTED, SlotState.COMPLETED, SlotState.REPORTED
 

@@ -2,8 +2,8 @@
 
 import pytest
 
-from callboard.core.notes import broadcasts, cluster
-from callboard.core.notes.values import Note, Sweep
+from callboard.core.kv import broadcasts, cluster
+from callboard.core.kv.values import Note, Sweep
 
 
 def notes_of(puts):

@@ -44,5 +44,5 @@ def test_a_store_writes_each_act_itself_and_nothing_that_is_composed(store):
 def test_each_file_of_a_feature_is_on_the_page_of_notes():
     root = Path(__file__).parents[2]
     named = set(re.findall(r"(\w+)\.py`", (root / "docs/internals/notes.md").read_text()))
-    assert {file.stem for file in (root / "core/notes").glob("*.py")} - named == {
-        "__init__", "clock", "composed", "jobstates", "queues", "store"}
+    assert {file.stem for file in (root / "core/kv").glob("*.py")} - named == {
+        "__init__", "clock", "composed", "job_states", "queues", "store"}

@@ -1,11 +1,11 @@
-"""core/scheduling/cronwords.py: cron lines as a person says them."""
+"""core/scheduling/cron_description.py: cron lines as a person says them."""
 
 from __future__ import annotations
 
 import pytest
 
 from callboard.core.scheduling.cron import parse
-from callboard.core.scheduling.cronwords import in_words
+from callboard.core.scheduling.cron_description import in_words
 
 
 @pytest.mark.parametrize(("line", "words"), [

@@ -1,4 +1,4 @@
-"""core/storing/cutting.py: where the jobs of a push are cut into packs."""
+"""core/storage/batch_split.py: where the jobs of a push are cut into packs."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.storing.cutting import cut_into_packs
-from callboard.core.storing.ids import PACK_PLACES
-from callboard.core.storing.packs import PACK_MAX_BYTES, SHARES_MAX_BYTES
+from callboard.core.storage.batch_split import cut_into_packs
+from callboard.core.storage.batches import PACK_MAX_BYTES, SHARES_MAX_BYTES
+from callboard.core.storage.ids import PACK_PLACES
 
 FULL = PACK_MAX_BYTES // SHARES_MAX_BYTES
 

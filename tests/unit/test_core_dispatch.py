@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from test_core_assignment import session
 
-from callboard.core.leading.dispatch import Dispatch, Phase, Then
+from callboard.core.leader.dispatch import Dispatch, Phase, Then
 from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, Plan, SessionId, Survey
 
 OWN = SessionId(1)

@@ -6,6 +6,7 @@ import random
 
 import pytest
 
+from callboard.core.cluster.broadcast_filter import AHEAD_MAX_S, SENDERS_MAX, WINDOW, Gate, Replays
 from callboard.core.cluster.envelope import (
     BODY_MAX_BYTES,
     PARTS_MAX,
@@ -17,7 +18,6 @@ from callboard.core.cluster.envelope import (
     seal,
     unseal,
 )
-from callboard.core.cluster.gate import AHEAD_MAX_S, SENDERS_MAX, WINDOW, Gate, Replays
 from callboard.core.codec import BROADCAST_MAX_BYTES, FRAME_MAX_BYTES, encode
 from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
 

@@ -1,4 +1,4 @@
-"""core/errorrecord.py: a job that fails says why, also where its node said nothing."""
+"""core/error_record.py: a job that fails says why, also where its node said nothing."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from itertools import product
 
 import pytest
 
-from callboard.core.errorrecord import decode_error
+from callboard.core.error_record import decode_error
 from callboard.core.lifecycle import LOSSES_MAX, ErrorFate, event_of, transition
 from callboard.core.records import JobState, OutcomeKind, Step
-from callboard.core.storing.enderrors import EXPIRED, error_at_end, node_lost
+from callboard.core.storage.end_errors import EXPIRED, error_at_end, node_lost
 
 
 @pytest.mark.parametrize("kind", [OutcomeKind.LOST, OutcomeKind.SNOOZED])

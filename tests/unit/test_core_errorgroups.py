@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 
 from callboard.core.errors import PermanentError, RetryLater, Snooze, TimeLimitExceeded
-from callboard.core.running.errorgroups import PARTS_MAX, decisive, parts_of
+from callboard.core.execution.error_groups import PARTS_MAX, decisive, parts_of
 
 PLAIN, FINAL, LATE, LIMIT, NAP = ValueError("a"), PermanentError("b"), RetryLater(5), TimeLimitExceeded(), Snooze(3)
 PERMANENT = (PermanentError, LookupError)

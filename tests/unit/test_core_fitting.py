@@ -12,14 +12,14 @@ from hypothesis import strategies as st
 
 import callboard
 from callboard.core.body import read_body
-from callboard.core.defining.fitting import InnerCall, refused
-from callboard.core.defining.needs import in_words, is_need, mark, marks
-from callboard.core.leading.awaited import awaited
-from callboard.core.leading.shelves import DIGEST_CHARS, pack_known, shelf_line, unpack_known
+from callboard.core.definitions.argument_fit import InnerCall, refused
+from callboard.core.definitions.signature_compat import in_words, is_need, mark, marks
+from callboard.core.leader.unroutable import DIGEST_CHARS, pack_known, shelf_line, unpack_known
+from callboard.core.leader.unroutable_reason import awaited
 from callboard.core.records import JobRecord, JobState
 from callboard.core.registry import Registry
-from callboard.core.storing.seals import UNSEALED, is_mark
-from callboard.core.storing.seals import mark as key_mark
+from callboard.core.storage.key_fingerprints import UNSEALED, is_mark
+from callboard.core.storage.key_fingerprints import mark as key_mark
 from callboard.testing import memory_queue
 
 

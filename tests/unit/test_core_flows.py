@@ -6,8 +6,8 @@ import pytest
 
 from callboard.core.errors import CodecError
 from callboard.core.records import FlowEnd, FlowRow, JobState, News
-from callboard.core.workflows.flowplan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
-from callboard.core.workflows.flows import (
+from callboard.core.workflows.plan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
+from callboard.core.workflows.progress import (
     AGAIN_S,
     LOOK_ENDED_S,
     LOOK_S,
@@ -236,7 +236,7 @@ def test_what_is_no_plan_is_refused(steps):
 
 
 def test_what_it_waits_for_is_said_in_a_sentence():
-    from callboard.core.workflows.flowwhy import told_waiting  # noqa: PLC0415
+    from callboard.core.workflows.wait_reason import told_waiting  # noqa: PLC0415
 
     flow = Flow(step("pages", jobs=3, many=True), step("total", "pages"), step("end", "total"))
     flow.done("pages~0")

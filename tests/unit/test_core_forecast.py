@@ -1,10 +1,10 @@
-"""core/watching/forecast.py: until when a backlog lasts, by arithmetic that one push of thousands does not upset."""
+"""core/monitoring/forecast.py: until when a backlog lasts, by arithmetic that one push of thousands does not upset."""
 
 from __future__ import annotations
 
 import pytest
 
-from callboard.core.watching.forecast import Backlog, Pace, ends_ms, growth, headline, minutes_left, pace
+from callboard.core.monitoring.forecast import Backlog, Pace, ends_ms, growth, headline, minutes_left, pace
 
 
 def test_a_steady_backlog_ends_when_it_says():

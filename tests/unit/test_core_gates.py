@@ -8,11 +8,11 @@ from collections import Counter, defaultdict
 import pytest
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.gates import ROUND_MAX, Gates
-from callboard.core.limits.gatewords import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
-from callboard.core.limits.lines import KEY, RESTS, Joined, first_line
+from callboard.core.limits.admission import ROUND_MAX, Gates
+from callboard.core.limits.key_spec import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
+from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_line
 from callboard.core.records import GONE, LET_IN, GatedRow, GateView, JobState, KeyLimit, KeyRow
-from callboard.core.storing.lines import GATE_LATER
+from callboard.core.storage.wait_lists import GATE_LATER
 
 S = JobState
 
@@ -365,7 +365,7 @@ def test_what_a_job_says_of_keys_and_tenants():
 
 
 def test_what_it_waits_for_is_said_in_a_sentence():
-    from callboard.core.limits.gatewhy import InLine, told_in_line  # noqa: PLC0415
+    from callboard.core.limits.wait_reason import InLine, told_in_line  # noqa: PLC0415
 
     place = Place(stripe=KeyLimit(running=1), api=KeyLimit(rate=1, per_s=60.0))
     place.push("a", "b", "c", keys=["stripe"])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from test_core_assignment import session, surveys
 
-from callboard.core.leading.headstart import ORDERS_MAX, head_start
+from callboard.core.leader.eager_assign import ORDERS_MAX, head_start
 from callboard.core.records import Assignment, IsolatedJob, SessionId, Survey
 
 POOL = {"a": 2, "b": 1}

@@ -1,4 +1,4 @@
-"""core/storing/history.py: what became of a job's runs, within bounds."""
+"""core/storage/history.py: what became of a job's runs, within bounds."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from callboard.core.errors import CodecError
 from callboard.core.records import RunRecord, Token
-from callboard.core.storing.history import (
+from callboard.core.storage.history import (
     HISTORY_MAX,
     HISTORY_MAX_BYTES,
     add_run,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from callboard.core.execution.held_jobs import Holding
 from callboard.core.records import Completed, Hand, Held, Outcome, OutcomeKind, Step, TakenJob, Token, TokenRun
 from callboard.core.records import outcomes_in as singly
-from callboard.core.running.holding import Holding
 
 FIRST = TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE, None, None, None,
                  None, has_failed_hook=False, pushed_ms=0)

@@ -13,7 +13,7 @@ import pytest
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.codec import encode
 from callboard.core.errors import InvalidArgument
-from callboard.core.notes.hours import (
+from callboard.core.kv.opening_hours import (
     HOURS,
     Hours,
     ambiguities,
@@ -25,7 +25,7 @@ from callboard.core.notes.hours import (
     waiting_since,
     without_closed,
 )
-from callboard.core.notes.values import Change, Put
+from callboard.core.kv.values import Change, Put
 from callboard.core.records import IsolatedJob, Survey
 from callboard.testing import FakeClock
 

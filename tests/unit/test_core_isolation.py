@@ -7,8 +7,8 @@ import random
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.leading.assignment import Credits, plan
-from callboard.core.leading.isolation import ALONE_S, Turns
+from callboard.core.leader.assignment import Credits, plan
+from callboard.core.leader.isolation import ALONE_S, Turns
 from callboard.core.records import (
     IsolatedJob,
     NodeInfo,

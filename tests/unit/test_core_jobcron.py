@@ -9,9 +9,9 @@ import pytest
 
 import callboard
 from callboard import Cron
-from callboard.core.defining.jobspec import CronEntry
+from callboard.core.definitions.job_spec import CronEntry
 from callboard.core.errors import InvalidArgument, InvalidJob, InvalidSchedule
-from callboard.core.scheduling.jobcron import program_of
+from callboard.core.scheduling.job_cron import program_of
 
 
 def entries(name: str, cron: Any, version: str | None = None) -> tuple[CronEntry, ...]:

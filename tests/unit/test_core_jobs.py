@@ -12,14 +12,14 @@ from callboard.core.body import Body, carried, decode_body, encode_body, read_bo
 from callboard.core.checks import seconds
 from callboard.core.codec import encode
 from callboard.core.context import JobContext
-from callboard.core.defining.options import JobOptions, Unique, backoff_of, parse_options
+from callboard.core.definitions.options import JobOptions, Unique, backoff_of, parse_options
 from callboard.core.errors import CodecError, InvalidArgument, InvalidJob, QueueError, UnknownJob, UnknownOption
 from callboard.core.errors import UsageError as Usage
 from callboard.core.job import Job, current_job
 from callboard.core.records import Backoff, Token, UniqueUntil
 from callboard.core.registry import Registry, registry
 from callboard.jobs import job
-from callboard.pushes.pushing import job_of_spec
+from callboard.pushes.job_template import job_of_spec
 from callboard.testing import as_default, drain, memory_queue
 
 

@@ -6,10 +6,10 @@ from dataclasses import asdict
 
 import pytest
 
-from callboard.core.cluster.socketmessages import AskJobs, KnownJobs
+from callboard.core.cluster.socket_messages import AskJobs, KnownJobs
 from callboard.core.codec import encode
-from callboard.core.defining.jobspec import JobSpec
-from callboard.core.defining.options import JobOptions, Unique
+from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.definitions.options import JobOptions, Unique
 from callboard.core.messages import decode_message, encode_message
 from callboard.core.records import Backoff
 from callboard.runtime.node_answers import known_jobs

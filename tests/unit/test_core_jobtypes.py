@@ -9,16 +9,16 @@ from hypothesis import strategies as st
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
+from callboard.core.execution.held_jobs import Holding
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.monitoring.job_types import headline_of, job_types_of, percent, quicker_than
+from callboard.core.monitoring.minutes import NOTE_MAX_BYTES, OTHERS, History, Tally, Waiting, pool_minute
+from callboard.core.monitoring.periods import DAY, HOUR, WEEK, Period, finest_at, in_steps
+from callboard.core.monitoring.rollups import NAMES_MAX, KeyUse, Stretch, by_minute, joined, pack, unpack
+from callboard.core.monitoring.runs import KINDS_MAX, Runs, all_runs, bucket_of
+from callboard.core.monitoring.stopwatch import Stopwatch
+from callboard.core.monitoring.work_tally import COUNTED_MAX, WorkTally
 from callboard.core.records import Completed, Hand, MinuteNote, Outcome, OutcomeKind, Step, TakenJob, Token
-from callboard.core.running.holding import Holding
-from callboard.core.running.runs import EndKind, RunEnd
-from callboard.core.watching.jobtypes import headline_of, job_types_of, percent, quicker_than
-from callboard.core.watching.minutes import NOTE_MAX_BYTES, OTHERS, History, Tally, Waiting, pool_minute
-from callboard.core.watching.periods import DAY, HOUR, WEEK, Period, finest_at, in_steps
-from callboard.core.watching.runs import KINDS_MAX, Runs, all_runs, bucket_of
-from callboard.core.watching.stopwatch import Stopwatch
-from callboard.core.watching.stretches import NAMES_MAX, KeyUse, Stretch, by_minute, joined, pack, unpack
-from callboard.core.watching.worktally import COUNTED_MAX, WorkTally
 
 NOW = 28_000_000
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.cluster.lives import GONE, Life, boot_id_of, has_ended, is_seen, life_of
+from callboard.core.cluster.process_identity import GONE, Life, boot_id_of, has_ended, is_seen, life_of
 
 HERE, THERE = "0123456789abcdef", "fedcba9876543210"
 NODE = Life(HERE, 77, 1_000)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from callboard.core.execution.meter import BUCKETS_S, OTHERS, SERIES_MAX, Histogram, Meter
 from callboard.core.records import OutcomeKind, Step, TakenJob, Token
-from callboard.core.running.meter import BUCKETS_S, OTHERS, SERIES_MAX, Histogram, Meter
 
 
 def job(name: str = "send", queue: str = "emails", due_ms: int = 10_000) -> TakenJob:

@@ -8,8 +8,7 @@ from hypothesis import strategies as st
 
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError
-from callboard.core.records import MinuteNote, OutcomeKind, QueueCounts
-from callboard.core.watching.minutes import (
+from callboard.core.monitoring.minutes import (
     NOTE_MAX_BYTES,
     OTHERS,
     QUEUES_MAX,
@@ -21,6 +20,7 @@ from callboard.core.watching.minutes import (
     minute_of,
     pool_minute,
 )
+from callboard.core.records import MinuteNote, OutcomeKind, QueueCounts
 
 
 def counts(queue: str, ready: int = 0, delayed: int = 0, running: int = 0) -> QueueCounts:

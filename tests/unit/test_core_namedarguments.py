@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from callboard.core.defining.jobspec import JobSpec
-from callboard.core.defining.namedarguments import named_arguments
+from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.definitions.named_arguments import named_arguments
 from callboard.core.errors import InvalidArgument, UnknownOption
 
 

@@ -9,8 +9,8 @@ from zoneinfo import ZoneInfo
 import pytest
 
 import callboard
-from callboard.core.cluster.commandcheck import check_job
-from callboard.core.defining.options import (
+from callboard.core.cluster.command_check import check_job
+from callboard.core.definitions.options import (
     CARRIED,
     JOB_OPTIONS,
     NOT_RESERVED,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.overrun import Run, overruns
+from callboard.core.execution.overrun import Run, overruns
 
 
 def test_a_job_within_its_limit_is_left_alone_until_then():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.leading.pace import ACT_SHARE, FIRST, LEAST, next_size
+from callboard.core.leader.batch_size import ACT_SHARE, FIRST, LEAST, next_size
 
 TTL_S = 1.0
 LARGEST = 2_000

@@ -29,8 +29,8 @@ from callboard.core.records import (
     jobs_in,
     outcomes_in,
 )
-from callboard.core.records.packs import TokenRun
-from callboard.core.storing import hands, ids, packs, runs
+from callboard.core.records.batches import TokenRun
+from callboard.core.storage import assignments, batches, ids, ranges
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -41,7 +41,7 @@ FIRST = NewJob(f"{HEAD}0000", "app.work", "q", b"0")
 
 
 def named(place: int, pack: int = 7, hand: int = 3) -> Held:
-    return Held(packs.ref_of(pack, place), f"{HEAD[:-1]}{pack:x}{place:04x}", hands.token_of(2, hand, place))
+    return Held(batches.ref_of(pack, place), f"{HEAD[:-1]}{pack:x}{place:04x}", assignments.token_of(2, hand, place))
 
 
 def taken(place: int, **other: object) -> TakenJob:
@@ -79,19 +79,19 @@ def test_ids_count_on_from_any_place():
 
 def test_refs_and_tokens_are_of_one_job_and_in_order():
     places = [(number, place) for number in (1, 2, 1 << 45) for place in (0, 1, ids.PACK_PLACES - 1)]
-    refs, tokens = [packs.ref_of(*one) for one in places], [hands.token_of(9, *one) for one in places]
+    refs, tokens = [batches.ref_of(*one) for one in places], [assignments.token_of(9, *one) for one in places]
     assert (refs, tokens) == (sorted(set(refs)), sorted(set(tokens)))
-    assert list(map(packs.place_of, refs)) == places
-    assert list(map(hands.parts_of, tokens)) == [(9, *one) for one in places]
+    assert list(map(batches.place_of, refs)) == places
+    assert list(map(assignments.parts_of, tokens)) == [(9, *one) for one in places]
 
 
 # Packs ----------------------------------------------------------------------------------------------------------------
 
 
 def test_a_job_that_needs_something_of_its_own_shares_no_pack():
-    assert packs.packable(replace(FIRST, delay_s=1.0, expires_s=2.0, priority=3, has_failed_hook=True))
+    assert batches.packable(replace(FIRST, delay_s=1.0, expires_s=2.0, priority=3, has_failed_hook=True))
     for own in ({"unique": ""}, {"gate": b""}, {"waits": True}, {"at_most_once": True}, {"name": ids.FLOW_NAME}):
-        assert not packs.packable(replace(FIRST, **own)), own
+        assert not batches.packable(replace(FIRST, **own)), own
 
 
 def test_jobs_that_are_added_to_a_list_leave_it_that_list():
@@ -112,9 +112,9 @@ def test_a_push_of_packs_is_the_sequence_of_its_jobs():
     for beyond in (5, -6):
         with pytest.raises(IndexError):
             jobs[beyond]
-    assert packs.ids_in(jobs) == packs.ids_in(each) == [one.id for one in each]
-    assert (packs.parts_in(jobs), packs.firsts_in(jobs)) == ([alone, pack, alone], [alone, FIRST, alone])
-    assert packs.parts_in(each) == packs.firsts_in(each) == each
+    assert batches.ids_in(jobs) == batches.ids_in(each) == [one.id for one in each]
+    assert (batches.parts_in(jobs), batches.firsts_in(jobs)) == ([alone, pack, alone], [alone, FIRST, alone])
+    assert batches.parts_in(each) == batches.firsts_in(each) == each
     assert not NewJobs([])
 
 
@@ -125,23 +125,23 @@ def some_pieces(rng: random.Random) -> list[bytes]:
 def test_any_run_of_pieces_comes_back():
     rng = random.Random(1)
     for pieces in (some_pieces(rng) for _ in range(100)):
-        data = packs.join_pieces(pieces)
+        data = batches.join_pieces(pieces)
         for first, till in combinations(range(len(pieces) + 1), 2):
-            assert packs.split_pieces(data, len(pieces), first, till) == tuple(pieces[first:till])
-    most = [b"x" * (packs.PIECES_MAX_BYTES - ids.PACK_PLACES + 1), *[b"y"] * (ids.PACK_PLACES - 1)]
-    assert packs.split_pieces(packs.join_pieces(most), len(most)) == tuple(most)
+            assert batches.split_pieces(data, len(pieces), first, till) == tuple(pieces[first:till])
+    most = [b"x" * (batches.PIECES_MAX_BYTES - ids.PACK_PLACES + 1), *[b"y"] * (ids.PACK_PLACES - 1)]
+    assert batches.split_pieces(batches.join_pieces(most), len(most)) == tuple(most)
 
 
 def test_pieces_are_stored_behind_their_ends():
-    assert packs.join_pieces([b"ab", b"", b"c"]) == b"\x02\x00\x02\x00\x03\x00abc"
-    assert (packs.join_pieces([b"ab"]), packs.split_pieces(b"", 3, 1)) == (b"ab", (b"", b""))
+    assert batches.join_pieces([b"ab", b"", b"c"]) == b"\x02\x00\x02\x00\x03\x00abc"
+    assert (batches.join_pieces([b"ab"]), batches.split_pieces(b"", 3, 1)) == (b"ab", (b"", b""))
 
 
 def test_damaged_pieces_are_told():
-    data = packs.join_pieces([b"ab", b"", b"c"])
+    data = batches.join_pieces([b"ab", b"", b"c"])
     for wrong in ((data[:-1], 3), (data + b"x", 3), (data[:3], 3), (data, 2), (data, 4), (b"\x03" + data[1:], 3),
                   (b"\x09" + data[1:], 3, 0, 1), (data, 3, 2, 2), (data, 3, -1, 1), (data, 3, 0, 4), (data, 0)):
-        assert packs.split_pieces(*wrong) is None, wrong
+        assert batches.split_pieces(*wrong) is None, wrong
 
 
 def test_pieces_that_are_taken_out_leave_no_byte():
@@ -149,9 +149,9 @@ def test_pieces_that_are_taken_out_leave_no_byte():
     for pieces in (some_pieces(rng) for _ in range(200)):
         gone = [tuple(sorted(rng.sample(range(8), 2))) for _ in range(rng.randint(0, 2))]
         kept = [b"" if any(first <= at < till for first, till in gone) else one for at, one in enumerate(pieces)]
-        assert packs.without_pieces(packs.join_pieces(pieces), len(pieces), gone) == (
-            packs.join_pieces(kept) if any(kept) else b"")
-    assert packs.without_pieces(b"damaged", 3, []) == b""
+        assert batches.without_pieces(batches.join_pieces(pieces), len(pieces), gone) == (
+            batches.join_pieces(kept) if any(kept) else b"")
+    assert batches.without_pieces(b"damaged", 3, []) == b""
 
 
 # Runs -----------------------------------------------------------------------------------------------------------------
@@ -161,7 +161,7 @@ def test_the_rest_of_a_run_is_what_no_other_one_has():
     rng, every = random.Random(3), list(combinations(range(10), 2))
     for _ in range(500):
         run, gone = rng.choice(every), rng.sample(every, rng.randint(0, 3))
-        rest = runs.rest_of(run, gone)
+        rest = ranges.rest_of(run, gone)
         assert [at for part in rest for at in range(*part)] == [
             at for at in range(*run) if not any(first <= at < till for first, till in gone)]
         edges = [edge for part in rest for edge in part]
@@ -183,26 +183,26 @@ def test_the_tokens_of_a_run_are_found_among_few_and_among_many():
 
 def test_neighbours_that_completed_are_gathered():
     ends = [done(5, b"5"), Completed(named(2), 3), done(7), done(1, b"1"), done(8, hand=4), done(9, pack=8, hand=4)]
-    assert runs.gather(ends) == ([(named(1), 5, [b"1", b"", b"", b"", b"5"]), (named(7), 1, ()),
+    assert ranges.gather(ends) == ([(named(1), 5, [b"1", b"", b"", b"", b"5"]), (named(7), 1, ()),
                                   (named(8, hand=4), 1, ()), (named(9, 8, 4), 1, ())], [])
 
 
 def test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand():
     other_id = done(1)._replace(held=named(1)._replace(id=named(2).id))
-    assert [run.jobs for run in runs.gather([done(0), other_id])[0]] == [1, 1]
+    assert [run.jobs for run in ranges.gather([done(0), other_id])[0]] == [1, 1]
     last, next_hand = (Completed(named(place)._replace(token=Token(2, 4_095 + place)), 1) for place in (0, 1))
-    assert [run.jobs for run in runs.gather([last, next_hand])[0]] == [1, 1]
+    assert [run.jobs for run in ranges.gather([last, next_hand])[0]] == [1, 1]
 
 
 def test_what_is_no_plain_completion_is_not_gathered():
     others = [done(1)._replace(kind=OutcomeKind.FAILED), done(2)._replace(progress=(1.0, "")), done(3, b""),
-              done(4, bytes(packs.SHARES_MAX_BYTES + 1)), done(5)._replace(held=named(5)._replace(id="own"))][::-1]
+              done(4, bytes(batches.SHARES_MAX_BYTES + 1)), done(5)._replace(held=named(5)._replace(id="own"))][::-1]
     too_long = Completed(named(ids.PACK_PLACES - 1), 2)
-    assert runs.gather([*others, done(0), too_long]) == ([(named(0), 1, ())], [*others, *too_long.each()])
+    assert ranges.gather([*others, done(0), too_long]) == ([(named(0), 1, ())], [*others, *too_long.each()])
 
 
 def test_the_results_of_a_run_fit_into_a_row():
-    gathered, _ = runs.gather([done(place, bytes(packs.SHARES_MAX_BYTES)) for place in range(40)])
+    gathered, _ = ranges.gather([done(place, bytes(batches.SHARES_MAX_BYTES)) for place in range(40)])
     assert [run.jobs for run in gathered] == [16, 16, 8]
 
 
@@ -212,7 +212,7 @@ def test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_t
         ends = [rng.choice((Completed(named(place, hand=hand), rng.randint(1, 4)), done(place, b"r", hand=hand),
                             done(place)._replace(kind=OutcomeKind.RETRY)))
                 for place, hand in ((rng.randrange(16), rng.choice((3, 3, 4))) for _ in range(rng.randint(0, 5)))]
-        gathered, others = runs.gather(ends)
+        gathered, others = ranges.gather(ends)
         each = outcomes_in(ends)
         assert Counter([*(one for run in gathered for one in run.each()), *others]) == Counter(each)
         if len({one.held.ref for one in each}) < len(each):
@@ -224,27 +224,27 @@ def test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_t
 
 def test_a_hand_is_its_jobs():
     jobs = [taken(place) for place in range(254, 259)]
-    (hand,) = hands.hands_of(jobs)
+    (hand,) = assignments.hands_of(jobs)
     assert (hand.each(), hand.tokens.each()) == (jobs, [one.token for one in jobs])
     for start, stop in combinations(range(6), 2):
         assert hand.part(start, stop).each() == jobs[start:stop]
     both = TakenJobs([hand, Hand.of(taken(1, id="own"))])
     assert (both, both[4], both[-1].id) == ((*jobs, taken(1, id="own")), jobs[4], "own")
-    assert hands.body_bytes(both.hands) == 16
+    assert assignments.body_bytes(both.hands) == 16
 
 
 def test_jobs_that_differ_are_in_no_hand_together():
     for own in ({"ref": 5}, {"id": named(2).id}, {"id": "own"}, {"token": Token(3, named(1).token.seq)}, {"due_ms": 9},
                 {"body": SEALED}, {"name": "app.other"}):
         jobs = [taken(0), taken(1, **own)]
-        assert hands.hands_of(jobs) == list(map(Hand.of, jobs)), own
-    assert len(hands.hands_of([taken(place, token=Token(2, 4_095 + place)) for place in (0, 1)])) == 2
+        assert assignments.hands_of(jobs) == list(map(Hand.of, jobs)), own
+    assert len(assignments.hands_of([taken(place, token=Token(2, 4_095 + place)) for place in (0, 1)])) == 2
 
 
 def test_jobs_that_have_run_before_are_in_no_hand_together():
     for own in ({"attempt": 2}, {"losses": 1}, {"doubts": 1}, {"at_most_once": True}, {"error": b"e"},
                 {"step": Step.FAILED_HOOK}):
-        assert len(hands.hands_of([taken(0, **own), taken(1, **own)])) == 2, own
+        assert len(assignments.hands_of([taken(0, **own), taken(1, **own)])) == 2, own
 
 
 # The tests see the bugs that they are there for -----------------------------------------------------------------------
@@ -252,21 +252,21 @@ def test_jobs_that_have_run_before_are_in_no_hand_together():
 BUGS = [
     (ids, "split_id", "fullmatch", "match", test_no_other_id_counts),
     (ids, "ids_from", "first & ~0xFF", "first", test_ids_count_on_from_any_place),
-    (hands, "token_of", " + place", "", test_refs_and_tokens_are_of_one_job_and_in_order),
-    (packs, "packable", "job.unique is None", "True", test_a_job_that_needs_something_of_its_own_shares_no_pack),
-    (packs, "split_pieces", "if first else", "if False else", test_any_run_of_pieces_comes_back),
-    (packs, "split_pieces", " or head + ends[-1] > len(data)", "", test_damaged_pieces_are_told),
-    (packs, "without_pieces", " if any(kept) else", " if kept else", test_pieces_that_are_taken_out_leave_no_byte),
-    (runs, "rest_of", "max(at, end)", "end", test_the_rest_of_a_run_is_what_no_other_one_has),
-    (runs, "_follows", "id_after(first.id, jobs)", "then.id", test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
-    (runs, "_follows", "> 0", ">= 0", test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
-    (runs, "_ended_runs", "results[jobs]", "results[len(results)]", test_neighbours_that_completed_are_gathered),
-    (runs, "_ended_runs", "size += len(result)", "pass", test_the_results_of_a_run_fit_into_a_row),
-    (runs, "_is_plain", "end.progress is not None", "False", test_what_is_no_plain_completion_is_not_gathered),
-    (runs, "gather", "[*plain, *others]", "[*plain]",
+    (assignments, "token_of", " + place", "", test_refs_and_tokens_are_of_one_job_and_in_order),
+    (batches, "packable", "job.unique is None", "True", test_a_job_that_needs_something_of_its_own_shares_no_pack),
+    (batches, "split_pieces", "if first else", "if False else", test_any_run_of_pieces_comes_back),
+    (batches, "split_pieces", " or head + ends[-1] > len(data)", "", test_damaged_pieces_are_told),
+    (batches, "without_pieces", " if any(kept) else", " if kept else", test_pieces_that_are_taken_out_leave_no_byte),
+    (ranges, "rest_of", "max(at, end)", "end", test_the_rest_of_a_run_is_what_no_other_one_has),
+    (ranges, "_follows", "id_after(first.id, jobs)", "then.id", test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
+    (ranges, "_follows", "> 0", ">= 0", test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
+    (ranges, "_ended_runs", "results[jobs]", "results[len(results)]", test_neighbours_that_completed_are_gathered),
+    (ranges, "_ended_runs", "size += len(result)", "pass", test_the_results_of_a_run_fit_into_a_row),
+    (ranges, "_is_plain", "end.progress is not None", "False", test_what_is_no_plain_completion_is_not_gathered),
+    (ranges, "gather", "[*plain, *others]", "[*plain]",
      test_gathering_loses_no_outcome_and_keeps_the_order_of_a_job_that_is_named_twice),
-    (hands, "_follows", "fresh and ", "", test_jobs_that_have_run_before_are_in_no_hand_together),
-    (hands, "_follows", "alike and ", "", test_jobs_that_differ_are_in_no_hand_together),
+    (assignments, "_follows", "fresh and ", "", test_jobs_that_have_run_before_are_in_no_hand_together),
+    (assignments, "_follows", "alike and ", "", test_jobs_that_differ_are_in_no_hand_together),
 ]
 
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.placement import UNKNOWN, ChildLoad, Need
-from callboard.core.running.placement import place as place_groups
-from callboard.core.running.prefetch import AHEAD_MAX_S, HELD_MAX
+from callboard.core.execution.placement import UNKNOWN, ChildLoad, Need
+from callboard.core.execution.placement import place as place_groups
+from callboard.core.execution.prefetch import AHEAD_MAX_S, HELD_MAX
 
 IDLE = ChildLoad(slots=1, held=0, work_s=0.0)
 FAST = (1 / 1024, Need.ROOM)  # about a millisecond, and sums of it are exact

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.prefetch import (
+from callboard.core.execution.prefetch import (
     AHEAD_MAX_S,
     HELD_MAX,
     OVERHEAD_S,

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost, Unserialisable
-from callboard.core.running.result import RESULT_MAX_BYTES, decode_result, encode_result, is_lost, lost_result
+from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, encode_result, is_lost, lost_result
 
 plain = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**63), 2**64 - 1) | st.floats(allow_nan=False)

@@ -1,10 +1,10 @@
-"""core/watching/search.py: what is typed to find jobs."""
+"""core/monitoring/search.py: what is typed to find jobs."""
 
 from __future__ import annotations
 
 import pytest
 
-from callboard.core.watching.search import Term, fits, terms_of
+from callboard.core.monitoring.search import Term, fits, terms_of
 
 
 def test_words_keys_and_quotes():

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.slots import shares
+from callboard.core.execution.slots import shares
 
 
 @given(st.integers(0, 10_000), st.lists(st.text(max_size=5), min_size=1, max_size=50))

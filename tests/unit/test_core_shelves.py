@@ -1,11 +1,11 @@
-"""core/leading/shelves.py: who is given jobs that others do not know."""
+"""core/leader/unroutable.py: who is given jobs that others do not know."""
 
 from __future__ import annotations
 
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.leading.shelves import (
+from callboard.core.leader.unroutable import (
     KNOWN_MAX,
     digest,
     missing,
@@ -27,7 +27,7 @@ from callboard.core.records import (
     ShelfAssignment,
     Shelves,
 )
-from callboard.core.storing.seals import UNSEALED, is_mark, mark
+from callboard.core.storage.key_fingerprints import UNSEALED, is_mark, mark
 
 
 def view(number, *, queue="q", slots=2, capacity=4, held=0, draining=False, isolating=False):

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.storing.storeclock import SMALL_S, STEADY_S, Anchor, drop_anchor, follow, holds, now_s
+from callboard.core.storage.store_clock import SMALL_S, STEADY_S, Anchor, drop_anchor, follow, holds, now_s
 
 HOUR_S = 3_600.0
 BOOT, WALL = 5_000.0, 1_700_000_000.0

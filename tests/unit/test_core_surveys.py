@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.actors.surveys import Surveys
-from callboard.core.leading.surveys import KEEP_FROM, Kept, complete, merge
+from callboard.actors.session_cache import Surveys
+from callboard.core.leader.session_cache import KEEP_FROM, Kept, complete, merge
 from callboard.core.records import Look, NodeInfo, SessionId, SessionView, Survey
 
 SESSIONS = st.integers(1, 4)

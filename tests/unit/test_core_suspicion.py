@@ -3,9 +3,9 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.leading.assignment import Credits, plan
-from callboard.core.leading.sessions import Reading, Watch, observe
-from callboard.core.leading.suspicion import absences, suspects, without
+from callboard.core.leader.assignment import Credits, plan
+from callboard.core.leader.failure_detector import absences, suspects, without
+from callboard.core.leader.sessions import Reading, Watch, observe
 from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionView, Survey
 
 TTL_S = 4.0

@@ -1,9 +1,9 @@
-"""core/watching/timeline.py: a job's life, oldest first, nothing told twice."""
+"""core/monitoring/timeline.py: a job's life, oldest first, nothing told twice."""
 
 from __future__ import annotations
 
+from callboard.core.monitoring.timeline import timeline
 from callboard.core.records import JobRecord, JobState, RunRecord, Token
-from callboard.core.watching.timeline import timeline
 
 JOB = JobRecord(
     id="j1", name="app.work", queue="q", state=JobState.READY, priority=0, attempts=0, losses=0, max_attempts=None,

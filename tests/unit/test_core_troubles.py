@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from callboard.core.notes.changes import DEPLOY, LEADER, Changed
-from callboard.core.watching.minutes import Waiting
-from callboard.core.watching.periods import HOUR, Period
-from callboard.core.watching.runs import Runs, bucket_of
-from callboard.core.watching.stretches import NodeRuns, Stretch
-from callboard.core.watching.suspects import BACK_MS, LIKELY, suspects
-from callboard.core.watching.troubles import Sort, Trouble, trouble_at, troubles_in
+from callboard.core.kv.changes import DEPLOY, LEADER, Changed
+from callboard.core.monitoring.anomalies import Sort, Trouble, trouble_at, troubles_in
+from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, suspects
+from callboard.core.monitoring.minutes import Waiting
+from callboard.core.monitoring.periods import HOUR, Period
+from callboard.core.monitoring.rollups import NodeRuns, Stretch
+from callboard.core.monitoring.runs import Runs, bucket_of
 
 THEN_MS = 10 * 3_600_000
 

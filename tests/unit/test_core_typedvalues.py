@@ -13,8 +13,8 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from callboard.core.defining.annotations import AS_ANNOTATED
-from callboard.core.defining.typedvalues import from_plain
+from callboard.core.definitions.annotations import AS_ANNOTATED
+from callboard.core.definitions.typed_values import from_plain
 
 
 class Colour(Enum):

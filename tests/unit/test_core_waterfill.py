@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.leading.waterfill import fill
+from callboard.core.leader.waterfill import fill
 
 vessels = st.lists(
     st.tuples(st.integers(1, 50), st.floats(0, 20), st.integers(0, 60)), min_size=1, max_size=12

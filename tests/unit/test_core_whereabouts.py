@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from callboard.core.leading import assignment
-from callboard.core.limits.whereabouts import LetIn, Whereabouts
+from callboard.core.leader import assignment
+from callboard.core.limits.prefetch_routing import LetIn, Whereabouts
 from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey
 
 

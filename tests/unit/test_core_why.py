@@ -1,4 +1,4 @@
-"""core/watching/why.py: what a job waits for, in a sentence; each cause is named before those that it hides."""
+"""core/monitoring/why.py: what a job waits for, in a sentence; each cause is named before those that it hides."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from callboard.core.errorrecord import encode_error
-from callboard.core.leading.shelves import digest, shelf_line
+from callboard.core.error_record import encode_error
+from callboard.core.leader.unroutable import digest, shelf_line
+from callboard.core.monitoring.why import Surroundings, why
 from callboard.core.records import (
     ErrorRecord,
     FenceView,
@@ -25,8 +26,7 @@ from callboard.core.records import (
     Shelves,
     Token,
 )
-from callboard.core.storing.seals import UNSEALED, mark
-from callboard.core.watching.why import Surroundings, why
+from callboard.core.storage.key_fingerprints import UNSEALED, mark
 
 NOW = 1_700_000_000_000
 JOB = JobRecord(

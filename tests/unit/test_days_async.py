@@ -12,7 +12,7 @@ from durablekit import as_job, open_lab
 
 import callboard
 from callboard import current_job
-from callboard.core.defining.hooks import hooks
+from callboard.core.definitions.hooks import hooks
 
 DAY_S = 86_400
 

@@ -17,8 +17,8 @@ from durablekit import open_lab
 
 import callboard
 from callboard import current_job, event, testing
-from callboard.backends.executors.runstate import RunState
-from callboard.core.notes import sagas
+from callboard.backends.executors.durable.run_state import RunState
+from callboard.core.kv import sagas
 from callboard.core.records import Outcome, OutcomeKind
 
 SEEDS = range(int(os.environ.get("PROGRAM_SEEDS", "12")))

@@ -8,7 +8,7 @@ from kit import ROOT
 
 import callboard
 from callboard.cli.reference import options_table
-from callboard.core.defining.options import OPTIONS
+from callboard.core.definitions.options import OPTIONS
 
 OTHER_NAMES = re.compile(r"\b(?:driver|configure)\(|\b(?:delay|eta|at)=")
 SAYS_THEM = {"reference.md": "its table of other names", "moving.md": "the words of other queues"}

@@ -7,8 +7,8 @@ import random
 import pytest
 import test_core_envelope as rules
 
+from callboard.core.cluster.broadcast_filter import Gate, Replays
 from callboard.core.cluster.envelope import ClusterKeys
-from callboard.core.cluster.gate import Gate, Replays
 
 
 def no_mac_check(monkeypatch):

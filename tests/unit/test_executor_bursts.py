@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from callboard.backends.executors import child, childio
-from callboard.core.running.linelimit import LineLimit
+from callboard.backends.executors import child, child_io
+from callboard.core.execution.output_limit import LineLimit
 
 
 def test_the_middle_of_a_burst_is_dropped_and_counted():
@@ -22,9 +22,9 @@ def test_the_middle_of_a_burst_is_dropped_and_counted():
 
 def test_the_last_lines_of_a_burst_are_sent_while_the_job_goes_on(monkeypatch):
     clock, timers, notes = SimpleNamespace(monotonic=lambda: 1.5), [], []
-    monkeypatch.setattr(childio, "time", clock)
-    monkeypatch.setattr(childio.Output, "_start_timer", lambda self: timers.append(self._tell_held))
-    output = childio.Output()
+    monkeypatch.setattr(child_io, "time", clock)
+    monkeypatch.setattr(child_io.Output, "_start_timer", lambda self: timers.append(self._tell_held))
+    output = child_io.Output()
     output.connect(SimpleNamespace(note=lambda _event, _token, fields: notes.append(fields)), 2, 100)
     output.write("stdout", 1, b"a\nb\nc\nd\ne\nf\n")
     clock.monotonic = lambda: 2.0

@@ -8,7 +8,7 @@ import pytest
 PROGRAM = """
 import contextlib, locale, os, signal
 from concurrent.futures import ThreadPoolExecutor
-from callboard.backends.executors.surroundings import surroundings
+from callboard.backends.executors.process_state import surroundings
 surroundings.watch(), surroundings.watch_loaded(), surroundings.settle()
 folder = os.getcwd()
 def job():

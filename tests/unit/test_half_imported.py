@@ -11,7 +11,7 @@ PROGRAM = """
 import sys, threading
 from importlib.machinery import SourceFileLoader
 from callboard.backends.executors import jobthreads, loops, runstate
-from callboard.backends.executors.surroundings import Surroundings
+from callboard.backends.executors.process_state import Surroundings
 
 name = sys.argv[1]
 assert name not in sys.modules

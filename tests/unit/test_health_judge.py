@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.errors import InvalidArgument
+from callboard.core.monitoring.health import QueueHealth, QueueStats, Thresholds, alerts, health_of, judge, stats_of
 from callboard.core.records import QueueCounts
-from callboard.core.watching.health import QueueHealth, QueueStats, Thresholds, alerts, health_of, judge, stats_of
 
 
 def stats(failed=0, pending=0, processing=0):

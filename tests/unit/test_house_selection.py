@@ -61,7 +61,7 @@ def test_any_eight_slices_in_a_row_have_each_case_once_and_equal_shares_of_a_fil
 @pytest.mark.parametrize(("path", "feature"), [
     ("backends/store/redis/lua/take.lua", "redis"), ("backends/store/sql/tx.py", "mariadb"),
     ("backends/system/linux.py", "systems"), ("backends/store/migration/redis_jobs.py", "upgrade"),
-    ("bootstrap/web/veil.py", "web"), ("core/limits/lines.py", "limits"), ("docs/jobs.md", "docs"),
+    ("bootstrap/web/redaction.py", "web"), ("core/limits/wait_lists.py", "limits"), ("docs/jobs.md", "docs"),
 ])
 def test_a_file_belongs_to_its_feature(path, feature):
     assert feature in features_of([path])
@@ -77,7 +77,7 @@ def test_a_change_gets_the_cases_of_its_feature_and_of_its_test_files():
 def test_a_large_change_is_bounded_with_files_in_turn_and_says_what_is_left_out():
     first, second = (matrix(f"integration/test_web_{name}.py::test_y", ("sqlite",), range(10)) for name in "xy")
     durations = {case.file: extra.CHANGED_MAX_S / 4 for case in (*first, *second)}
-    changed = extra.of_change([*first, *second], ["bootstrap/web/veil.py"], durations)
+    changed = extra.of_change([*first, *second], ["bootstrap/web/redaction.py"], durations)
     assert changed == (["web"], [first[0], second[0], first[1], second[1]], 16)
 
 

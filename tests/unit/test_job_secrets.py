@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from callboard.backends import jobsecrets
+from callboard.backends import job_secrets as jobsecrets
 from callboard.config.addresses import meant_address, service_of
 from callboard.config.drivers import redis_address
 from callboard.config.environment_keys import job_secrets, secret_of_environment

@@ -15,9 +15,9 @@ import pytest
 import callboard
 from callboard import testing
 from callboard.core.errors import InvalidArgument, PermanentError
-from callboard.core.running.memory import read_pages, with_entries
-from callboard.core.running.result import LARGE_MAX_BYTES
-from callboard.core.running.steps import decode_step, encode_step, pack_steps
+from callboard.core.execution.memory import read_pages, with_entries
+from callboard.core.execution.result import LARGE_MAX_BYTES
+from callboard.core.execution.steps import decode_step, encode_step, pack_steps
 
 done: Counter[str] = Counter()
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from callboard.actors.suspicion import Suspicion
-from callboard.core.leading.sessions import Watch
+from callboard.actors.failure_detector import Suspicion
+from callboard.core.leader.sessions import Watch
 from callboard.core.messages import MembersSeen
 from callboard.core.records import NodeInfo, SessionId, SessionView, Survey
 

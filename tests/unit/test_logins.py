@@ -11,7 +11,7 @@ import pytest
 
 from callboard.backends import logins
 from callboard.backends.logins import Login, came_from
-from callboard.config.addressfiles import remember_file_of
+from callboard.config.address_files import remember_file_of
 from callboard.core.errors import InvalidArgument
 
 OLD, NEW = "redis://u:old@h:1/0?name=x", "redis://u:new@h:1/0"

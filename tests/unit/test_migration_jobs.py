@@ -20,11 +20,11 @@ from callboard.backends.store.migration.jobs import (
     stays_news,
     with_sound_texts,
 )
-from callboard.core.errorrecord import decode_error
-from callboard.core.notes.runs import progress_in
+from callboard.core.error_record import decode_error
+from callboard.core.kv.runs import progress_in
 from callboard.core.records import JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storing.options import PackOptions
-from callboard.core.storing.placing import Spot
+from callboard.core.storage.options import PackOptions
+from callboard.core.storage.placement import Spot
 
 NOW, DUE, PUSHED, RANK = 9_000, 2_000, 1_000, -77
 SCENE = Scene(NOW, {"mail": 1.0}, stopping={8}, asked_ms={"flow~asked": 9_500})

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from callboard.backends.cluster.nodeinfo import pack_info, unpack_info
+from callboard.backends.cluster.node_info import pack_info, unpack_info
 from callboard.core.codec import decode, encode
 from callboard.core.records import NodeInfo
 

@@ -14,8 +14,8 @@ import pytest
 
 import callboard
 from callboard import testing
-from callboard.core.defining.hooks import hooks
-from callboard.core.defining.options import PUSH_OPTIONS
+from callboard.core.definitions.hooks import hooks
+from callboard.core.definitions.options import PUSH_OPTIONS
 from callboard.core.errors import StoreUnavailable, UnknownOption, Unserialisable
 
 

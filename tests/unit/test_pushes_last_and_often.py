@@ -11,7 +11,7 @@ import callboard
 from callboard import InvalidArgument, InvalidSchedule, Unique, Workflow
 from callboard.core.records import QueueLimits
 from callboard.core.scheduling.cron import next_after, parse
-from callboard.core.scheduling.cronwords import in_words
+from callboard.core.scheduling.cron_description import in_words
 from callboard.testing import FakeClock, drain, inline, memory_queue, pushed
 
 LAST = Unique("often", debounce=timedelta(seconds=30))

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.running.restart import Intensity, Restarts, restart
+from callboard.core.execution.restart import Intensity, Restarts, restart
 
 
 def test_six_deaths_in_ten_seconds_are_one_too_many():

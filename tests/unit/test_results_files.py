@@ -11,13 +11,13 @@ from fsspec.implementations.memory import MemoryFileSystem
 import callboard
 from callboard import testing
 from callboard.actors.largeresults import LOOK_S, LargeResults
-from callboard.backends import resultfiles
+from callboard.backends import result_files as resultfiles
 from callboard.backends.clock import SystemClock
-from callboard.backends.resultfiles import result_files
+from callboard.backends.result_files import result_files
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError, InvalidArgument, UsageError
-from callboard.core.notes.large import LARGE, files_of, kept_in, whole
-from callboard.core.notes.values import Change, Note, Put
+from callboard.core.kv.large_results import LARGE, files_of, kept_in, whole
+from callboard.core.kv.values import Change, Note, Put
 from callboard.stores import open_store
 
 NAME = "0123456789abcdef" * 2

@@ -18,8 +18,8 @@ import callboard
 from callboard import testing
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError
-from callboard.core.running.result import encode_result, encode_returned, packed_in
-from callboard.core.running.taken import as_returned, as_taken
+from callboard.core.execution.result import encode_result, encode_returned, packed_in
+from callboard.core.execution.result_types import as_returned, as_taken
 
 
 @dataclasses.dataclass

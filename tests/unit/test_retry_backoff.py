@@ -5,8 +5,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.defining.options import ATTEMPTS_MAX
-from callboard.core.defining.retry import backoff
+from callboard.core.definitions.options import ATTEMPTS_MAX
+from callboard.core.definitions.retry import backoff
 from callboard.core.records import Backoff
 
 

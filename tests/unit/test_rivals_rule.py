@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from callboard.config.addresses import place_option
-from callboard.core.cluster.rivals import DOUBT_TTLS, GIVE_WAY_S, Rivalry, looked, remedy, told, unread
+from callboard.core.cluster.foreign_leader import DOUBT_TTLS, GIVE_WAY_S, Rivalry, looked, remedy, told, unread
 from callboard.core.records import FenceView, NodeInfo, SessionId, SessionView, Term
 from callboard.web.headline import sentence
 

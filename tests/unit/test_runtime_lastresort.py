@@ -7,7 +7,7 @@ import logging
 import pytest
 
 from callboard.backends.clock import SystemClock
-from callboard.runtime.lastresort import logged_as_events
+from callboard.runtime.log_fallback import logged_as_events
 from callboard.runtime.logs import EventLog
 
 

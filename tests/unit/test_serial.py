@@ -6,7 +6,7 @@ import pytest
 
 import callboard
 from callboard import Unique, Workflow, testing
-from callboard.core.limits.lines import about_of
+from callboard.core.limits.wait_lists import about_of
 
 ran: list[str] = []
 

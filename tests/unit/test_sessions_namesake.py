@@ -1,6 +1,6 @@
 """A node whose name is taken: it waits for a dead namesake's session however long, for a living one only so long."""
 
-from callboard.core.leading.sessions import wait_for
+from callboard.core.leader.sessions import wait_for
 
 PATIENCE_S = 7.0
 

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.leading.sessions import Reading, Watch, observe
+from callboard.core.leader.sessions import Reading, Watch, observe
 
 TTL_S = 5.0
 

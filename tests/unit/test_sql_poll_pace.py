@@ -2,7 +2,7 @@
 
 import pytest
 
-from callboard.backends.store.sql.pace import POLL_MIN_S, Pace
+from callboard.backends.store.sql.poll_interval import POLL_MIN_S, Pace
 
 
 @pytest.mark.parametrize(("took_s", "pause_s"), [(0.0005, POLL_MIN_S), (0.02, 0.1), (9.0, 0.25)])

@@ -5,9 +5,9 @@ from importlib.resources import files
 
 import pytest
 
-from callboard.backends.store.sql.cuts import Table
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
+from callboard.backends.store.sql.range_cuts import Table
 from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.statements import checked_prefix
 from callboard.core.errors import InvalidArgument

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from callboard.backends.cluster.consul.bells import Bells
-from callboard.backends.store.sql.postgresql.line import Line
+from callboard.backends.cluster.consul.notifier import Bells
+from callboard.backends.store.sql.postgresql.notify_connection import Line
 
 
 class Subscriber:

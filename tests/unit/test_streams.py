@@ -14,19 +14,19 @@ from durablekit import as_job, open_lab
 
 import callboard
 from callboard import current_job
-from callboard.backends.executors import runstate, streamwriter
-from callboard.backends.executors.jobsteps import steps_of_run
+from callboard.backends.executors.durable import run_state, stream_writer
+from callboard.backends.executors.durable.job_steps import steps_of_run
 from callboard.core.codec import encode
-from callboard.core.defining.hooks import hooks
-from callboard.core.notes import streams
-from callboard.core.notes.runs import DATA, stream_id
-from callboard.core.notes.values import Change, Drop, Put
+from callboard.core.definitions.hooks import hooks
+from callboard.core.kv import streams
+from callboard.core.kv.runs import DATA, stream_id
+from callboard.core.kv.values import Change, Drop, Put
 
 
 @pytest.fixture
 def lab(monkeypatch):
-    monkeypatch.setattr(runstate, "_PAUSE_S", 0.001)
-    monkeypatch.setattr(streamwriter, "_RETRY_S", 0.001)
+    monkeypatch.setattr(run_state, "_PAUSE_S", 0.001)
+    monkeypatch.setattr(stream_writer, "_RETRY_S", 0.001)
     with open_lab() as opened:
         yield opened
 
@@ -106,7 +106,7 @@ def test_a_run_that_emits_nothing_rolls_back_what_a_dead_one_left(lab):
 
 
 def test_a_step_is_not_done_before_its_pieces_are_stored(lab, monkeypatch):
-    monkeypatch.setattr(streamwriter._flusher, "schedule", lambda _: None)
+    monkeypatch.setattr(stream_writer._flusher, "schedule", lambda _: None)
 
     def work():
         current_job().step("draft", say, lab, "a")
@@ -142,7 +142,7 @@ def test_the_stream_is_whole_after_a_fault_of_the_store(lab, monkeypatch, fault)
 
 
 def test_a_full_buffer_holds_up_the_job_and_a_full_stream_says_so(lab, monkeypatch):
-    monkeypatch.setattr(streamwriter._flusher, "schedule", lambda _: None)
+    monkeypatch.setattr(stream_writer._flusher, "schedule", lambda _: None)
 
     def work():
         for number in range(300):
@@ -180,7 +180,7 @@ def test_what_a_hook_emits_after_the_job_is_not_lost(lab, monkeypatch):
         yield
         job.emit("bye")
 
-    monkeypatch.setattr(streamwriter._flusher, "schedule", lambda _: None)
+    monkeypatch.setattr(stream_writer._flusher, "schedule", lambda _: None)
     monkeypatch.setattr(type(hooks), "around", property(lambda _: [hook]), raising=False)
     lab.start(lambda: None)
     assert shown(lab) == ["bye"]

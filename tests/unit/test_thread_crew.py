@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 from kit import eventually
 
-from callboard.backends.executors import crew as module
-from callboard.backends.executors.crew import QUICK_JOBS_MIN, QUICK_NS, Crew, silent_bell
+from callboard.backends.executors import thread_wakeup as module
+from callboard.backends.executors.thread_wakeup import QUICK_JOBS_MIN, QUICK_NS, Crew, silent_bell
 
 
 @pytest.fixture

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from callboard.core.ports import JobStore
-from callboard.standins.unwritten import READS, _Unwritten
+from callboard.fakes.read_only_store import READS, _Unwritten
 
 REFUSED = {
     # an operator's

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from callboard.core.checks import DELAY_MAX_S
 from callboard.core.codec import encode
-from callboard.core.defining.needs import mark
-from callboard.core.errorrecord import (
+from callboard.core.definitions.signature_compat import mark
+from callboard.core.error_record import (
     MESSAGE_MAX,
     RECORD_MAX_BYTES,
     TRACEBACK_MAX,
@@ -20,10 +20,10 @@ from callboard.core.errorrecord import (
     error_record,
 )
 from callboard.core.errors import CodecError
-from callboard.core.leading.shelves import shelf_line
+from callboard.core.execution.outcome import QueueDefaults, outcome_of, with_pause
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.leader.unroutable import shelf_line
 from callboard.core.records import Backoff, ErrorRecord, Held, Outcome, OutcomeKind, Step, TakenJob, Token
-from callboard.core.running.runs import EndKind, RunEnd
-from callboard.core.running.verdict import QueueDefaults, outcome_of, with_pause
 
 TOKEN = Token(3, 14)
 HELD = Held(1, "job-1", TOKEN)

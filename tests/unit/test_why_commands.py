@@ -6,9 +6,9 @@ import shlex
 
 import pytest
 
-from callboard.core.limits.gatewhy import InLine, told_in_line
-from callboard.core.limits.gatewords import About
-from callboard.core.limits.lines import line_of
+from callboard.core.limits.key_spec import About
+from callboard.core.limits.wait_lists import line_of
+from callboard.core.limits.wait_reason import InLine, told_in_line
 from callboard.core.records import KeyLimit, KeyRow
 
 

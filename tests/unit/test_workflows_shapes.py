@@ -11,7 +11,7 @@ import callboard
 from callboard import InvalidArgument, JobFailed, NotFound, Workflow, chain, chord, group, result, testing
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError
-from callboard.core.limits.gatewords import unpack_about
+from callboard.core.limits.key_spec import unpack_about
 from callboard.core.workflows.inputs import inputs_of, read_inputs
 
 ran: list[object] = []

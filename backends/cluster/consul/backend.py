@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Final
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.base import ClusterBase
 from callboard.backends.cluster.checks import NODES_MAX
-from callboard.backends.cluster.follow import Follower
+from callboard.backends.cluster.subscriptions import Follower
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import Characteristics, LockToken, NodeInfo, Term
 
 from .address import parse_address
-from .bells import HOLD_S, Bells
 from .bus import MESSAGES_KEPT, Bus
 from .client import OK, ConsulClient
 from .keys import HeldKey, Keys, held_of
 from .leases import Lease, Leases
 from .members import Members
-from .spare import Spare
+from .notifier import HOLD_S, Bells
+from .standby_lease import Spare
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

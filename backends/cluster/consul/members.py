@@ -10,7 +10,7 @@ import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.backends.cluster.checks import NODES_MAX
-from callboard.backends.cluster.nodeinfo import by_name, pack_info, unpack_info
+from callboard.backends.cluster.node_info import by_name, pack_info, unpack_info
 from callboard.core.errors import ClusterUnavailable
 
 from .client import rows

@@ -14,16 +14,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.cluster.base import ClusterBase, too_many_locks, too_many_nodes
 from callboard.backends.cluster.checks import LOCKS_MAX, NODES_MAX
-from callboard.backends.cluster.follow import Follower
-from callboard.backends.cluster.nodeinfo import by_name, pack_info, unpack_info
+from callboard.backends.cluster.node_info import by_name, pack_info, unpack_info
+from callboard.backends.cluster.subscriptions import Follower
 from callboard.core.codec import BROADCAST_MAX_BYTES
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import Characteristics, LockToken
 
 from . import requests as ask
-from .acts import ROUNDS, sent_before, whole_s
-from .bells import EtcdBells
 from .client import AnswerTooLarge, EtcdClient, LeaseGone, Login
+from .notifier import EtcdBells
+from .operations import ROUNDS, sent_before, whole_s
 from .terms import EtcdTerms
 
 if TYPE_CHECKING:

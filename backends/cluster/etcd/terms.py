@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.backends.cluster.checks import is_term
 from callboard.core.codec import decode, encode
 from callboard.core.errors import ClusterUnavailable, CodecError
-from callboard.core.notes.leases import LEASE_TTL_MAX_S
+from callboard.core.kv.leases import LEASE_TTL_MAX_S
 from callboard.core.records import Term
 
 from . import requests as ask
-from .acts import ROUNDS, EtcdActs, sent_before, whole_s
+from .operations import ROUNDS, EtcdActs, sent_before, whole_s
 
 if TYPE_CHECKING:
     from .client import EtcdClient

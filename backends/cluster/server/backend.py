@@ -8,9 +8,9 @@ from __future__ import annotations
 from copy import copy
 from typing import TYPE_CHECKING, Any, Protocol, Self, cast
 
-from callboard.backends.cluster.follow import Follower
-from callboard.backends.cluster.notes import BOUNDS, NotesCluster
-from callboard.backends.store.sql.standing import StandingStore
+from callboard.backends.cluster.kv import BOUNDS, NotesCluster
+from callboard.backends.cluster.subscriptions import Follower
+from callboard.backends.store.sql.direct_dispatch import StandingStore
 from callboard.core.records import Characteristics
 
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.cluster.base import guarded
-from callboard.backends.cluster.follow import POLL_S
-from callboard.backends.cluster.notes import TIMEOUT_S
+from callboard.backends.cluster.kv import TIMEOUT_S
+from callboard.backends.cluster.subscriptions import POLL_S
 from callboard.backends.store.sql.mariadb.address import parse_address
 from callboard.backends.store.sql.mariadb.connection import connect_hurried
 from callboard.backends.store.sql.mariadb.schema import prepare

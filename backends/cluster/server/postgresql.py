@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.cluster.base import guarded
-from callboard.backends.cluster.follow import POLL_S
-from callboard.backends.cluster.notes import TIMEOUT_S
+from callboard.backends.cluster.kv import TIMEOUT_S
+from callboard.backends.cluster.subscriptions import POLL_S
 from callboard.backends.store.sql.options import SqlStoreOptions
 from callboard.backends.store.sql.postgresql.address import PostgresqlAddress
 from callboard.backends.store.sql.postgresql.store import PostgresqlStore
 from callboard.backends.store.sql.statements import PREFIX, named
-from callboard.core.notes.cluster import CHANGED, KIND, SENT, TERMS, TOPIC
-from callboard.core.notes.leases import TERM
+from callboard.core.kv.cluster import CHANGED, KIND, SENT, TERMS, TOPIC
+from callboard.core.kv.leases import TERM
 
 from .backend import Link, ServerCluster
 

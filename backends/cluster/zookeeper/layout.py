@@ -17,8 +17,8 @@ from typing import Any, Final, NamedTuple
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.notes.cluster import NUMBER_MAX
-from callboard.core.notes.leases import KEY_MAX
+from callboard.core.kv.cluster import NUMBER_MAX
+from callboard.core.kv.leases import KEY_MAX
 
 AREAS: Final = ("term", "locks", "members", "grants", "messages")
 ID: Final = re.compile(rb"[0-9a-f]{32}\Z")

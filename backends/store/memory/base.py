@@ -6,15 +6,15 @@ import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from callboard.backends.bells import Bells
+from callboard.backends.notifier import Bells
 from callboard.backends.store.refusals import StoreClosed
 from callboard.core.errors import QueueFull
-from callboard.core.leading.standing import may_be_given
+from callboard.core.leader.direct_dispatch import may_be_given
 from callboard.core.records import PushReceipt, Released, SessionView
-from callboard.core.storing.ids import flow_of
-from callboard.core.storing.storeclock import drop_anchor, now_s
+from callboard.core.storage.ids import flow_of
+from callboard.core.storage.store_clock import drop_anchor, now_s
 
-from .standing import hand, taker_of
+from .direct_dispatch import hand, taker_of
 from .table import Table
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import Clock
     from callboard.core.records import NewJob, SessionId
-    from callboard.core.storing.retention import Retention
+    from callboard.core.storage.retention import Retention
 
     from .rows import JobRow
 

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
 from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.lines import FOR_GATE, SPANS
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.wait_lists import FOR_GATE, SPANS
 
 from .base import MemoryBase
 

@@ -1,4 +1,4 @@
-"""Which sessions' views have changed, for a leader that keeps them: see `core/leading/surveys.py`."""
+"""Which sessions' views have changed, for a leader that keeps them: see `core/leader/session_cache.py`."""
 
 from __future__ import annotations
 

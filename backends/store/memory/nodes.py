@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.leading.shelves import pack_known
-from callboard.core.leading.standing import given_topic
+from callboard.core.execution.prefetch import Handful
+from callboard.core.kv.runs import PROGRESS, put_progress
+from callboard.core.kv.slots import DESIRED, EVERY_NODE, orders_of
+from callboard.core.kv.values import These
+from callboard.core.leader.direct_dispatch import given_topic
+from callboard.core.leader.unroutable import pack_known
 from callboard.core.lifecycle import HELD, Event, event_of
-from callboard.core.notes.runs import PROGRESS, put_progress
-from callboard.core.notes.slots import DESIRED, EVERY_NODE, orders_of
-from callboard.core.notes.values import These
 from callboard.core.records import (
     BeatReply,
     CancelRequest,
@@ -24,11 +25,10 @@ from callboard.core.records import (
     jobs_in,
     outcomes_in,
 )
-from callboard.core.running.prefetch import Handful
-from callboard.core.storing.enderrors import CLOSED, error_at_end
-from callboard.core.storing.hands import hands_of
-from callboard.core.storing.history import has_slept, runs_in
-from callboard.core.storing.placing import Spot
+from callboard.core.storage.assignments import hands_of
+from callboard.core.storage.end_errors import CLOSED, error_at_end
+from callboard.core.storage.history import has_slept, runs_in
+from callboard.core.storage.placement import Spot
 
 from .base import MemoryBase
 from .rows import SessionRow

@@ -18,9 +18,9 @@ from callboard.core.records import (
     TakenJob,
     Token,
 )
-from callboard.core.storing.history import add_run, decode_history
-from callboard.core.storing.ids import FLOW_NAME
-from callboard.core.storing.placing import known_expiry_ms, pushed_expiry_ms
+from callboard.core.storage.history import add_run, decode_history
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.core.storage.placement import known_expiry_ms, pushed_expiry_ms
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Sequence

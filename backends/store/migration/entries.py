@@ -7,21 +7,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError
-from callboard.core.notes.cluster import NUMBER_MAX, first_notes
-from callboard.core.notes.cron import entry_put
-from callboard.core.notes.flows import put_plan, put_result
-from callboard.core.notes.gates import put_limit, put_spent
-from callboard.core.notes.minutes import minute_put
-from callboard.core.notes.slots import desired_puts, draining_put
+from callboard.core.kv.admission import put_limit, put_spent
+from callboard.core.kv.cluster import NUMBER_MAX, first_notes
+from callboard.core.kv.cron import entry_put
+from callboard.core.kv.minutes import minute_put
+from callboard.core.kv.slots import desired_puts, draining_put
+from callboard.core.kv.workflows import put_plan, put_result
 from callboard.core.records import Backoff, Desired, KeyLimit, MinuteNote, NewJob, ScheduleRow, UniqueUntil
-from callboard.core.storing.ids import id_in_step
+from callboard.core.storage.ids import id_in_step
 
 from .ledger import Entry
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
 
 CLUSTER: Final = "cluster"
 CRON: Final = "cron entries"

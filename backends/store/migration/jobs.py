@@ -9,7 +9,10 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
+from callboard.core.kv.admission import put_holds
+from callboard.core.kv.runs import OF_A_JOB, put_progress, put_steps
+from callboard.core.kv.values import LINE_MAX, NUMBER_MAX
 from callboard.core.lifecycle import (
     CALLED_OFF,
     HELD,
@@ -24,23 +27,20 @@ from callboard.core.lifecycle import (
     release_event,
     transition,
 )
-from callboard.core.limits.lines import KEY, RESTS, TENANT
-from callboard.core.notes.gates import put_holds
-from callboard.core.notes.runs import OF_A_JOB, put_progress, put_steps
-from callboard.core.notes.values import LINE_MAX, NUMBER_MAX
+from callboard.core.limits.wait_lists import KEY, RESTS, TENANT
 from callboard.core.records import ErrorRecord, JobState, RunRecord, Step, Token, UniqueUntil
-from callboard.core.storing.enderrors import node_lost, node_stopped
-from callboard.core.storing.ids import FLOW_NAME, is_member
-from callboard.core.storing.lines import FLOW, GATE_LATER, LATER, STEP, state_in
-from callboard.core.storing.news import GATE, tells
-from callboard.core.storing.options import PackOptions
-from callboard.core.storing.placing import Placed, Spot, ready_spot
-from callboard.core.storing.rank import AGING_STRICT_S
+from callboard.core.storage.change_feed import GATE, tells
+from callboard.core.storage.end_errors import node_lost, node_stopped
+from callboard.core.storage.ids import FLOW_NAME, is_member
+from callboard.core.storage.options import PackOptions
+from callboard.core.storage.placement import Placed, Spot, ready_spot
+from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.wait_lists import FLOW, GATE_LATER, LATER, STEP, state_in
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
     from callboard.core.records import ProgressView
 
 WAITS_FROM_MS: Final = 100_000_000_000_000
@@ -69,7 +69,7 @@ class OldGate(NamedTuple):
 
     Attributes:
         line: "" where it was let in, "!" where it stood in no line.
-        about: see `core/limits/gatewords.py`.
+        about: see `core/limits/key_spec.py`.
     """
 
     line: str

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, Self, TypeVar
 import msgspec
 
 from callboard.core.errors import CodecError, InvalidArgument, StoreError
+from callboard.core.kv.rules import check
+from callboard.core.kv.values import ID_MAX, Change
 from callboard.core.lifecycle import HELD
-from callboard.core.notes.rules import check
-from callboard.core.notes.values import ID_MAX, Change
 from callboard.core.records import JobState
 
 from .jobs import carried
@@ -18,7 +18,7 @@ from .jobs import carried
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
 
     from .jobs import Carried, OldJob, Scene
 

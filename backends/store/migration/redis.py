@@ -18,16 +18,16 @@ from callboard.core.errors import StoreError
 from .entries import JOBS
 from .ledger import Ledger
 from .links import WAIT_S
+from .redis_batches import NEW_KEYS, NEW_KEYS_OF_A_QUEUE
 from .redis_jobs import RedisJobs
 from .redis_keys import Commands, Keys
-from .redis_packs import NEW_KEYS, NEW_KEYS_OF_A_QUEUE
 from .redis_parts import PARTS, absent, not_carried, pulses
 from .run import Report, Stage
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
 
     from .run import Pulse
 

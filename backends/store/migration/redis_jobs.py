@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store.redis.part import pack_arguments
 from callboard.core.lifecycle import stops
 from callboard.core.records import JobState
-from callboard.core.storing.hands import HAND_PLACES
+from callboard.core.storage.assignments import HAND_PLACES
 
 from .entries import FORGOTTEN, JOBS, KEYS, NEWS
 from .jobs import DIGITS_MAX, OldJob, Scene, asked_ms, counts_of, stays_news, with_sound_texts
 from .ledger import Entry, Page
+from .redis_batches import write_job
 from .redis_keys import number, of_lua, pairs, raw, text
-from .redis_packs import write_job
 from .redis_rows import BESIDE, old_job, ref_of, row_of
 
 if TYPE_CHECKING:

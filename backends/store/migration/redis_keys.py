@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgpack
 
-from callboard.backends.ownfiles import files
+from callboard.backends.resources import files
 from callboard.backends.store.redis.client import Refused, pack
 from callboard.backends.store.redis.part import SCHEMA, UNDER_WAY, pack_arguments, run_script
 from callboard.backends.store.redis.scripts import Script
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
     from callboard.backends.store.redis.client import RedisClient
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
 
 _AT_ONCE: Final = 1_000
 """Fields, keys, or arguments of a command: an even number, and far fewer than Lua can pass."""

@@ -20,7 +20,7 @@ from .run import Pulse
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
 
     from .redis_keys import Keys
 

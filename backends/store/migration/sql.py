@@ -10,7 +10,7 @@ from callboard.backends.store.sql.creation import script
 from callboard.backends.store.sql.statements import PREFIX
 from callboard.backends.store.sql.versions import NEEDS_VERSION, SCHEMA_VERSION, UNDER_WAY
 from callboard.core.errors import StoreError
-from callboard.core.notes.values import Put
+from callboard.core.kv.values import Put
 from callboard.core.records import JobState
 
 from .additions import additions, old_tables, refuse_strangers, removals

@@ -7,16 +7,16 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.expiries import EXPIRES
-from callboard.backends.store.sql.jobrow import NOTED
+from callboard.backends.store.sql.job_row import NOTED
+from callboard.core.kv.values import Put
 from callboard.core.lifecycle import stops
-from callboard.core.notes.values import Put
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storing.hands import parts_of
-from callboard.core.storing.history import add_run
-from callboard.core.storing.news import GATE
-from callboard.core.storing.options import PackOptions, pack_options
-from callboard.core.storing.packs import ref_of
-from callboard.core.storing.placing import Spot
+from callboard.core.storage.assignments import parts_of
+from callboard.core.storage.batches import ref_of
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.history import add_run
+from callboard.core.storage.options import PackOptions, pack_options
+from callboard.core.storage.placement import Spot
 
 from .entries import JOBS
 from .jobs import (

@@ -13,7 +13,7 @@ from .ledger import Entry, Page
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.notes.values import Put
+    from callboard.core.kv.values import Put
 
     from .links import Link
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any, Final
 
-from callboard.core.leading.standing import BODY_MAX_BYTES
+from callboard.core.leader.direct_dispatch import BODY_MAX_BYTES
 from callboard.core.records import NewJob
-from callboard.core.storing.ids import MEMBER, split_id
-from callboard.core.storing.options import SHARED, options_of, pack_options, shared_of
-from callboard.core.storing.placing import ready_at_once
+from callboard.core.storage.ids import MEMBER, split_id
+from callboard.core.storage.options import SHARED, options_of, pack_options, shared_of
+from callboard.core.storage.placement import ready_at_once
 
 from .client import pack
 from .part import keys_of, pack_arguments

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.store import refusals
-from callboard.core.notes.slots import DRAINING, draining_put
-from callboard.core.notes.values import Change, Drop
+from callboard.core.kv.slots import DRAINING, draining_put
+from callboard.core.kv.values import Change, Drop
 from callboard.core.records import CancelResult, Retried
-from callboard.core.storing.hands import parts_of, token_of
+from callboard.core.storage.assignments import parts_of, token_of
 
-from .notes import NotePart, pack_change
+from .kv import NotePart, pack_change
 from .part import Refusal
 from .values import shown_text, stored_id
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from callboard.core.storing.rank import AGING_STRICT_S
-from callboard.core.storing.retention import Retention
+from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from callboard.core.notes.runs import put_progress
+from callboard.core.kv.runs import put_progress
 from callboard.core.records import Outcome, OutcomeKind, outcomes_in
-from callboard.core.storing.ids import COUNTS
-from callboard.core.storing.packs import join_pieces
-from callboard.core.storing.runs import gather
+from callboard.core.storage.batches import join_pieces
+from callboard.core.storage.ids import COUNTS
+from callboard.core.storage.ranges import gather
 
 from .values import hand_of, in_many, run_of
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import Completed, Held
-    from callboard.core.storing.runs import EndedRun
+    from callboard.core.storage.ranges import EndedRun
 
 
 class Outcomes:

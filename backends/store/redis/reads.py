@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store import refusals
 from callboard.core.checks import check_page
 from callboard.core.errors import StoreError
-from callboard.core.leading.shelves import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
+from callboard.core.leader.unroutable import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
 from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
 
 from .part import Part

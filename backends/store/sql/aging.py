@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import seconds
-from callboard.core.storing.lines import ALONE
-from callboard.core.storing.placing import Placed, ready_spot
-from callboard.core.storing.rank import AGING_STRICT_S
+from callboard.core.storage.placement import Placed, ready_spot
+from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.wait_lists import ALONE
 
 from .columns import storable
 from .tx import Part

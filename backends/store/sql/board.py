@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
 from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
-from callboard.core.storing.ids import FLOW_NAME, PACK_PLACES
-from callboard.core.storing.lines import ALONE, FLOW, FOR_GATE, FOR_JOBS, SPANS, span_of
-from callboard.core.storing.packs import place_of, ref_of
+from callboard.core.storage.batches import place_of, ref_of
+from callboard.core.storage.ids import FLOW_NAME, PACK_PLACES
+from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_GATE, FOR_JOBS, SPANS, span_of
 
 from .columns import id_in
 from .reads import page_of

@@ -5,14 +5,14 @@ from __future__ import annotations
 from contextlib import nullcontext
 from typing import TYPE_CHECKING
 
-from callboard.core.storing.packs import without_pieces
-from callboard.core.storing.runs import rest_of
+from callboard.core.storage.batches import without_pieces
+from callboard.core.storage.ranges import rest_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from contextlib import AbstractContextManager
 
-    from callboard.core.storing.runs import Run
+    from callboard.core.storage.ranges import Run
 
     from .tx import Tx
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.errorrecord import encode_error
+from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, Hand, Held, Outcome, OutcomeKind, TakenJobs
-from callboard.core.storing.ids import split_id
-from callboard.core.storing.options import pack_options, unpack_options
-from callboard.core.storing.packs import split_pieces
+from callboard.core.storage.batches import split_pieces
+from callboard.core.storage.ids import split_id
+from callboard.core.storage.options import pack_options, unpack_options
 
 from .columns import JOBS, OPTIONS, piece_of, taken
 from .tx import Part, Tx

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.storing.packs import ref_of
+from callboard.core.storage.batches import ref_of
 
 from .columns import new_version
 

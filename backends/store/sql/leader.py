@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.backends.store import refusals
-from callboard.core.leading.backlog import READ_MAX, Backlog
+from callboard.core.leader.backlog import READ_MAX, Backlog
 from callboard.core.records import (
     Epoch,
     IsolatedJob,
@@ -20,24 +20,24 @@ from callboard.core.records import (
     SessionView,
     Survey,
 )
-from callboard.core.storing.lines import LATER, SHELF, span_of
-from callboard.core.storing.packs import place_of, ref_of
-from callboard.core.storing.placing import Placed, ready_spot
+from callboard.core.storage.batches import place_of, ref_of
+from callboard.core.storage.placement import Placed, ready_spot
+from callboard.core.storage.wait_lists import LATER, SHELF, span_of
 
-from .again import again
 from .columns import id_in, storable, unpack_queues
-from .cuts import Cuts, Locked, Table, grids
 from .dialect import Fence
 from .expiries import put_expiries
+from .range_cuts import Cuts, Locked, Table, grids
 from .release import expire, has_expired, release, release_reads
 from .tx import DELAYED, READY, Part, Tx
+from .tx_retry import again
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from callboard.core.records import TermClaim
 
-    from .fronts import Fronts
+    from .lock_sizing import Fronts
     from .store_row import StoreRow
     from .tx import Call
 

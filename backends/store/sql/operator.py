@@ -5,22 +5,22 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.backends.store import refusals
+from callboard.core.kv.slots import DRAINING
 from callboard.core.lifecycle import LIVE, Event
-from callboard.core.limits.lines import is_of_tenant
-from callboard.core.notes.slots import DRAINING
+from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.records import CancelResult, JobState, Retried, UniqueUntil
-from callboard.core.storing.lines import SPANS
-from callboard.core.storing.packs import ref_of
+from callboard.core.storage.batches import ref_of
+from callboard.core.storage.wait_lists import SPANS
 
-from .again import again
 from .changes import Changes
 from .columns import new_version
-from .cuts import Table
 from .dialect import Fence
-from .finding import LIVING, by_id, by_ref
+from .job_locks import LIVING, by_id, by_ref
 from .producer import take_key
+from .range_cuts import Table
 from .spans import ready_spans
 from .tx import Part, Tx
+from .tx_retry import again
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from callboard.core.ports.operators import Told
     from callboard.core.records import QueueLimits, Token
 
-    from .jobrow import JobRow
+    from .job_row import JobRow
 
 T = TypeVar("T")
 _Run = tuple[int, int, int]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from callboard.core.storing.rank import AGING_STRICT_S
-from callboard.core.storing.retention import ARGUMENTS_MAX_MB, Retention
+from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.retention import ARGUMENTS_MAX_MB, Retention
 
 from .statements import PREFIX
 

@@ -6,13 +6,13 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.lifecycle import Event, Holding, release_event, stops
 from callboard.core.records import JobState, Released, Step
-from callboard.core.storing.enderrors import node_lost, node_stopped
+from callboard.core.storage.end_errors import node_lost, node_stopped
 
 from .changes import Changes
-from .cuts import Table
 from .expiries import EXPIRES
-from .finding import held_by, if_free
-from .jobrow import STOP
+from .job_locks import held_by, if_free
+from .job_row import STOP
+from .range_cuts import Table
 
 if TYPE_CHECKING:
     from callboard.core.records import SessionId

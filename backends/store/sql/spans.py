@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from callboard.core.records import JobState
-from callboard.core.storing.lines import ALONE, LATER, SPANS
+from callboard.core.storage.wait_lists import ALONE, LATER, SPANS
 
 Span = tuple[str, str]
 _ALL_READY: Final = ("", LATER), ("0", "\x7f")

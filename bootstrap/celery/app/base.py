@@ -22,7 +22,6 @@ from callboard.celery.app.missing import Missing
 from callboard.celery.app.task import Task, with_autoretry
 from callboard.celery.current import apps, get_current_app, running_task
 from callboard.celery.exceptions import ImproperlyConfigured, NotKept, NotRegistered, Unsupported
-from callboard.celery.flows import start_flow
 from callboard.celery.jobs import declare
 from callboard.celery.local import Proxy, direct
 from callboard.celery.options import check_options
@@ -30,8 +29,9 @@ from callboard.celery.publish import family, publish
 from callboard.celery.result import AsyncResult, GroupResult, ResultSet
 from callboard.celery.settings import Settings
 from callboard.celery.sources import read, settings_of, source_of
+from callboard.celery.workflows import start_flow
 from callboard.celery.zones import zone_name
-from callboard.core.defining.parameters import positional_names
+from callboard.core.definitions.parameters import positional_names
 from callboard.core.registry import origin_of
 from callboard.core.scheduling.cron import zone
 
@@ -326,7 +326,7 @@ class Celery:
                            app=self, task_name=name)
 
     def start_flow(self, whole: Any, args: Any, kwargs: Any, options: Mapping[str, Any]) -> Any:
-        """Push a chain, group or chord; see `callboard.celery.flows`."""
+        """Push a chain, group or chord; see `callboard.celery.workflows`."""
         return start_flow(self, whole, args, kwargs, options)
 
     def signature(self, *args: Any, **kwargs: Any) -> Any:

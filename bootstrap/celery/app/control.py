@@ -66,7 +66,7 @@ class Control:
         if destination or key is None or wished is None:
             raise Unsupported(f"app.control.rate_limit can't be kept for {task_name}: it changes the rate of a task "
                               "that has one, for all nodes; to add a rate or take it away, change the task")
-        from callboard.control.orders import carry_out  # noqa: PLC0415 - keeps a producer's import fast
+        from callboard.control.commands import carry_out  # noqa: PLC0415 - keeps a producer's import fast
 
         carry_out(default_queue().store, SetKeyLimit(key.name, *wished.limit))
 

@@ -7,17 +7,17 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from callboard.celery.app.missing import NotThere
 from callboard.celery.canvas import listed
-from callboard.celery.queuenames import theirs
+from callboard.celery.queue_names import theirs
 from callboard.celery.routes import DEFAULT
 from callboard.celery.values import original
-from callboard.config.beside import cluster_beside
+from callboard.config.local_defaults import cluster_beside
 from callboard.connections import default_queue
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from callboard.core.records import SessionView
-    from callboard.jobviews import JobView
+    from callboard.reads.jobs import JobView
 
     Answers = dict[str, Any] | None
 

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final, NoReturn
 from callboard.celery import replacing, states
 from callboard.celery.app.models import dumped, with_models
 from callboard.celery.attempts import retry_with
-from callboard.celery.byhand import say_of, say_own
 from callboard.celery.canvas import chunks, listed, signature, uuid, xmap, xstarmap
 from callboard.celery.context import Context
 from callboard.celery.current import apps, get_current_app, pop_request, push_request, request_of, running_request
+from callboard.celery.custom_states import say_of, say_own
 from callboard.celery.exceptions import (
     Ignore,
     InvalidTaskError,

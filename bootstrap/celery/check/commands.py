@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Final
 
 from callboard.celery.check.findings import Finding
-from callboard.celery.queuenames import ours
+from callboard.celery.queue_names import ours
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

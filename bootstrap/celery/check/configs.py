@@ -7,8 +7,8 @@ import re
 from typing import TYPE_CHECKING
 
 from callboard.celery.check.findings import Finding
-from callboard.celery.check.offered import kind_of, named
-from callboard.celery.check.things import Made, Method, Named, last_name, value_of
+from callboard.celery.check.supported_api import kind_of, named
+from callboard.celery.check.values import Made, Method, Named, last_name, value_of
 from callboard.celery.settings import is_setting, name_now, notice_of, problem_of, setting_of
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.celery.check import commands, packages
 from callboard.celery.check.findings import Finding
-from callboard.celery.check.offered import named
-from callboard.celery.check.things import last_name, origin_of
+from callboard.celery.check.supported_api import named
+from callboard.celery.check.values import last_name, origin_of
 from callboard.celery.missing import why_missing
 from callboard.celery.signals import Signal
 

@@ -8,9 +8,9 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.celery.app.base import shared_task
-from callboard.celery.check.offered import is_ours, kind_of, member_of, named, samples
 from callboard.celery.check.scopes import Binding, Def, Imported, Scope
-from callboard.celery.check.things import (
+from callboard.celery.check.supported_api import is_ours, kind_of, member_of, named, samples
+from callboard.celery.check.values import (
     Code,
     Made,
     Maker,

@@ -11,8 +11,8 @@ from callboard.celery.check.configs import Configs
 from callboard.celery.check.imports import Imports
 from callboard.celery.check.modules import Modules
 from callboard.celery.check.names import Names
-from callboard.celery.check.offered import samples
 from callboard.celery.check.reading import files_of
+from callboard.celery.check.supported_api import samples
 from callboard.celery.check.uses import Uses
 
 if TYPE_CHECKING:

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 from callboard.celery.check.findings import Finding, Task
 from callboard.celery.check.imports import of_origin
 from callboard.celery.check.names import samples_of
-from callboard.celery.check.offered import member_of, named, parameters_of, refuses
 from callboard.celery.check.scopes import Def
-from callboard.celery.check.things import Code, Made, Maker, Method, Named, is_task, last_name, span_of, value_of
+from callboard.celery.check.supported_api import member_of, named, parameters_of, refuses
+from callboard.celery.check.values import Code, Made, Maker, Method, Named, is_task, last_name, span_of, value_of
 from callboard.celery.options import CALL_OPTIONS, TASK_OPTIONS
 from callboard.celery.settings import problem_of
 from callboard.core.checks import did_you_mean
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.celery.check.names import Names
     from callboard.celery.check.scopes import Module, Scope
-    from callboard.celery.check.things import Thing
+    from callboard.celery.check.values import Thing
     from callboard.celery.settings import Setting
 
 _CALLED: Final = {"outcome": "result", "results": "result", "group": "signature"}

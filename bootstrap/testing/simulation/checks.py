@@ -13,15 +13,15 @@ from typing import TYPE_CHECKING, Any
 
 from callboard.core.cluster.election import margin_s
 from callboard.core.errors import QueueError
+from callboard.core.execution.runs import EndKind
 from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step, TakenJob, Token
-from callboard.core.running.runs import EndKind
-from callboard.core.storing.ids import FLOW_NAME, is_member
+from callboard.core.storage.ids import FLOW_NAME, is_member
 
-from .entitychecks import EntityChecks
-from .flowchecks import FlowChecks
-from .gatechecks import GateChecks
-from .seen import Seen, seen, touched
-from .sleeperchecks import SleeperChecks
+from .entity_checks import EntityChecks
+from .limit_checks import GateChecks
+from .sleeper_checks import SleeperChecks
+from .snapshots import Seen, seen, touched
+from .workflow_checks import FlowChecks
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
+from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import TakenJobs, TokenRun
-from callboard.core.running.runs import EndKind, RunEnd, RunningJob
 
 from . import jobs as code
 from .world import Sleep
@@ -14,11 +14,11 @@ from .world import Sleep
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.defining.jobspec import JobSpec
+    from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import ExecutorEvents
     from callboard.core.records import Hand, TakenJob, Token
 
-    from .home import Home
+    from .node_context import Home
     from .world import Activity
 
 AHEAD = 3

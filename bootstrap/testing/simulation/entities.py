@@ -6,13 +6,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import QueueError
-from callboard.core.limits.gatewords import About, Tenant, pack_about
-from callboard.core.notes import state
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.kv import state
+from callboard.core.limits.key_spec import About, Tenant, pack_about
 from callboard.core.records import ErrorRecord, NewJob
-from callboard.core.running.runs import EndKind, RunEnd
 
-from .entitychecks import ENTRY, KEYS, RUNS
-from .gated import BRIEF
+from .entity_checks import ENTRY, KEYS, RUNS
+from .limited_jobs import BRIEF
 from .world import Call, Sleep
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import TakenJob
 
-    from .home import Home
+    from .node_context import Home
     from .world import Activity
 
 _KINDS: Final = (ENTRY,) * 8 + (BRIEF,) * 5 + ("flaky", "flaky", "once", "bad")

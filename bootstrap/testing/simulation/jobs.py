@@ -6,12 +6,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.errors import QueueError
+from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import ErrorRecord
-from callboard.core.running.runs import EndKind, RunEnd
-from callboard.core.storing.ids import is_member
+from callboard.core.storage.ids import is_member
 
-from . import entities, flows, gated, sleepers
-from .entitychecks import ENTRY
+from . import entities, limited_jobs, sleepers, workflows
+from .entity_checks import ENTRY
 from .world import Call, Sleep
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import TakenJob
 
-    from .home import Home
+    from .node_context import Home
     from .world import Activity, Wait
 
     Code = Generator[Sleep | Wait | Call, Any, RunEnd | None]
@@ -36,12 +36,12 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
     rng = node.world.random
     if code := {sleepers.SLEEPER: sleepers.wait_and_nap, ENTRY: entities.add_entry}.get(job.name):
         return (yield from sleepers.run(node, job, alive, code))
-    short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,), gated.BRIEF: (0.0, 0.02, 0.05, 0.1)}.get(
+    short = {POISON: (0.0, 0.0, 0.3), QUICK: (0.0,), limited_jobs.BRIEF: (0.0, 0.02, 0.05, 0.1)}.get(
         job.name, (0.002, 0.05, 0.3, 1.0))
     yield Sleep(rng.uniform(1.0, 12.0) if job.name == "long" else rng.choice(short))
-    while job.name == gated.SIEGE and not job.losses and not node.checks.gates.relieved and alive():
+    while job.name == limited_jobs.SIEGE and not job.losses and not node.checks.gates.relieved and alive():
         yield Sleep(1.0)
-    if job.name == gated.THROTTLED and rng.random() < 0.5:
+    if job.name == limited_jobs.THROTTLED and rng.random() < 0.5:
         yield from _throttle(node, job)
     if not alive():
         return None
@@ -49,7 +49,7 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
         node.crash(f"{job.id} killed it")
         return None
     fine = True
-    if job.name == flows.ADDS:
+    if job.name == workflows.ADDS:
         fine = yield from _add_steps(node, job)
         yield Sleep(rng.choice((0.0, 0.3, 3.0)))
     if not alive():
@@ -60,14 +60,14 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
 def left_behind(node: Home, job: TakenJob) -> Activity:
     """A thread that a job has left running adds steps when the run is over."""
     rng = node.world.random
-    if job.name == flows.ADDS and rng.random() < 0.5:
+    if job.name == workflows.ADDS and rng.random() < 0.5:
         yield Sleep(rng.choice((0.1, 1.0)))
         yield from _add_steps(node, job)
 
 
 def _add_steps(node: Home, job: TakenJob) -> Generator[Call, Any, bool]:
     """Returns True if the job heard that its steps are added to its workflow."""
-    steps, jobs, data = flows.addition(job.id, node.world.random)
+    steps, jobs, data = workflows.addition(job.id, node.world.random)
     add = partial(node.store.add_steps, job.id, job.token, jobs, data)
     try:
         added: bool = yield Call(node.store_server, "add_steps", add, (job, steps))
@@ -90,7 +90,7 @@ def _how_it_ended(job: TakenJob, rng: random.Random) -> RunEnd:
         return RunEnd(token, EndKind.RAISED, error, permanent=True)
     if job.name == "dies":
         return RunEnd(token, EndKind.CHILD_DIED)
-    if job.name in {"flaky", "once", flows.ADDS} and rng.random() < 0.5:
+    if job.name in {"flaky", "once", workflows.ADDS} and rng.random() < 0.5:
         return rng.choice((
             RunEnd(token, EndKind.RAISED, error),
             RunEnd(token, EndKind.RAISED, error, retry_after_s=0.1),

@@ -11,7 +11,7 @@ from .world import Server
 if TYPE_CHECKING:
     from callboard.core.records import NodeInfo
 
-    from .bells import SimulatedBells
+    from .notifier import SimulatedBells
     from .world import World
 
 

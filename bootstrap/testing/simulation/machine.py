@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING
 
-from callboard.core.cluster.lives import GONE, Life, has_ended
+from callboard.core.cluster.process_identity import GONE, Life, has_ended
 
 if TYPE_CHECKING:
     from .world import Process

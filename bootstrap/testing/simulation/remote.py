@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import Bell
     from callboard.core.records import Epoch, SessionId, SessionView, Survey, TakenJob, Term
 
-    from .home import Home
+    from .node_context import Home
 
 
 class RemoteStore:

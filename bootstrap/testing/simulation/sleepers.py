@@ -6,17 +6,17 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.backends.executors.jobsteps import JobSteps
+from callboard.backends.executors.durable.job_steps import JobSteps
 from callboard.core.context import JobContext
 from callboard.core.errors import Asleep, NotFound, QueueError
-from callboard.core.limits.gatewords import About, pack_about
-from callboard.core.notes import events
+from callboard.core.execution.runs import EndKind, RunEnd
+from callboard.core.kv import events
+from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import ErrorRecord, JobState, NewJob
-from callboard.core.running.runs import EndKind, RunEnd
+from callboard.fakes.current_queue import running_jobs_of
 from callboard.queue import Queue
-from callboard.standins.drained import running_jobs_of
 
-from .sleeperchecks import NAP_S
+from .sleeper_checks import NAP_S
 from .world import Call, Signal, Sleep, Wait
 
 if TYPE_CHECKING:
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import TakenJob
 
-    from .home import Home
-    from .seen import Seen
-    from .sleeperchecks import SleeperChecks
+    from .node_context import Home
+    from .sleeper_checks import SleeperChecks
+    from .snapshots import Seen
     from .world import Process, Server, World
 
 SLEEPER: Final = "sleeper"

@@ -8,15 +8,15 @@ from django.test import TestCase, override_settings
 from shelf import tasks
 
 from callboard import testing
-from callboard.django import aenqueue_many, enqueue_many, taskapi
+from callboard.django import aenqueue_many, enqueue_many, task_api
 
 
 class Bulk(TestCase):
     def setUp(self):
         self.queue = self.enterContext(testing.as_default(testing.memory_queue()))
         self.heard = []
-        taskapi.signals.task_enqueued.connect(self.hear)
-        self.addCleanup(taskapi.signals.task_enqueued.disconnect, self.hear)
+        task_api.signals.task_enqueued.connect(self.hear)
+        self.addCleanup(task_api.signals.task_enqueued.disconnect, self.hear)
 
     def hear(self, task_result, **_):
         self.heard.append(task_result.id)
@@ -51,6 +51,6 @@ class Bulk(TestCase):
         self.assertEqual(([second.id, third.id], third.args, self.heard), ([first.id] * 2, [1], [first.id]))
 
     @override_settings(TASKS={"default": {
-        "BACKEND": f"{taskapi.base.__package__}.backends.immediate.ImmediateBackend"}})
+        "BACKEND": f"{task_api.base.__package__}.backends.immediate.ImmediateBackend"}})
     async def test_another_backend_gets_them_one_by_one(self):
         self.assertEqual([one.return_value for one in await aenqueue_many(tasks.add, [(1,), {"a": 2}])], [2, 3])

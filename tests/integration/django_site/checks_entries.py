@@ -12,12 +12,12 @@ from shelf import tasks
 import callboard
 from callboard import testing
 from callboard.celery import Celery
-from callboard.core.notes.changes import read_changes
+from callboard.core.kv.changes import read_changes
 from callboard.core.records import ScheduleRow
 from callboard.core.registry import registry
-from callboard.core.scheduling.jobcron import program_of
+from callboard.core.scheduling.job_cron import program_of
 from callboard.django.conf import NODE_APP
-from callboard.pushes.cronentries import rows_of, sync_entries
+from callboard.pushes.cron_entries import rows_of, sync_entries
 
 LIST = "/admin/callboard/cronentry/"
 OWN = f"{LIST}admin_3Anight/"

@@ -12,10 +12,10 @@ from shelf.models import Book
 
 import callboard
 from callboard.core.body import Body
-from callboard.core.defining.needs import mark, marks
+from callboard.core.definitions.signature_compat import mark, marks
 from callboard.core.errors import InvalidJob
 from callboard.core.registry import Registry, registry
-from callboard.django.taskjobs import job_of
+from callboard.django.task_jobs import job_of
 
 
 def by_key(function):

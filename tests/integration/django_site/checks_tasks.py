@@ -10,10 +10,10 @@ from shelf.models import Book
 
 import callboard
 from callboard import testing
-from callboard.django import taskapi
+from callboard.django import task_api
 from callboard.django.backend import TaskBackend
 
-READY, RUNNING, FAILED, SUCCESSFUL = (taskapi.base.TaskResultStatus[name]
+READY, RUNNING, FAILED, SUCCESSFUL = (task_api.base.TaskResultStatus[name]
                                       for name in ("READY", "RUNNING", "FAILED", "SUCCESSFUL"))
 
 
@@ -22,7 +22,7 @@ class WithQueue(TestCase):
         self.queue = self.enterContext(testing.as_default(testing.memory_queue()))
         self.heard = []
         for name in ("task_enqueued", "task_started", "task_finished"):
-            signal = getattr(taskapi.signals, name)
+            signal = getattr(task_api.signals, name)
 
             def hear(sender, task_result, name=name, **_):
                 self.heard.append((name, sender, task_result.id, task_result.status))
@@ -57,7 +57,7 @@ class Enqueued(WithQueue):
         self.assertEqual(tasks.add.get_result(result.id).task, result.task)
 
     def test_two_tasks_of_one_function_keep_what_each_says(self):
-        for made in (taskapi.base.task(priority=7)(tasks.undecorated), taskapi.base.task(tasks.undecorated)):
+        for made in (task_api.base.task(priority=7)(tasks.undecorated), task_api.base.task(tasks.undecorated)):
             for task in (made, made.using(run_after=timezone.now()), made):
                 self.assertEqual(task.get_result(task.enqueue().id).task, task)
 
@@ -69,30 +69,30 @@ class Enqueued(WithQueue):
 
     def test_ids_of_others_are_none_of_tasks(self):
         for job_id in ("123", "", callboard.driver().push(tasks.shelve.bind(1))):
-            with self.assertRaises(taskapi.TaskResultDoesNotExist):
+            with self.assertRaises(task_api.TaskResultDoesNotExist):
                 tasks.add.get_result(job_id)
 
     def test_options_of_callboard_stand_at_the_task(self):
-        once = taskapi.base.task(unique="one", tags=["t"], max_attempts=5)(tasks.add.func)
+        once = task_api.base.task(unique="one", tags=["t"], max_attempts=5)(tasks.add.func)
         first, second = once.enqueue(1), once.enqueue(2)
         self.assertEqual((first.id, second.args), (second.id, [1]))
         (job,) = self.queue.jobs()
         self.assertEqual((job.tags, job.max_attempts), (("t",), 5))
-        with self.assertRaisesMessage(taskapi.InvalidTask, "max_attempts must be"):
-            taskapi.base.task(max_attempts=0)(tasks.add.func)
-        taskapi.base.task(tasks.add.func).enqueue(3)
+        with self.assertRaisesMessage(task_api.InvalidTask, "max_attempts must be"):
+            task_api.base.task(max_attempts=0)(tasks.add.func)
+        task_api.base.task(tasks.add.func).enqueue(3)
 
 
     def test_a_task_that_the_backend_cant_take_is_refused(self):
         for wrong in ({"queue_name": "unknown"}, {"priority": 101}, {"run_after": datetime(2030, 1, 1)}):  # noqa: DTZ001
-            with self.assertRaises(taskapi.InvalidTask):
+            with self.assertRaises(task_api.InvalidTask):
                 tasks.add.using(**wrong).enqueue(1)
         self.assertEqual(list(self.queue.jobs()), [])
 
     async def test_results_are_there_for_async_code(self):
         result = await tasks.add.aenqueue(1)
         self.assertEqual(await tasks.add.aget_result(result.id), result)
-        with self.assertRaises(taskapi.base.TaskResultMismatch):
+        with self.assertRaises(task_api.base.TaskResultMismatch):
             await tasks.add_later.aget_result(result.id)
 
 
@@ -117,18 +117,18 @@ class Ran(WithQueue):
         self.assertEqual({error.exception_class for error in result.errors}, {tasks.Refused})
         self.assertEqual(len(result.errors), 3)
         self.assertTrue(result.errors[0].traceback.endswith("shelf.tasks.Refused: no: never\n"))
-        self.assertNotIn("taskjobs.py", result.errors[0].traceback)
+        self.assertNotIn("task_jobs.py", result.errors[0].traceback)
         self.assertEqual([name for name, _, _, status in self.heard if status is FAILED], ["task_finished"])
 
     def test_django_s_log_has_the_error(self):
-        with self.assertLogs(taskapi.signals.logger, "ERROR") as logs:
+        with self.assertLogs(task_api.signals.logger, "ERROR") as logs:
             self.ran(tasks.refuse.using(backend="once").enqueue("no"))
         self.assertEqual(len(logs.output), 1)
         self.assertIn("shelf.tasks.Refused: no", logs.output[0])
         self.assertIn("in refuse", logs.output[0])
 
     def test_each_state_is_in_django_s_log(self):
-        with self.assertLogs(taskapi.signals.logger, "DEBUG") as logs:
+        with self.assertLogs(task_api.signals.logger, "DEBUG") as logs:
             result = self.ran(tasks.add.enqueue(1))
         self.assertEqual(["enqueued" in line or line.rpartition("=")[2] for line in logs.output],
                          [True, "RUNNING", "SUCCESSFUL"])

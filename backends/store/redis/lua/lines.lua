@@ -1,4 +1,4 @@
--- The lines in which jobs wait, by the names of core/storing/lines.py; each is the sorted set `waits:LINE`.
+-- The lines in which jobs wait, by the names of core/storage/wait_lists.py; each is the sorted set `waits:LINE`.
 local function begins(line, prefix)
   return cut(line, 1, #prefix) == prefix
 end

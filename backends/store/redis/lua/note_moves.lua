@@ -9,7 +9,7 @@ for _, change in ipairs(A[2]) do
 end
 for i, r in ipairs(jobs_by_id(ids)) do JOBS[ids[i]] = r end
 
--- As `happens` in core/notes/rules.py.
+-- As `happens` in core/kv/rules.py.
 local function happens(one)
   local r, event = JOBS[one[1]], one[2]
   if not r or r.state == RUNNING or not what_then(r.state, r.step, event) then return false end

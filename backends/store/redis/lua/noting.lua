@@ -1,4 +1,4 @@
--- What both acts on notes share; the rules are those of core/notes/rules.py. A[1] is {epoch, owner} or false, A[2] are
+-- What both acts on notes share; the rules are those of core/kv/rules.py. A[1] is {epoch, owner} or false, A[2] are
 -- the changes, each {writes, conditions, news that it hears, moves, news that it tells, groups of jobs, whether all
 -- must be new, the run or false, the workflow that has no other news or '', topics, the owner or ''}. A condition is
 -- {kind, id, version, unexpired}; a write {kind, id, line, place, from now, data or the number of news or false}, or

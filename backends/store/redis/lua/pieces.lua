@@ -1,4 +1,4 @@
--- Values of several pieces, as `join_pieces` in core/storing/packs.py makes them: the results of a run, and the slices
+-- Values of several pieces, as `join_pieces` in core/storage/batches.py makes them: the results of a run, and the slices
 -- in which the bodies of a pack of many lie. Pieces are counted from 0.
 local between, each_slice, slice_at, bytes_of, blank, blanked
 do

@@ -1,4 +1,4 @@
--- A lone job that its push gives away, by the order that a waiting leader left: see core/leading/standing.py. `SUSPECT` is the
+-- A lone job that its push gives away, by the order that a waiting leader left: see core/leader/direct_dispatch.py. `SUSPECT` is the
 -- share of a session's ttl for which its node may be silent. Where no leader waits, this makes no functions: it
 -- takes time.
 local standing, give

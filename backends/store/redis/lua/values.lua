@@ -56,7 +56,7 @@ local function id_in(run)
   return of_many(run) and cut(run, 23, -2) .. cut(run, 15, 18) or cut(run, 23)
 end
 
--- As `split_id` in core/storing/ids.py.
+-- As `split_id` in core/storage/ids.py.
 local function split_id(id)
   if byte(id, 13) ~= 102 or #id ~= 32 or byte(id, 29) ~= 48 or string.find(id, '[^0-9a-f]') then return nil end
   return cut(id, 1, 28) .. '*', tonumber(cut(id, 29), 16)
@@ -139,7 +139,7 @@ do
     if type(where[1]) == 'number' and type(where[2]) == 'number' then return where[1], where[2] end
   end
 
-  -- What scripts need of core/storing/options.py. A job whose options can't be read is failed by who takes it.
+  -- What scripts need of core/storage/options.py. A job whose options can't be read is failed by who takes it.
   local OPTIONS = {}
   function options_of(pack)
     local options = OPTIONS[pack[12]]

@@ -1,4 +1,4 @@
--- A job is locked by its run in waits, hands or ends, and read by a later statement: see finding.py.
+-- A job is locked by its run in waits, hands or ends, and read by a later statement: see job_locks.py.
 -- name: lock_waits
 {part lock_runs by_refs callboard_waits}
 

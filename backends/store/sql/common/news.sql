@@ -2,7 +2,7 @@
 -- name: tell
 INSERT INTO callboard_news (id, state, data) VALUES (?, ?, ?)
 
--- With their data as `shows_data` in core/notes/rules.py says.
+-- With their data as `shows_data` in core/kv/rules.py says.
 -- name: first
 SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data END FROM callboard_news ORDER BY n LIMIT ?
 

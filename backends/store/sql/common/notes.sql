@@ -1,4 +1,4 @@
--- Rows beside the jobs: core/notes/values.py.
+-- Rows beside the jobs: core/kv/values.py.
 -- name: these
 SELECT id, version, line, place, data FROM callboard_notes WHERE kind = ? AND id {texts ?}
 

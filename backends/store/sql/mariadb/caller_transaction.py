@@ -7,10 +7,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.caller_transaction import LoopConnection, driver_connection
+from callboard.backends.store.sql.mariadb.async_caller import CURSORS, send
 from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS, Rows
 from callboard.backends.store.sql.mariadb.errors import code_of, translate
 from callboard.backends.store.sql.mariadb.literals import statement
-from callboard.backends.store.sql.mariadb.loop_caller import CURSORS, send
 from callboard.core.errors import InvalidArgument
 
 if TYPE_CHECKING:

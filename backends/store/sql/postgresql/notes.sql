@@ -31,7 +31,7 @@ WHERE g.id = t.id AND g.kind || '' = t.kind
 -- name: drop
 DELETE FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
 
--- See lone_note.py. The page is there, so its job is flagged already. The lock keeps the job from moving until the commit.
+-- See single_write.py. The page is there, so its job is flagged already. The lock keeps the job from moving until the commit.
 -- name: update_step
 WITH run AS MATERIALIZED (
     SELECT x.pack FROM {part by_ids} {within callboard_hands h j.pack} CROSS JOIN LATERAL (

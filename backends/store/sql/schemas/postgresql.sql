@@ -23,9 +23,9 @@ CREATE SEQUENCE callboard_hands_n;
 -- job is in exactly one of waits, hands and ends: that is its state.
 --   pack     grows with each push                  id       of a pack of one the job's, else its jobs' head and a `*`
 --   due_ms   at the push; 0: at no time            at       0
---   gate     its keys and tenant, if it has some   options  see core/storing/options.py
+--   gate     its keys and tenant, if it has some   options  see core/storage/options.py
 --   jobs     0: it only keeps a pack with its head out, for such jobs were pushed one by one
---   bodies   see core/storing/packs.py; a job's is empty once it is forgotten, or its room was needed
+--   bodies   see core/storage/batches.py; a job's is empty once it is forgotten, or its room was needed
 CREATE TABLE callboard_packs (
     pack bigint PRIMARY KEY,
     due_ms bigint NOT NULL, pushed_ms bigint NOT NULL, expires_ms bigint,
@@ -35,7 +35,7 @@ CREATE TABLE callboard_packs (
 ) WITH (autovacuum_vacuum_scale_factor = 0.05, autovacuum_vacuum_threshold = 5000);
 CREATE UNIQUE INDEX callboard_packs_id ON callboard_packs (id, at);
 
--- Runs that wait: the places of a pack from first up to, but without, till. core/storing/lines.py names the lines, and
+-- Runs that wait: the places of a pack from first up to, but without, till. core/storage/wait_lists.py names the lines, and
 -- says what place means in each. While a run that can expire stands here, it has a note of kind 'expires' (id: the
 -- ref of its last job; line: ''; place: the instant).
 CREATE TABLE callboard_waits (
@@ -74,7 +74,7 @@ CREATE INDEX callboard_hands_alone ON callboard_hands (session) WHERE alone = 1;
 --   outcome  what the node said of that run (OutcomeKind), which it may say once more; NULL: it said nothing
 --   node, assigned_ms, taken_ms, started_ms  of that run
 --   results  NULL, and results_until_ms too, where there are none or they are over
---   results_first, results_till  the places that they are pieces of (core/storing/packs.py); NULL: one bare result
+--   results_first, results_till  the places that they are pieces of (core/storage/batches.py); NULL: one bare result
 CREATE TABLE callboard_ends (
     pack bigint NOT NULL, finished_ms bigint NOT NULL,
     epoch bigint, hand bigint, assigned_ms bigint, taken_ms bigint, started_ms bigint, results_until_ms bigint,
@@ -94,7 +94,7 @@ CREATE INDEX callboard_ends_results ON callboard_ends (results_until_ms) WHERE r
 -- A job that differs from its pack. One without a row here has the pack's due_ms and 0 in all counts, but for the one
 -- attempt in which it completed. A job with a row here is a run of one, and only who has locked that run writes here.
 --   step     0 its handle() is to run, 1 its failed()
---   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/notes/runs.py), 8 it does not
+--   flags    1 its run is asked to stop, 2 somebody awaits its end, 4 it has notes (core/kv/runs.py), 8 it does not
 --            expire any more
 --   epoch to started_ms  its last run, as in ends; they count while it waits
 CREATE TABLE callboard_lives (

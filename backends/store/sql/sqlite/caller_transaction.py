@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, cast
 from callboard.backends.store.sql.caller_transaction import LoopConnection, driver_connection
 from callboard.core.errors import InvalidArgument
 
+from .async_caller import LoopSqlite
+from .busy_retry import patiently
 from .errors import lacks_tables, translate
-from .loop_caller import LoopSqlite
-from .patience import patiently
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence

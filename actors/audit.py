@@ -1,0 +1,130 @@
+"""An order as a change that is kept: what it replaces, and its note."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import structs
+
+from callboard.core.cluster.command_check import BY_MAX
+from callboard.core.kv import opening_hours
+from callboard.core.kv.admission import LIMIT, limit_in
+from callboard.core.kv.changes import SAVED, Changed, record
+from callboard.core.kv.slots import DRAINING, EVERY_NODE
+from callboard.core.kv.stops import stop_in_force
+from callboard.core.kv.values import These
+from callboard.core.messages import (
+    CancelJob,
+    Done,
+    DrainNode,
+    ForgetFailed,
+    PauseSchedule,
+    PruneFinished,
+    PurgeQueue,
+    PurgeTenant,
+    RemoveSchedule,
+    RetryAllFailed,
+    RetryJobs,
+    Scale,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+    StopKey,
+)
+from callboard.core.records import CancelResult
+from callboard.core.text.printable import printable
+
+if TYPE_CHECKING:
+    from callboard.core.messages import Message
+    from callboard.core.ports import JobStore
+    from callboard.core.records import ScheduleRow
+
+_COUNTING: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs, RemoveSchedule)
+"""Where their answer counts none, nothing has changed."""
+_NOT_KEPT: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace"))
+"""They may name people, and would outlast their jobs; the last one says how an order was given, not what it set."""
+_ABOUT: Final = ("queue", "key", "name", "node")
+
+
+def in_force(store: JobStore, order: Message) -> Message | None:
+    """The order that would set what this one sets as it is now; None: there is no such one. Raises as the store."""
+    match order:
+        case SetPaused() | SetLimits() | Scale() | SetHours():
+            return _of_queue(store, order)
+        case DrainNode(node):
+            return DrainNode(node, bool(store.notes([These(DRAINING, [node])]).notes[0]))
+        case SetKeyLimit(key):
+            (found,) = store.notes([These(LIMIT, [key])]).notes
+            limit = limit_in(found[0].data)[0] if found else None
+            return SetKeyLimit(key) if limit is None else SetKeyLimit(key, *limit)
+        case StopKey(key):
+            return stop_in_force(store, key)
+        case PauseSchedule(name):
+            return next((PauseSchedule(name, row.paused) for row in store.schedules([name])), None)
+        case _:
+            return None
+
+
+def _of_queue(store: JobStore, order: SetPaused | SetLimits | Scale | SetHours) -> Message | None:
+    queue = order.queue
+    if isinstance(order, Scale):
+        slots = {one.node: one.slots for one in store.desired() if one.queue == queue}
+        name = order.node or EVERY_NODE
+        whole = name != EVERY_NODE or slots.keys() <= {EVERY_NODE}  # else it replaces those for single nodes, too
+        return Scale(queue, slots.get(name), order.node) if whole else None
+    if isinstance(order, SetHours):
+        found = opening_hours.openings(store, [queue]).get(queue)
+        if found is None:
+            return SetHours(queue)
+        return None if found.unreadable else SetHours(queue, found.open, found.zone)
+    (counts,) = store.counts([queue])
+    if isinstance(order, SetPaused):
+        return SetPaused(queue, counts.paused)
+    return SetLimits(queue, counts.max_depth, counts.aging_s)
+
+
+def _as_stored(order: Message) -> Message:
+    """An order that was carried out, as `in_force` tells it afterwards."""
+    match order:
+        case SetHours(queue, None):
+            return SetHours(queue)
+        case SetHours(queue, text, zone):
+            found = opening_hours.parse(text, zone)
+            return SetHours(queue, found.text, found.zone)
+        case SetKeyLimit(key, None, None):
+            return SetKeyLimit(key)
+        case StopKey(key, False):
+            return StopKey(key, stopped=False)
+        case StopKey():
+            return structs.replace(order, replace=False)
+        case _:
+            return order
+
+
+def note_order(store: JobStore, order: Message, before: Message | None, by: str, done: Done) -> None:
+    """Keep an order that was carried out, unless it changed nothing. Raises as the store does."""
+    order = _as_stored(order)
+    late = isinstance(order, CancelJob) and done.count == CancelResult.TOO_LATE
+    if order == before or late or (isinstance(order, (*_COUNTING, StopKey)) and not done.count):
+        return
+    fields = _fields(order)
+    about = next((str(fields[name]) for name in _ABOUT if fields.get(name)), "")
+    record(store, Changed(type(order).__name__, about, printable(by)[:BY_MAX], fields,
+                          None if before is None else _fields(before),
+                          done.count if isinstance(order, _COUNTING) else 1))
+
+
+def note_entry(store: JobStore, row: ScheduleRow, was: ScheduleRow | None, by: str) -> None:
+    """Keep that a cron entry was saved, and whether that paused or resumed it. Raises as the store does."""
+    def fields(one: ScheduleRow) -> dict[str, str]:
+        return {"name": one.name, "cron": one.cron, "zone": one.timezone}
+
+    before = None if was is None or was.unreadable else fields(was)
+    record(store, Changed(SAVED, row.name, printable(by)[:BY_MAX], fields(row), before, 1))
+    paused = PauseSchedule(row.name, was is not None and was.paused)
+    note_order(store, PauseSchedule(row.name, row.paused), paused, by, Done())
+
+
+def _fields(order: Message) -> dict[str, Any]:
+    return {name: value for name, value in structs.asdict(order).items() if name not in _NOT_KEPT}

@@ -1,0 +1,239 @@
+"""What the log hears of a pool's jobs that have ended: a summary a second, and single ones if somebody wants them."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.error_record import decode_error
+from callboard.core.errors import CodecError
+from callboard.core.records import Completed, OutcomeKind, Step
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.execution.held_jobs import Holding
+    from callboard.core.execution.meter import Meter, Span
+    from callboard.core.execution.runs import RunEnd
+    from callboard.core.monitoring.runs import JobKey
+    from callboard.core.monitoring.work_tally import WorkTally
+    from callboard.core.records import FinishReceipt, Outcome, TakenJob, Token
+
+_COMPLETED: Final = OutcomeKind.COMPLETED
+_HANDLE: Final = Step.HANDLE
+_NO_JOB: Final = "", ""
+
+
+class EndEvents:
+    """Tells of ends that the store has taken."""
+
+    def __init__(self, emit: Callable[..., None], wants_jobs: Callable[[], bool], minutes: WorkTally,
+                 meter: Meter | None = None) -> None:
+        """Begin with nothing.
+
+        Args:
+            emit: writes an event.
+            wants_jobs: returns True if somebody hears of single jobs.
+            minutes: counts all, for the history.
+            meter: the same for monitoring, if there is any.
+        """
+        self._emit = emit
+        self._minutes = minutes
+        self._meter = meter
+        self._ran_s: dict[Token, Span] = {}
+        self._wants_jobs = wants_jobs
+        self.tally = Tally()
+
+    def ended(self, completed: Sequence[Outcome | Completed], others: Sequence[RunEnd],
+              started_s: Mapping[Token, float], now_s: float) -> None:
+        """Note how long these runs took, for when the store has them; what was too short to be seen took 0."""
+        if self._meter is None and not self._wants_jobs():
+            return
+        ran_s = self._ran_s
+        for end in completed:
+            first = end.held.token
+            for token in end.tokens.among(started_s) if isinstance(end, Completed) else ():
+                ran_s[token] = started_s[token], now_s
+            ran_s[first] = started_s.get(first, now_s), now_s
+        ran_s |= {end.token: (now_s - end.duration_s, now_s) for end in others}
+
+    def settled(self, batch: Sequence[Outcome | Completed], held: Holding, receipt: FinishReceipt) -> None:
+        """The store has taken a batch: its jobs are held no more."""
+        stale = {one.token for one in receipt.stale}
+        ran_s, detail = self._ran_s, self._wants_jobs()
+        completed: dict[JobKey, int] = {}
+        runs: list[tuple[TakenJob, Span]] = []
+        for outcome in self._but_runs(batch, held, None if detail else stale, completed):
+            token = outcome.held.token
+            job, ran = held.pop(token), ran_s.pop(token, None) if ran_s else None
+            if token in stale:
+                self._emit("job.stale_token", job=outcome.held.id, token=list(token))
+            elif not detail and outcome.kind is _COMPLETED and (job is None or job.step is _HANDLE):
+                key = _NO_JOB if job is None else (job.queue, job.name)
+                completed[key] = completed.get(key, 0) + 1
+                if ran is not None and job is not None:
+                    runs.append((job, ran))
+            else:
+                self._tell(outcome, job, ran, detail=detail)
+        if completed:
+            self._completed(completed)
+        if runs and self._meter is not None:
+            self._meter.add_completed(runs)
+        for job_id in receipt.quarantined:
+            self._emit("job.quarantined", job=job_id)
+
+    def _but_runs(self, batch: Sequence[Outcome | Completed], held: Holding, singly: Collection[Token] | None,
+                  completed: dict[JobKey, int]) -> list[Outcome]:
+        """Count whole runs, which is the hot path; returns the rest. `singly`: jobs to tell of; None: all."""
+        rest: list[Outcome] = []
+        for end in batch:
+            if not isinstance(end, Completed):
+                rest.append(end)
+            elif singly is None or end.tokens.among(singly):
+                rest += self._each(end)
+            else:
+                key = self._release(end, held)
+                completed[key] = completed.get(key, 0) + end.jobs
+        return rest
+
+    def _each(self, run: Completed) -> list[Outcome]:
+        """Its outcomes, each with its own time."""
+        if (first := self._ran_s.get(run.held.token)) is not None:
+            for token in run.tokens.each():
+                self._ran_s.setdefault(token, (first[1], first[1]))
+        return run.each()
+
+    def _release(self, run: Completed, held: Holding) -> JobKey:
+        """Count a run for monitoring; returns its queue and name."""
+        job = held.release(run.tokens)
+        seen = [self._ran_s.pop(token) for token in run.tokens.among(self._ran_s)]
+        if job is None:
+            return _NO_JOB
+        if seen and self._meter is not None:
+            self._meter.add_alike(job, seen, run.jobs - len(seen))
+        return job.queue, job.name
+
+    def _tell(self, outcome: Outcome, job: TakenJob | None, ran: Span | None, *, detail: bool) -> None:
+        """Of one that is more than a completed job."""
+        end = job_end(job, outcome)
+        error = error_fields(end.error)
+        if end.counts is not None:
+            self.tally.add(end.counts, outcome)
+            if job is not None:
+                self._minutes.count(job.queue, job.name, end.counts, 1, error.get("error_kind", ""))
+                if ran is not None and self._meter is not None:
+                    self._meter.add(job, end.counts, ran)
+        if job is not None and (detail or end.event in _ALWAYS_TOLD):
+            took = {"duration_s": round(ran[1] - ran[0], 3)} if detail and ran is not None else {}
+            self._emit(end.event, job=job.id, token=list(job.token), queue=job.queue, name=job.name,
+                       attempt=job.attempt, **took, **error)
+
+    def _completed(self, by_job: Mapping[JobKey, int]) -> None:
+        jobs = sum(by_job.values())
+        self.tally.add_completed(jobs)
+        self._emit("worker.completed", jobs=jobs)
+        for (queue, name), some in by_job.items():
+            self._minutes.count(queue, name, _COMPLETED, some)
+
+
+class Tally:
+    """Counts outcomes by kind since the last summary event, and keeps the newest that is tried again."""
+
+    def __init__(self) -> None:
+        """Begin with nothing."""
+        self._counts: dict[OutcomeKind, int] = {}
+        self._retried: Outcome | None = None
+
+    def add(self, kind: OutcomeKind, outcome: Outcome) -> None:
+        """Count one as this kind."""
+        self._counts[kind] = self._counts.get(kind, 0) + 1
+        if kind is OutcomeKind.RETRY:
+            self._retried = outcome
+
+    def add_completed(self, jobs: int) -> None:
+        """Count so many as completed."""
+        self._counts[_COMPLETED] = self._counts.get(_COMPLETED, 0) + jobs
+
+    def add_all(self, outcomes: Iterable[Outcome]) -> None:
+        """Count several, each as its own kind."""
+        for outcome in outcomes:
+            self.add(outcome.kind, outcome)
+
+    def any(self) -> bool:
+        """Something was counted."""
+        return bool(self._counts)
+
+    def take(self) -> dict[str, Any]:
+        """The counts by name, and why a job is tried again; beginning anew."""
+        counts, self._counts = self._counts, {}
+        retried, self._retried = self._retried, None
+        return {kind.name.lower(): number for kind, number in counts.items()} | _retry_fields(retried)
+
+
+def _retry_fields(retried: Outcome | None) -> dict[str, str]:
+    if retried is None:
+        return {}
+    fields = error_fields(retried.error)
+    traceback = fields.pop("traceback", "")
+    return {"retried": retried.held.id, "retry_error": ": ".join(fields.values())} | (
+        {"retry_traceback": traceback} if traceback else {})
+
+
+class JobEnd(NamedTuple):
+    """What the end of a run means for its job, in the words of events.
+
+    Attributes:
+        counts: as what the job counts in the pool's summary; None: it goes on with its failed().
+    """
+
+    event: str
+    counts: OutcomeKind | None
+    error: bytes | None
+
+
+_EVENTS = {
+    OutcomeKind.COMPLETED: "job.completed",
+    OutcomeKind.RETRY: "job.retrying",
+    OutcomeKind.FAILED: "job.failed",
+    OutcomeKind.SNOOZED: "job.snoozed",
+    OutcomeKind.HANDED_BACK: "job.handed_back",
+    OutcomeKind.LOST: "job.lost",
+    OutcomeKind.CANCELLED: "job.cancelled",
+    OutcomeKind.NOT_KNOWN: "job.not_known",
+}
+_COUNTED_AS_OTHERS: Final = {
+    OutcomeKind.ASLEEP: JobEnd("job.asleep", OutcomeKind.SNOOZED, None),
+    OutcomeKind.PURGED: JobEnd("job.purged", OutcomeKind.HANDED_BACK, None),
+    OutcomeKind.PUT_OFF: JobEnd("job.snoozed", OutcomeKind.SNOOZED, None),
+}
+
+
+_ALWAYS_TOLD: Final = frozenset({"job.failed", "job.interrupted"})
+"""Also where nobody follows single jobs."""
+
+
+def job_end(job: TakenJob | None, outcome: Outcome) -> JobEnd:
+    """A job has failed when its failed() has run: then it is on the failed list, and not before."""
+    kind = outcome.kind
+    if kind is OutcomeKind.HANDED_BACK and outcome.error is not None:
+        return JobEnd("job.interrupted", kind, outcome.error)
+    if kind in _COUNTED_AS_OTHERS:
+        return _COUNTED_AS_OTHERS[kind]
+    if job is not None and job.at_most_once and job.step is Step.HANDLE and kind is OutcomeKind.LOST:
+        return JobEnd("job.failing" if job.has_failed_hook else "job.failed", kind, outcome.error)
+    if job is not None and job.step is Step.FAILED_HOOK and kind is OutcomeKind.COMPLETED:
+        return JobEnd("job.failed", OutcomeKind.FAILED, job.error)
+    if job is not None and job.step is Step.HANDLE and job.has_failed_hook and kind is OutcomeKind.FAILED:
+        return JobEnd("job.failing", None, outcome.error)
+    return JobEnd(_EVENTS[kind], kind, outcome.error)
+
+
+def error_fields(error: bytes | None) -> dict[str, str]:
+    """What an event says of an outcome's error."""
+    if error is None:
+        return {}
+    try:
+        record = decode_error(error)
+    except CodecError:
+        return {"error": "unreadable"}
+    fields = {"error_kind": record.kind, "error": record.message[:500]}
+    return fields | {"traceback": record.traceback} if record.traceback else fields

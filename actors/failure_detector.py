@@ -1,0 +1,88 @@
+"""The leader's doubts about nodes: asks who is a member, and keeps suspected sessions out of what is decided."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.base import CLUSTER, DISPATCHER, Parts
+from callboard.core.leader import failure_detector
+from callboard.core.messages import AskMembers
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.leader.sessions import Watch
+    from callboard.core.messages import MembersSeen
+    from callboard.core.records import SessionId, SessionView, Survey
+
+WAIT_S: Final = 0.1
+"""How long a new leader's first round waits for the members; a backend that is slower than this is not waited for."""
+
+
+class Suspicion:
+    """Of one Dispatcher, by its own thread only.
+
+    Attributes:
+        doubts: a node may be suspected, so its next beat counts: the sessions' counters are to be read anew.
+    """
+
+    def __init__(self, parts: Parts) -> None:
+        """Doubt nobody."""
+        self._parts = parts
+        self._number = 0
+        self._asked_s: float | None = None
+        self._sessions: tuple[SessionView, ...] = ()
+        self._absent: Mapping[SessionId, int] | None = None
+        self._suspected: frozenset[SessionId] = frozenset()
+        self.doubts = False
+
+    def begin(self) -> None:
+        """A new term: what was seen before counts no more."""
+        self._asked_s = self._absent = None
+        self._suspected = frozenset()
+        self.doubts = True
+
+    def ask(self, sessions: tuple[SessionView, ...], now_s: float) -> bool:
+        """Ask who is a member, after the sessions were read; whether an answer may come."""
+        if self._asked_s is not None and now_s - self._asked_s < self._parts.config.session_ttl_s:
+            return True  # the backend is slow: one question waits there, not more
+        self._absences(sessions)
+        self._number += 1
+        self._asked_s, self._sessions = now_s, sessions
+        if not self._parts.directory.tell(CLUSTER, AskMembers(self._number)):
+            self._asked_s = None
+        return self._asked_s is not None
+
+    def heard(self, message: MembersSeen) -> bool:
+        """An answer came; whether it was the one that is waited for."""
+        if self._asked_s is None or message.number != self._number:
+            return False
+        self._asked_s = None
+        self._absent = self._seen(self._sessions, message.boot_ids)
+        self.doubts = True
+        return True
+
+    def _absences(self, sessions: tuple[SessionView, ...]) -> Mapping[SessionId, int]:
+        """From the first look of a term on, whether or not the members were heard: who led before is in doubt."""
+        if self._absent is None:
+            self._absent = self._seen(sessions, None)
+        return self._absent
+
+    def _seen(self, sessions: tuple[SessionView, ...], members: tuple[str, ...] | None) -> Mapping[SessionId, int]:
+        return failure_detector.absences(self._absent or {}, sessions, members, self._parts.info.boot_id,
+                                  self._parts.deposed[0])
+
+    def trusted(self, survey: Survey, watch: Watch) -> Survey:
+        """The survey without suspected sessions; tells of those that became so or are so no longer."""
+        suspected = failure_detector.suspects(survey.sessions, watch, self._absences(survey.sessions))
+        if suspected != self._suspected:
+            for view in survey.sessions:
+                if (view.session in suspected) != (view.session in self._suspected):
+                    self._emit(view, suspected=view.session in suspected)
+            self._suspected = suspected
+        self.doubts = bool(suspected)
+        return failure_detector.without(survey, suspected)
+
+    def _emit(self, view: SessionView, *, suspected: bool) -> None:
+        event = "dispatcher.session_suspected" if suspected else "dispatcher.session_trusted"
+        self._parts.emit(DISPATCHER, event, session=view.session, of_node=view.info.node)

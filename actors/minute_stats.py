@@ -1,0 +1,91 @@
+"""Notes for the history by minutes: each pool's of what it did, and the leader's of what waits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import QueueError
+from callboard.core.kv.minutes import minute_change
+from callboard.core.kv.opening_hours import openings
+from callboard.core.kv.periods import fold, read_folded
+from callboard.core.kv.waits import read_waits
+from callboard.core.monitoring.minutes import leaders_note, minute_of
+from callboard.core.monitoring.stopwatch import Stopwatch
+from callboard.core.monitoring.waiting import as_backlogs, within_hours
+from callboard.core.monitoring.work_tally import WorkTally
+from callboard.core.records import MinuteNote
+from callboard.core.storage.key_fingerprints import sealing_of
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.actors.base import Parts
+    from callboard.actors.io_thread import IoThread
+    from callboard.core.ports import Clock, JobStore
+    from callboard.core.records import QueueCounts, TakenJob, Token
+
+MINUTE_S: Final = 60.0
+_PART_MAX: Final = 255
+_EARLY_S: Final = 0.5
+
+
+def into_minute_s(clock: Clock) -> float:
+    """Seconds since the wall clock's minute began. A timer may be early: just before a minute it is that minute's."""
+    return (clock.wall_s() + _EARLY_S) % MINUTE_S - _EARLY_S
+
+
+def to_next_minute_s(clock: Clock) -> float:
+    """Seconds until the next minute begins."""
+    return MINUTE_S - into_minute_s(clock)
+
+
+def note_waiting(store: JobStore) -> Sequence[QueueCounts]:
+    """As leader: keep what waited at the last minute's end, and fold older ones; the counts. Raises as the store."""
+    counts, folded = store.counts(), read_folded(store)
+    waits = read_waits(store, counts, folded.now_ms)
+    waits = within_hours(waits, openings(store)) if waits else waits
+    since_ms = {queue: one.due_since_ms for queue, one in waits.items() if one.due_since_ms is not None}
+    said = MinuteNote(minute_of(folded.now_ms, round(MINUTE_S * 1000)), "",
+                      leaders_note(as_backlogs(counts, waits), since_ms, folded.now_ms))
+    store.note([minute_change(said), fold(store, folded)])
+    return counts
+
+
+class PoolMinutes(WorkTally):
+    """Of one Worker, by its own thread only: what its pool does, kept by the minute.
+
+    Attributes:
+        stopwatch: is told what runs and ends.
+    """
+
+    def __init__(self, parts: Parts, actor: str, pool: str, held: Mapping[Token, TakenJob]) -> None:
+        """A minute begins; `held`: the pool's jobs, at any time."""
+        super().__init__(names_errors=sealing_of(parts.store) is None)  # a key hides errors, and no minute is sealed
+        self.stopwatch = Stopwatch(self, held)
+        self._parts = parts
+        self._actor = actor
+        self._pool = pool
+        self._into_s = into_minute_s(parts.clock)
+        self.begin(parts.clock.boot_s())
+
+    def end(self, slots: int, io: IoThread | None) -> None:
+        """Have the store keep the minute, if something was done in it, by this thread if there is one; begin anew."""
+        parts, now_s = self._parts, self._parts.clock.boot_s()
+        self.stopwatch.lap(now_s)
+        if not self.idle:
+            part = f"{parts.info.boot_id}:{self._pool}"[:_PART_MAX]
+            note = self.note(parts.info.node, self._pool, slots, now_s)
+            ago_ms = round((now_s - self.begun_s + self._into_s) * 1000)
+
+            def call() -> None:
+                try:
+                    parts.store.note_minute(part, ago_ms, note)
+                except QueueError as error:  # a gap in a chart: the jobs themselves are safe
+                    parts.emit(self._actor, "worker.minute_lost", error=str(error))
+
+            if io is None:
+                call()
+            else:
+                io.run(call)
+        self._into_s = into_minute_s(parts.clock)
+        self.begin(now_s)

@@ -1,0 +1,65 @@
+"""What the leader knows of opening hours, and for how long; see `core/kv/opening_hours.py`."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.base import DISPATCHER
+from callboard.core.kv.opening_hours import closed_of, next_change_s, openings
+
+if TYPE_CHECKING:
+    from callboard.actors.base import Parts
+    from callboard.core.kv.opening_hours import Opening
+    from callboard.core.records import Epoch
+
+LOOK_S: Final = 10.0
+"""Between two reads that no bell asked for, where bells can be trusted."""
+_LEAST_S: Final = 0.01
+
+
+class KnownHours:
+    """Of one Dispatcher, by its own thread only.
+
+    Attributes:
+        queues: those that have hours.
+        until_s: from then on a queue may have opened or closed: nothing is given out before they are read again.
+        changed: other queues have hours, or are closed, than before; until the Dispatcher has dealt with that.
+    """
+
+    def __init__(self, parts: Parts) -> None:
+        """Nothing is known yet."""
+        self._parts = parts
+        self.queues: dict[str, Opening] = {}
+        self.closed: frozenset[str] = frozenset()
+        self.until_s = -math.inf
+        self.changed = False
+
+    def read(self, epoch: Epoch) -> None:
+        """Read them. Raises as the leader's acts."""
+        self.until_s, began_s = -math.inf, self._parts.clock.boot_s()
+        found = openings(self._parts.store, None, epoch)
+        self.until_s = began_s + next_change_s(found.values())  # from before the read: too early, never too late
+        closed = closed_of(found)
+        self.changed |= (found.keys(), closed) != (self.queues.keys(), self.closed)
+        self._tell(found, closed)
+        self.queues, self.closed = found, closed
+
+    def again_s(self) -> float:
+        """Seconds until they are to be read again."""
+        parts = self._parts
+        poll_s = LOOK_S if parts.store.rings_surely() else parts.config.poll_s
+        return min(max(self.until_s - parts.clock.boot_s(), _LEAST_S), poll_s)
+
+    def _tell(self, found: dict[str, Opening], closed: frozenset[str]) -> None:
+        emit = self._parts.emit
+        for queue in sorted(self.closed - closed):
+            emit(DISPATCHER, "dispatcher.queue_opened", queue=queue)
+        for queue in sorted(closed):
+            now = found[queue]
+            if queue in self.closed and self.queues[queue].unreadable == now.unreadable:
+                continue
+            if now.unreadable:
+                emit(DISPATCHER, "dispatcher.hours_unreadable", queue=queue, error=f"it is {now.told(queue)}")
+            else:
+                emit(DISPATCHER, "dispatcher.queue_closed", queue=queue, opens_in_s=round(next_change_s([now])))

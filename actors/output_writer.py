@@ -1,0 +1,174 @@
+"""What a pool's jobs print, on its way to the store: gathered, and written by a thread that is there while they do."""
+
+from __future__ import annotations
+
+import threading
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import QueueError, Unavailable, in_words
+from callboard.core.kv import output
+from callboard.core.kv.values import LINE_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.ports import Clock
+
+PAUSE_S: Final = 0.5
+"""Least seconds between two writes; the first one goes at once."""
+JOBS_MAX: Final = 200
+"""In one write. So a pool keeps the lines of 400 jobs a second at most, and takes little of the store."""
+WAITING_MAX: Final = 2_000
+WAITING_MAX_BYTES: Final = 16 << 20
+"""Jobs whose lines wait for a write, and those lines. Further ones are lost."""
+CLOSE_S: Final = 2.0
+"""So long a node that stops goes on writing."""
+_TRIES: Final = 3
+_TELL_S: Final = 60.0
+"""Between two events of lost lines."""
+
+
+@dataclass(slots=True)
+class _Waiting:
+    """The lines of one job."""
+
+    lines: list[output.Line] = field(default_factory=list[output.Line])
+    earlier: int = 0
+    size_bytes: int = 0
+    tries: int = 0
+
+    def trim(self) -> None:
+        kept = output.newest(self.lines, self.earlier)
+        self.lines, self.earlier = list(kept.lines), kept.earlier
+        self.size_bytes = sum(line.size_bytes for line in self.lines)
+
+
+class PrintedLines:
+    """No job waits for it, and none fails by it. While nothing is printed it has no thread, and asks no store."""
+
+    def __init__(self, store: NoteStore, clock: Clock, tell_lost: Callable[[int, str], None]) -> None:
+        """`tell_lost` hears how many lines were not kept, and why."""
+        self._store = store
+        self._clock = clock
+        self._tell_lost = tell_lost
+        self._lock = threading.Lock()
+        self._waiting: dict[str, _Waiting] = {}
+        self._size_bytes = 0
+        self._thread: threading.Thread | None = None
+        self._closing = threading.Event()
+        self._last_ms = 0
+        self._written_ms = 0
+        self._lost, self._why, self._told_s = 0, "", -_TELL_S
+
+    def add(self, job_id: str, attempt: int, event: str, fields: Mapping[str, object]) -> None:
+        """A child said this of a job; from the executor's thread."""
+        with self._lock:
+            # Later than all that a write has taken, so that an equal line is not taken for one that is kept already.
+            self._last_ms = max(round(self._clock.wall_s() * 1000), self._last_ms, self._written_ms + 1)
+            line = output.line_of(self._last_ms, attempt, event, fields)
+            if line is None or len(job_id) > LINE_MAX or not job_id.isprintable():  # a child may say anything
+                return
+            if self._size_bytes >= WAITING_MAX_BYTES or (
+                    job_id not in self._waiting and len(self._waiting) >= WAITING_MAX):
+                self._lost, self._why = self._lost + 1, "jobs print faster than their lines are written"
+            else:
+                self._hold(job_id, _Waiting([line], size_bytes=line.size_bytes))
+            self._start()
+
+    def close(self) -> None:
+        """Write what waits, for a short while."""
+        self._closing.set()
+        if (thread := self._thread) is not None:
+            thread.join(CLOSE_S)
+        with self._lock:
+            self._give_up(self._take(len(self._waiting)), "the node stopped before they were written")
+        self._tell(at_once=True)
+
+    # With the lock
+
+    def _hold(self, job_id: str, more: _Waiting) -> None:
+        one = self._waiting.setdefault(job_id, _Waiting())
+        self._size_bytes -= one.size_bytes
+        one.lines += more.lines
+        one.earlier, one.size_bytes = one.earlier + more.earlier, one.size_bytes + more.size_bytes
+        one.tries = max(one.tries, more.tries)
+        if one.size_bytes > 2 * output.KEPT_MAX_BYTES:
+            one.trim()
+        self._size_bytes += one.size_bytes
+
+    def _take(self, most: int) -> dict[str, _Waiting]:
+        taken = {job_id: self._waiting.pop(job_id) for job_id in list(islice(self._waiting, most))}
+        self._size_bytes -= sum(one.size_bytes for one in taken.values())
+        self._written_ms = self._last_ms
+        return taken
+
+    def _give_up(self, taken: Mapping[str, _Waiting], why: str) -> None:
+        if taken:
+            self._lost, self._why = self._lost + sum(len(one.lines) for one in taken.values()), why
+
+    def _start(self) -> None:
+        if self._thread is None:
+            thread = threading.Thread(target=self._run, name="callboard-printed", daemon=True)
+            try:
+                thread.start()
+            except RuntimeError as error:  # no thread is to be had: the next line tries again
+                self._why = in_words(error)
+            else:
+                self._thread = thread
+
+    def _put_back(self, job_id: str, one: _Waiting) -> None:
+        """Before what the job has printed since."""
+        if (later := self._waiting.pop(job_id, None)) is not None:
+            self._size_bytes -= later.size_bytes
+        self._hold(job_id, one)
+        if later is not None:
+            self._hold(job_id, later)
+
+    # In its thread
+
+    def _run(self) -> None:
+        try:
+            while taken := self._next():
+                began_s = self._clock.boot_s()
+                self._write(taken)
+                self._tell()
+                self._closing.wait(max(PAUSE_S, 2 * (self._clock.boot_s() - began_s)))
+        except BaseException:
+            with self._lock:
+                self._thread = None  # the next line begins another one
+            raise
+
+    def _next(self) -> dict[str, _Waiting]:
+        with self._lock:
+            if not (taken := self._take(JOBS_MAX)):
+                self._thread = None
+            return taken
+
+    def _write(self, taken: Mapping[str, _Waiting]) -> None:
+        try:
+            left = output.keep(self._store, {job_id: output.Printed(one.lines, one.earlier)
+                                             for job_id, one in taken.items()})
+        except QueueError as error:
+            with self._lock:
+                if self._closing.is_set() or not isinstance(error, Unavailable):
+                    self._give_up(taken, error.message)
+                    return
+                for job_id, one in taken.items():  # until the store is back
+                    self._put_back(job_id, one)
+            return
+        with self._lock:
+            for job_id in left:
+                taken[job_id].tries += 1
+                if taken[job_id].tries < _TRIES:  # after that its job is gone, and its lines would be
+                    self._put_back(job_id, taken[job_id])
+
+    def _tell(self, *, at_once: bool = False) -> None:
+        with self._lock:
+            now_s = self._clock.boot_s()
+            if not self._lost or not (at_once or now_s >= self._told_s + _TELL_S):
+                return
+            lost, self._lost, self._told_s = self._lost, 0, now_s
+        self._tell_lost(lost, self._why)

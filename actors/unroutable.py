@@ -1,0 +1,143 @@
+"""The leader's looks at the shelves, where jobs wait for a node that knows them; see `core/leader/unroutable.py`."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from callboard.actors.base import DISPATCHER
+from callboard.core.definitions.signature_compat import A_FUNCTION, in_words
+from callboard.core.leader import unroutable
+from callboard.core.leader.unroutable_reason import awaited
+from callboard.core.records import JobState, PageMark
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from callboard.actors.assigner import Assigner
+    from callboard.actors.base import Parts
+    from callboard.core.ports import JobStore
+    from callboard.core.records import AssignReceipt, Epoch, Plan, SessionId, SessionView, Shelves, Survey
+
+AGAIN_S: Final = 0.05
+"""Between two looks where jobs wait for room on a node that knows them; longer each time where they came back."""
+OFFER_S: Final = 60.0
+"""So often a job whose arguments fit no node's function, as far as these say, is tried on one all the same: a function
+with `**kwargs` may take them."""
+_GIVEN_MAX: Final = 1_000
+_MISSING: Final = {"unknown_job": "dispatcher.unknown_job", "unfit": "dispatcher.unknown_job",
+                   "no_key": "dispatcher.no_key", "not_sealed": "dispatcher.not_sealed"}
+_SHARE: Final = 10
+"""A look that takes long, for its store is far away, takes a tenth of the leader's time at most."""
+
+
+class Shelving:
+    """Of one Dispatcher, by its own thread only."""
+
+    def __init__(self, parts: Parts, pause_s: float, assigner: Assigner) -> None:
+        """`pause_s` is between two looks where nothing can be given."""
+        self._parts = parts
+        self._assigner = assigner
+        self._pause_s = max(pause_s, AGAIN_S)
+        self._look_at_s = -math.inf
+        self._told: frozenset[str] = frozenset()
+        self._wait_s = AGAIN_S
+        self._given: dict[str, int] = {}
+        self._needs: dict[str, str] = {}
+        self._offered_s: dict[str, float] = {}
+
+    def begin(self) -> None:
+        """A new term: look at once."""
+        self._look_at_s = -math.inf
+        self._told = frozenset()
+        self._given = {}
+        self._needs = {}
+        self._offered_s = {}
+
+    def due(self, now_s: float) -> bool:
+        """It is time for a look."""
+        return now_s >= self._look_at_s
+
+    def assign(self, epoch: Epoch, survey: Survey, trusted: Survey, emptying: frozenset[SessionId], now_s: float,
+               closed: frozenset[str] = frozenset()) -> tuple[AssignReceipt | None, float | None]:
+        """Look, and give what can be given; what was given, and in how many seconds to look again, if it is soon.
+
+        Costs one read where nothing waits. Raises as `LeaderStore.assign`.
+
+        Args:
+            epoch: the leader's.
+            survey: the live sessions.
+            trusted: those of them that may be given something.
+            emptying: sessions that are kept free for a job that must run alone.
+            now_s: on CLOCK_BOOTTIME.
+            closed: queues outside their opening hours.
+        """
+        found = with_needs(self._parts.store, self._parts.store.shelves(), survey.sessions, self._needs)
+        self._tell(found, survey)
+        found = found._replace(shelves=tuple(shelf for shelf in found.shelves if shelf.queue not in closed))
+        plan, more = unroutable.unshelve(found, trusted.sessions, emptying, max_batch=self._assigner.most,
+                                      offered=self._offers(found, now_s))
+        again_s = self._again_s(found, plan) if more or not plan.empty else None
+        took_s = self._parts.clock.boot_s() - now_s
+        self._look_at_s = now_s + max(self._pause_s if again_s is None else again_s, _SHARE * took_s)
+        if plan.empty:
+            return None, again_s
+        receipt = self._assigner.assign(epoch, plan)
+        self._parts.emit(DISPATCHER, "dispatcher.unshelved", jobs=sum(receipt.assigned.values()))
+        return receipt, again_s
+
+    def _again_s(self, found: Shelves, plan: Plan) -> float:
+        """A moment; twice as long each time that a shelf is no emptier than before something was given from it."""
+        jobs = {shelf.line: shelf.jobs for shelf in found.shelves}
+        given = {order.line: jobs[order.line] for order in plan.shelved}
+        back = any(self._given.get(line, unroutable.SHELF_COUNT_MAX) <= count < unroutable.SHELF_COUNT_MAX
+                   for line, count in given.items())
+        self._wait_s = min(2 * self._wait_s, self._pause_s) if back else AGAIN_S
+        if len(self._given) > _GIVEN_MAX:
+            self._given = {}
+        self._given |= given  # of earlier looks, too: a job may go round by several shelves
+        return self._wait_s
+
+    def _offers(self, found: Shelves, now_s: float) -> frozenset[str]:
+        """Shelves of jobs that fit nowhere, which any node that defines them is to try now."""
+        unfit = {shelf.line for shelf in found.shelves if shelf.need}
+        self._offered_s = {line: self._offered_s.get(line, now_s) for line in unfit}
+        offers = frozenset(line for line, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S)
+        self._offered_s |= dict.fromkeys(offers, now_s)
+        return offers
+
+    def _tell(self, found: Shelves, survey: Survey) -> None:
+        """One event for each shelf that nobody can empty, until somebody could."""
+        unknown = unroutable.unknown(found, survey.sessions)
+        for shelf in unknown:
+            if shelf.line not in self._told:
+                what = unroutable.missing(found, survey.sessions, shelf)
+                more = {"needs": f"{A_FUNCTION}{in_words(shelf.need)}"} if what == "unfit" else {}
+                self._parts.emit(DISPATCHER, _MISSING[what], name=shelf.name, queue=shelf.queue,
+                                 jobs=shelf.jobs, **more)
+        self._told = frozenset(shelf.line for shelf in unknown)
+
+
+def with_needs(store: JobStore, found: Shelves, sessions: Iterable[SessionView],
+               seen: dict[str, str] | None = None) -> Shelves:
+    """The same, with what those need whose arguments no session's function takes: a job of each is read for that.
+
+    Args:
+        store: where they wait.
+        found: what it says of them.
+        sessions: the live ones.
+        seen: needs by shelf, from looks before this one; new ones are added, and empty where it is none.
+    """
+    seen = {} if seen is None else seen
+    needs: dict[str, str] = {}
+    for shelf in unroutable.unexplained(found, sessions):
+        line = shelf.line
+        if line not in seen:
+            page = store.in_order(JobState.DELAYED, shelf.queue, 1, PageMark(0, 0, line)).jobs
+            if not page or page[0].line != line:  # they have just gone
+                continue
+            seen[line] = awaited(page[0])
+        needs[line] = seen[line]
+    if not any(needs.values()):
+        return found
+    return found._replace(shelves=tuple(shelf._replace(need=needs.get(shelf.line, "")) for shelf in found.shelves))

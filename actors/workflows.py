@@ -1,0 +1,156 @@
+"""The leader's part in workflows: it reads what happened to their jobs, decides, and has the store carry it out."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
+
+from callboard.actors.admission import GATHER_S, Gating
+from callboard.actors.base import DISPATCHER
+from callboard.actors.sagas import Logged, check_sagas
+from callboard.actors.wakeups import call_parents, wake
+from callboard.core.kv.children import parents_of
+from callboard.core.kv.job_states import states_of
+from callboard.core.kv.rerun import fit_for_anew
+from callboard.core.kv.sagas import check_now
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import FlowEnd, JobState
+from callboard.core.storage.change_feed import GATE
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import AGAIN_S, LOOK_ENDED_S, all_to_look_at, moves_of, plan_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from callboard.actors.base import Parts
+    from callboard.core.ports import FlowStore, JobStore
+    from callboard.core.records import Epoch, FlowMove, FlowNews, Plan, Survey
+
+FLOWS_TOPIC: Final = "flows"
+"""Rung by stores when there are news."""
+LOOK_S: Final = 10.0
+"""Between two looks that no bell asked for."""
+_LEAST: Final = 50
+"""Jobs that a workflow may begin in an act though others began many."""
+
+
+class Advanced(NamedTuple):
+    """What one round did.
+
+    Attributes:
+        ready: jobs that may be given away by now.
+        again: workflows that it was not done with, to be given to the next round.
+        goes_on: another round may have something to do: what one does is news, too.
+        ended: workflows that have ended, and how.
+        next_s: seconds until somebody may have to be woken though no bell rings; None: never.
+        logged: events of sagas.
+    """
+
+    ready: int
+    again: frozenset[str]
+    goes_on: bool
+    ended: tuple[tuple[str, FlowEnd], ...] = ()
+    next_s: float | None = None
+    logged: Sequence[Logged] = ()
+
+
+def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
+            gating: Gating | None = None) -> Advanced:
+    """One round. Costs one read where there is nothing new. Raises as the leader's acts.
+
+    Args:
+        store: the cluster's.
+        epoch: the leader's.
+        limit: news to read, and jobs to begin, at most.
+        again: what the round before was not done with.
+        gating: lets in jobs with keys or tenants, of which news tell as well.
+    """
+    found = store.flow_news(epoch, limit, sorted(again))
+    called = call_parents(store, epoch, found.news)
+    done = _advance_flows(store, epoch, limit, found)
+    if found.calls or called:
+        woken = wake(store, epoch, found.calls, found.now_ms)
+        done = done._replace(ready=done.ready + woken.ready, goes_on=done.goes_on or called or woken.goes_on,
+                             next_s=woken.next_s)
+    if found.saga_ms is not None and found.saga_ms <= found.now_ms:
+        done = done._replace(goes_on=True, logged=check_sagas(cast("JobStore", store), epoch))
+    elif found.saga_ms is not None:
+        done = done._replace(next_s=min(done.next_s or LOOK_S, (found.saga_ms - found.now_ms) / 1000))
+    asked = [one for one in found.news if one.job_id.startswith(GATE)]
+    if gating is None or not (asked or gating.is_due(found.now_ms)):
+        return done
+    ready, goes_on = gating.advance(epoch, asked, more=found.more, read_ms=found.now_ms)
+    return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
+
+
+def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowNews) -> Advanced:
+    if not found.flows:
+        return Advanced(0, frozenset(), goes_on=found.more)
+    decide = partial(moves_of, found, states_of(store, all_to_look_at(found)), limit, min(_LEAST, limit))
+    moves = decide()
+    if asked := [job_id for move in moves for job_id in move.asks]:
+        moves = decide(fit_for_anew(cast("JobStore", store), asked))
+    receipt = store.advance_flows(epoch, _keeping_results(store, found, moves))
+    if found.saga_ms is not None:
+        check_now(store, [job_id for move in moves for job_id in move.cancel], epoch)
+    unfinished = frozenset(move.flow for move in moves if move.look_s == AGAIN_S)
+    ended = tuple((move.flow, move.end) for move in moves if move.end is not None)
+    return Advanced(receipt.ready, unfinished, goes_on=True, ended=ended)
+
+
+def _keeping_results(store: FlowStore, found: FlowNews, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
+    """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
+    links = parents_of(store, [move.flow for move in moves if move.plan is None])
+    states = states_of(store, [link.parent for link in links.values()])
+    plans = {row.flow: row.plan for row in found.flows if row.flow in links and plan_of(row).root is Root.DONE
+             and states.get(links[row.flow].parent) in {*LIVE, JobState.FAILED}}
+    return [move._replace(plan=plans[move.flow], look_s=LOOK_ENDED_S) if move.flow in plans else move for move in moves]
+
+
+def settle(store: FlowStore, epoch: Epoch, limit: int, gating: Gating | None = None) -> int:
+    """Rounds until there is nothing more to do; how many jobs became ready. For who runs jobs without a cluster."""
+    ready, again, goes_on = 0, frozenset[str](), True
+    while goes_on:
+        done = advance(store, epoch, limit, again, gating)
+        ready, again, goes_on = ready + done.ready, done.again, done.goes_on
+    return ready
+
+
+class Flows:
+    """Of one Dispatcher, by its own thread only."""
+
+    def __init__(self, parts: Parts) -> None:
+        """Nothing is known yet."""
+        self._parts = parts
+        self._again: frozenset[str] = frozenset()
+        self._gating = Gating(parts.store)
+        self._gathers_until_s = 0.0
+
+    def begin(self) -> None:
+        """A new term."""
+        self._gating.begin()
+
+    def has_let_in(self) -> bool:
+        """See `Gating.has_let_in`."""
+        return self._gating.has_let_in()
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """See `Gating.plan`."""
+        return self._gating.plan(survey, decide)
+
+    def advance(self, epoch: Epoch, limit: int) -> float:
+        """One round; in how many seconds the next one is due. Raises as the leader's acts."""
+        if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
+            return max(left_s, GATHER_S)
+        again, self._again = self._again, frozenset()
+        done = advance(self._parts.store, epoch, limit, again, self._gating)
+        self._again = done.again
+        self._gathers_until_s, self._gating.gather_s = self._parts.clock.boot_s() + self._gating.gather_s, 0.0
+        for flow, end in done.ended:
+            if end in (FlowEnd.CONCLUDE, FlowEnd.GIVE_UP):
+                state = "completed" if end is FlowEnd.CONCLUDE else "failed"
+                self._parts.emit(DISPATCHER, "dispatcher.workflow_ended", job=flow, state=state)
+        for event, fields in done.logged:
+            self._parts.emit(DISPATCHER, event, **fields)
+        next_s = min(one for one in (self._gating.next_s, done.next_s, LOOK_S) if one is not None)
+        return 0.0 if done.goes_on else next_s

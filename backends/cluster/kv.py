@@ -1,0 +1,355 @@
+"""The cluster backend on any job store's database: terms, locks, members and broadcasts are key-value entries.
+
+The decisions are in `core/kv/leases.py` and `broadcasts.py`. This module has the reads, writes and polling.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+import secrets
+import time
+from typing import TYPE_CHECKING, ClassVar, Final, Literal, NamedTuple
+
+from callboard.core.codec import BROADCAST_MAX_BYTES
+from callboard.core.errors import ClusterUnavailable, StoreReset
+from callboard.core.kv import broadcasts, cluster, leases
+from callboard.core.kv.cluster import HEAD, Damaged
+from callboard.core.kv.leases import LOCK, MEMBER, THE_TERM, Now
+from callboard.core.kv.values import InLine, These
+from callboard.core.records import LockToken, Term
+
+from .base import ClusterBase, guarded, too_many_locks, too_many_nodes
+from .checks import LOCKS_MAX, NODES_MAX
+from .kept import Kept
+from .node_info import by_name, pack_info, unpack_info
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from callboard.core.kv.cluster import Head
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Ask, Change, Found, Note, Noted
+    from callboard.core.records import NodeInfo
+
+_LOG: Final = logging.getLogger(__name__)
+TIMEOUT_S: Final = 2.0
+"""The timeout for a database reply. It is well below a term's TTL."""
+BOUNDS: Final = (
+    f"broadcasts: the last {broadcasts.MESSAGES_MAX:,}, 64 MiB or 10 minutes; who is further behind misses some",
+    f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
+)
+"""The last of the limits in `characteristics`."""
+TRIES_MAX: Final = 100
+"""The maximum number of tries of one operation. Each failed try means that another writer succeeded."""
+_PAUSE_MAX_S: Final = 1.0
+_PAUSE_TRIES: Final = 64
+"""The longest backoff, as a multiple of the last try's duration. It spreads about this many contenders."""
+_FIRST_MEMBERS: Final = InLine(MEMBER, limit=8)
+"""The members that expire first. Reading only these keeps polls and registrations cheap in a large cluster."""
+_TIDY_MAX: Final = 1_000
+_MEMBERS: Final = InLine(MEMBER, limit=2 * NODES_MAX)
+"""All members. A joining node removes the expired ones."""
+
+
+class _Read(NamedTuple):
+    """The result of one read, after checking that the cluster is the same and undamaged.
+
+    Attributes:
+        total: The number of entries of the kind that was counted.
+    """
+
+    head: Head
+    now: Now
+    notes: tuple[tuple[Note, ...], ...]
+    total: int
+
+    @property
+    def note(self) -> Note | None:
+        """The first query's entry, or None."""
+        return self.notes[0][0] if self.notes[0] else None
+
+
+class NotesCluster(ClusterBase):
+    """A `callboard.core.ports.ClusterBackend` on key-value entries ("notes").
+
+    A subclass opens the store, creates the follower, and closes both.
+    """
+
+    _preposition: ClassVar[Literal["in", "on"]] = "in"
+    _keeps_member: ClassVar[bool] = False
+    """True if a renewal also extends the leader's membership, which saves the server a transaction."""
+
+    def __init__(self, name: str, acts: NoteStore, renewals: NoteStore, machine: str = "") -> None:
+        """Read the cluster's id, creating the cluster if necessary.
+
+        Args:
+            name: The database's name for messages, without a password.
+            acts: The key-value store.
+            renewals: The same store, on a connection that nothing else keeps busy.
+            machine: The boot from which the store's clock counts; empty for a wall clock.
+
+        Raises:
+            ClusterUnavailable: The store is unreachable, or the cluster's entries are damaged.
+        """
+        self._name = name
+        self._acts = acts
+        self._renewals = renewals
+        self._machine = machine
+        self._closed = False
+        self._kept = Kept()
+        self._written: tuple[Term, int] | None = None  # the last term written here, and its entry's version
+        self._cluster_id = ""
+        found = self._notes([HEAD], acts)
+        if not found.notes[0]:
+            with guarded(self._preposition):
+                acts.note([cluster.found(secrets.token_hex(16))], durable=True)
+            found = self._notes([HEAD], acts)
+        self._cluster_id = self._head(found).cluster_id
+
+    # Election
+
+    def leader(self) -> Term | None:
+        """Return the current term, or None."""
+        read = self._read(THE_TERM)
+        return leases.in_force(read.note, read.now)
+
+    def _campaign(self, owner: str, ttl_s: float) -> Term | None:
+        wish = Term(0, owner, ttl_s, secrets.token_hex(16))
+        for _ in self._tries():
+            read = self._read(THE_TERM)
+            if (won := leases.campaign(read.head, read.note, read.now, wish)) is None:
+                return None
+            _warn_if_unreadable(read.note, "the term")
+            term, change = won
+            if noted := self._write(change, durable=True):
+                self._written = term, noted.version
+                self._began_to_lead()
+                return term
+        raise self._contended()
+
+    def _renew(self, term: Term, ttl_s: float) -> bool:
+        written = self._written
+        if written is not None and leases.same(written[0], term) and self._prolong(term, ttl_s, written[1]):
+            return True
+        for _ in self._tries():  # it is over, another process has won it, or the answer to a renewal was lost
+            read = self._read(THE_TERM, store=self._renewals)
+            if read.note is None or not leases.holds(term, read.note, read.now):
+                self._ceased_to_lead()
+                return False
+            if self._prolong(term, ttl_s, read.note.version):
+                return True
+        raise self._contended()
+
+    def _prolong(self, term: Term, ttl_s: float, version: int) -> bool:
+        """Renew the term whose entry has this version, and its owner's membership with it."""
+        started_s, mine = time.monotonic(), self._kept
+        member = [leases.prolongation(mine.boot_id, mine.version, mine.ttl_s)] if mine.boot_id == term.owner else []
+        change = leases.renewal(term._replace(ttl_s=ttl_s), version, self._machine)
+        noted = self._note([change, *member], self._renewals)
+        if noted is None:
+            return False
+        if member and noted.done[1]:
+            mine.renewed(noted.version, started_s)
+        if noted.done[0]:
+            self._written = term, noted.version
+        return noted.done[0]
+
+    def _resign(self, term: Term) -> None:
+        for _ in self._tries():
+            read = self._read(THE_TERM, store=self._renewals)
+            if (read.note is None or not leases.holds(term, read.note, read.now)
+                    or self._write(leases.resignation(read.note.version), store=self._renewals)):
+                self._ceased_to_lead()
+                return
+        raise self._contended()
+
+    def _began_to_lead(self) -> None:
+        """Prepare for renewals after a won campaign. Subclasses may override this."""
+
+    def _ceased_to_lead(self) -> None:
+        """Clean up after a term has ended. Subclasses may override this."""
+
+    # Locks
+
+    def _acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
+        for _ in self._tries():
+            read = self._read(These(LOCK, (key,)), count=LOCK)
+            if (taken := leases.acquisition(read.head, read.note, read.now, LockToken(key, holder, 0, ttl_s))) is None:
+                return None
+            _warn_if_unreadable(read.note, "a lock")
+            token, change = taken
+            if read.note is None and read.total >= LOCKS_MAX:
+                self._make_room()
+            elif self._write(change, durable=True):
+                return token
+        raise self._contended()
+
+    def _make_room(self) -> None:
+        read = self._read(InLine(LOCK, limit=LOCKS_MAX))
+        if over := leases.tidy(LOCK, read.notes[0], read.now)[:_TIDY_MAX]:
+            self._note(over, self._acts)
+        elif len(read.notes[0]) >= LOCKS_MAX:
+            raise too_many_locks()
+
+    def _release_lock(self, token: LockToken) -> bool:
+        for _ in self._tries():
+            read = self._read(These(LOCK, (token.key,)))
+            if (change := leases.release(token, read.note, read.now)) is None:
+                return False
+            if self._write(change):
+                return True
+        raise self._contended()
+
+    # Members
+
+    def nodes(self) -> tuple[NodeInfo, ...]:
+        """Return the current members sorted by name, skipping malformed ones."""
+        read = self._read(_MEMBERS)
+        for note in read.notes[0]:
+            _warn_if_unreadable(note, "a member")
+        described = (leases.description(note, read.now) for note in read.notes[0])
+        return by_name(unpack_info(one) for one in described if one is not None)[:NODES_MAX]
+
+    def _register(self, info: NodeInfo, ttl_s: float) -> None:
+        if self._kept.covers(info, ttl_s):
+            return
+        for _ in self._tries():
+            read = self._read(These(MEMBER, (info.boot_id,)), _FIRST_MEMBERS)
+            joins = leases.live(read.note, read.now) is None
+            # Only a joining node reads all members: to count them, and to remove leases from another boot or from
+            # before a clock jump.
+            listed = self._read(_MEMBERS) if joins else read
+            others = [note for note in listed.notes[-1] if note.id != info.boot_id]
+            over = leases.tidy(MEMBER, others, listed.now)
+            if joins and len(others) - len(over) >= NODES_MAX:
+                raise too_many_nodes()
+            change = leases.registration(info.boot_id, pack_info(info), ttl_s, read.note, read.now)
+            if noted := self._write(change, *over):
+                if self._keeps_member:
+                    self._kept = Kept(info, ttl_s, noted.version)
+                return
+        raise self._contended()
+
+    def _unregister(self, boot_id: str) -> None:
+        self._kept = Kept()
+        for _ in self._tries():
+            if self._read(These(MEMBER, (boot_id,))).note is None or self._write(leases.departure(boot_id)):
+                return
+        raise self._contended()
+
+    # Broadcasts
+
+    def _broadcast(self, message: bytes) -> None:
+        for _ in self._tries():
+            read = self._read(broadcasts.NUMBERS)
+            try:
+                change = broadcasts.sending(message, read.notes[0], read.now.ms)
+            except Damaged as error:
+                raise self._damaged(error) from error
+            if self._write(change):
+                return
+        raise self._contended()
+
+    def _newest(self) -> int:
+        notes = self._read(broadcasts.NUMBERS).notes[0]
+        try:
+            return broadcasts.newest(notes)
+        except Damaged as error:
+            raise self._damaged(error) from error
+
+    # For the follower
+
+    def messages_after(self, number: int, limit: int) -> Sequence[tuple[int, bytes | None]]:
+        """Return up to `limit` broadcasts numbered above `number`, with None for an oversized one."""
+        notes = self._read(broadcasts.after(number, limit)).notes[0]
+        if any(len(note.data) > BROADCAST_MAX_BYTES for note in notes):
+            _LOG.warning("a broadcast in the cluster's notes is over %s bytes: left out", BROADCAST_MAX_BYTES)
+        return [(note.place, note.data if len(note.data) <= BROADCAST_MAX_BYTES else None) for note in notes]
+
+    def look(self) -> tuple[object, float | None]:
+        """Return the snapshot that watchers compare, and the seconds until the next expiry."""
+        read = self._read(THE_TERM, _FIRST_MEMBERS, count=MEMBER)
+        first = read.notes[1]
+        if len(first) < read.total and leases.tidy(MEMBER, first[-2:], read.now):  # more of them may be over
+            read = self._read(THE_TERM, _MEMBERS, count=MEMBER)
+        return leases.outlook(read.head, read.note, read.notes[1], read.total, read.now, self._kept.boot_id)
+
+    # Reading and writing
+
+    def _read(self, *asks: Ask, count: str = "", store: NoteStore | None = None) -> _Read:
+        found = self._notes([HEAD, *asks], store or self._acts, count)
+        return _Read(self._head(found), Now(found.now_ms, self._machine), found.notes[1:], sum(found.lengths.values()))
+
+    def _notes(self, asks: Sequence[Ask], store: NoteStore, count: str = "") -> Found:
+        self._refuse_if_closed()
+        with guarded(self._preposition):
+            try:
+                return store.notes(asks, lengths_of=count)
+            except StoreReset:  # Redis reports lost writes once; the cluster's id shows if it is still ours
+                return store.notes(asks, lengths_of=count)
+
+    def _head(self, found: Found) -> Head:
+        if self._cluster_id and not found.notes[0]:
+            raise self._replaced()
+        try:
+            head = cluster.head_of(found.notes[0])
+        except Damaged as error:
+            raise self._damaged(error) from error
+        if self._cluster_id not in {"", head.cluster_id}:
+            raise self._replaced()
+        return head
+
+    def _write(
+        self, change: Change, *besides: Change, durable: bool = False, store: NoteStore | None = None
+    ) -> Noted | None:
+        """Apply changes, and return the result if `change` itself was applied."""
+        noted = self._note([change, *besides], store or self._acts, durable=durable)
+        if noted is None or not noted.done[0]:
+            return None
+        if change.rings:
+            self._follower.ring()
+        return noted
+
+    def _note(self, changes: Sequence[Change], store: NoteStore, *, durable: bool = False) -> Noted | None:
+        """Apply changes. Return None, with nothing done, if the database lost writes or was replaced.
+
+        The next read shows which of the two happened.
+        """
+        self._refuse_if_closed()
+        with guarded(self._preposition):
+            try:
+                return store.note(changes, durable=durable)
+            except StoreReset:
+                return None
+
+    def _tries(self) -> Iterator[None]:
+        """Yield up to TRIES_MAX times, with jittered exponential backoff so that contenders don't collide again."""
+        for tried in range(TRIES_MAX):
+            began_s = time.monotonic()
+            yield
+            most_s = min((time.monotonic() - began_s) * min((1 << tried) - 1, _PAUSE_TRIES), _PAUSE_MAX_S)
+            time.sleep(random.uniform(0.0, most_s))  # noqa: S311 - jitter, no secret
+
+    # Errors
+
+    def _refuse_if_closed(self) -> None:
+        if self._closed:
+            raise self._error("this cluster backend was closed; open another")
+
+    def _replaced(self) -> ClusterUnavailable:
+        return self._error("it was emptied, or replaced by another; start the node again")
+
+    def _damaged(self, error: Damaged) -> ClusterUnavailable:
+        return self._error(f"{error.message}; restore the database from a copy")
+
+    def _contended(self) -> ClusterUnavailable:
+        return self._error(f"others were in the way {TRIES_MAX} times; send fewer broadcasts, or take fewer locks")
+
+    def _error(self, what: str) -> ClusterUnavailable:
+        return ClusterUnavailable(f"cluster {self._preposition} {self._name}: {what}")
+
+
+def _warn_if_unreadable(note: Note | None, what: str) -> None:
+    if note is not None and leases.lease_of(note) is None:
+        _LOG.warning("%s in the cluster's notes is none of ours: taken as over", what)

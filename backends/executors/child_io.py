@@ -1,0 +1,284 @@
+"""A child's outgoing data: ordered frames, and the lines that its jobs write to stdout and stderr."""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import sys
+import threading
+import time
+import traceback
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+
+from callboard.backends.executors.wire import FromChild, frame
+from callboard.backends.system import LINUX
+from callboard.core.execution.output_limit import LineLimit
+from callboard.core.job import end_job, job_here, log_fields
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.context import JobContext
+    from callboard.core.job import Running
+    from callboard.core.records import Token
+
+_WRITERS_MAX: Final = 5_000
+LOST_NODE: Final = 70
+"""Exit status of a child whose socket broke."""
+
+
+def lose_node() -> NoReturn:
+    """Exit because the node is gone or unreachable. Never returns."""
+    if not LINUX:  # else its template kills what it leaves
+        from callboard.backends.system.families import end_own_family  # noqa: PLC0415 - for such systems alone
+
+        end_own_family()
+    os._exit(LOST_NODE)
+
+
+def break_down() -> NoReturn:
+    """Exit on the current exception, which is a bug in callboard. Never returns.
+
+    Carrying on would leave the slot's job marked as running forever, whereas the node notices an exit and logs why.
+    """
+    try:
+        os.write(2, traceback.format_exc().encode(errors="backslashreplace"))
+    finally:
+        os._exit(1)
+
+
+class Channel:
+    """The child's end of the socket. Frames go out whole and in order, from whichever thread sends."""
+
+    def __init__(self, sock: socket.socket) -> None:
+        """Take over the connected, blocking socket."""
+        self.sock = sock
+        self.nudge: Callable[[], None] = self.drain
+        self.closed = False
+        self._frames: deque[bytes] = deque()
+        self._lock = threading.Lock()
+
+    def send(self, data: bytes) -> None:
+        """Send a frame now, or leave it to the thread that is sending."""
+        self._frames.append(data)
+        self.drain()
+
+    def post(self, data: bytes) -> None:
+        """Send a frame from inside user code, where an exception may strike between any two steps."""
+        self._frames.append(data)
+        self.nudge()
+
+    def drain(self) -> None:
+        """Send what has gathered."""
+        frames = self._frames
+        while frames and self._lock.acquire(blocking=False):
+            try:
+                while frames and not self.closed:
+                    self.sock.sendall(frames.popleft())
+            except OSError:
+                lose_node()  # the node is gone, or a job closed our socket: no outcome can be reported
+            finally:
+                self._lock.release()
+            if self.closed:
+                frames.clear()
+
+    def note(self, event: str, token: Token | None, fields: dict[str, Any]) -> None:
+        """Send a log event from inside user code."""
+        self.post(frame(FromChild.NOTE, event, token, fields))
+
+
+class _Lines:
+    """One job's output state: its partial lines, and the lines and progress reports sent in this second."""
+
+    __slots__ = ("limit", "newest", "partial", "reports", "whose", "window_s")
+
+    def __init__(self, lines_per_s: int) -> None:
+        self.limit = LineLimit[dict[str, Any]](lines_per_s)
+        self.partial: dict[str, bytes] = {}
+        self.whose: dict[str, Any] = {}  # a job's outcome may overtake its lines, and then its token is unknown
+        self.window_s = 0
+        self.reports = 0
+        self.newest: dict[str, Any] | None = None  # progress that waits until the second is over
+
+
+class Output:
+    """The capture of jobs' output, which splits it into lines and sends each with its job's token.
+
+    Attributes:
+        lone: gives the one job that runs here, where there is only one; for threads that a job started.
+    """
+
+    def __init__(self) -> None:
+        """Start by writing through to the descriptors, as the fork server needs."""
+        self.lone: Callable[[], Running | None] = lambda: None
+        self._channel: Channel | None = None
+        self._lines: dict[Token | None, _Lines] = {}
+        self._lines_per_s = 0
+        self._line_max = 0
+        self._reporting = threading.RLock()  # keeps an older report or line from going out behind a newer one
+        self._timer: threading.Timer | None = None
+
+    def install(self) -> None:
+        """Replace sys.stdout and sys.stderr; done before the app is imported, as it may keep references to them."""
+        for name, fd in (("stdout", 1), ("stderr", 2)):
+            stream = _JobStream(self, name, fd)
+            text = io.TextIOWrapper(stream, encoding="utf-8", errors="backslashreplace", newline="\n",
+                                    write_through=True)
+            setattr(sys, name, text)
+
+    def connect(self, channel: Channel, lines_per_s: int, line_max: int) -> None:
+        """Send lines to this channel from now on."""
+        self._channel = channel
+        self._lines_per_s = lines_per_s
+        self._line_max = line_max
+
+    def disconnect(self) -> None:
+        """Write through to the descriptors again: this is a process that a job forked."""
+        self._channel = None
+
+    def write(self, stream: str, fd: int, data: bytes) -> None:
+        """Take what was written to a stream."""
+        if self._channel is None:
+            _write_all(fd, data)
+            return
+        context = self._context()
+        token = None if context is None else context.token
+        lines = self._of(token)
+        if context is not None and not lines.whose:
+            lines.whose = {"of_job": context.job_id, "of_attempt": context.attempt}
+        *whole, rest = (lines.partial.pop(stream, b"") + data).split(b"\n")
+        while len(rest) > self._line_max:
+            whole.append(rest[: self._line_max])
+            rest = rest[self._line_max :]
+        if rest:
+            lines.partial[stream] = rest
+        for line in whole:
+            self._emit(token, lines, stream, line)
+
+    def finish(self, token: Token) -> bool:
+        """Flush a finished job's last lines and the number dropped. Return True if it had output or progress."""
+        end_job(token)
+        lines = self._lines.pop(token, None)
+        if lines is None or self._channel is None:  # as in progress
+            return lines is not None
+        for stream, rest in lines.partial.items():
+            self._emit(token, lines, stream, rest)
+        with self._reporting:
+            self._tell_lines(token, lines, *lines.limit.flush())
+            self._tell_newest(token, lines)
+        return True
+
+    def _of(self, token: Token | None) -> _Lines:
+        lines = self._lines.get(token)
+        if lines is None:
+            if len(self._lines) > _WRITERS_MAX:
+                self._lines.clear()  # tasks that outlive their jobs, and go on printing
+            lines = self._lines.setdefault(token, _Lines(self._lines_per_s))
+        return lines
+
+    def _context(self) -> JobContext | None:
+        context = job_here()
+        if context is None and (run := self.lone()) is not None:
+            context = run.context
+        return context
+
+    def progress(self, token: Token, fields: dict[str, Any]) -> None:
+        """Send a job's progress. Beyond the per-second limit, only the latest is sent, when the second ends."""
+        if self._channel is None:
+            return  # in a process that a job forked, somebody may hold the lock for ever
+        lines = self._of(token)
+        with self._reporting:
+            self._count(token, lines)
+            lines.reports += 1
+            lines.newest = fields
+            if lines.reports <= self._lines_per_s:
+                self._tell_newest(token, lines)
+            else:
+                self._start_timer()
+
+    def _start_timer(self) -> None:
+        """Send what is held back when this second is over. Call with the lock held."""
+        if self._timer is None:
+            timer = threading.Timer(1 - time.monotonic() % 1, self._tell_held)
+            timer.daemon = True
+            with contextlib.suppress(RuntimeError):  # no thread available: the next report or the job's end sends it
+                timer.start()
+                self._timer = timer
+
+    def _tell_held(self) -> None:
+        with self._reporting:
+            self._timer = None
+            for token, lines in list(self._lines.items()):
+                self._count(token, lines)
+                self._tell_newest(token, lines)
+                if lines.limit.pending:
+                    self._start_timer()
+
+    def _tell_newest(self, token: Token | None, lines: _Lines) -> None:
+        with self._reporting:
+            fields, lines.newest = lines.newest, None
+            if fields is not None:
+                self._note("job.progress", token, fields)
+
+    def _emit(self, token: Token | None, lines: _Lines, stream: str, line: bytes) -> None:
+        for start in range(0, max(len(line), 1), self._line_max):
+            text = line[start : start + self._line_max].decode("utf-8", "backslashreplace")
+            fields = {**log_fields(), **lines.whose, "stream": stream, "line": text}
+            with self._reporting:
+                self._count(token, lines)
+                self._tell_lines(token, lines, 0, lines.limit.admit((fields,)))
+                if lines.limit.pending:
+                    self._start_timer()
+
+    def _count(self, token: Token | None, lines: _Lines) -> None:
+        """Reset the counters when a new second begins."""
+        now_s = int(time.monotonic())
+        if now_s != lines.window_s:
+            lines.window_s, lines.reports = now_s, 0
+            self._tell_lines(token, lines, *lines.limit.advance(now_s))
+
+    def _tell_lines(self, token: Token | None, lines: _Lines, dropped: int, kept: Sequence[dict[str, Any]]) -> None:
+        if dropped:
+            self._note("job.output_dropped", token, {**lines.whose, "lines": dropped})
+        for fields in kept:
+            self._note("job.output", token, fields)
+
+    def _note(self, event: str, token: Token | None, fields: dict[str, Any]) -> None:
+        if self._channel is not None:
+            self._channel.note(event, token, fields)
+
+
+class _JobStream(io.BufferedIOBase):
+    """The binary stream below sys.stdout or sys.stderr."""
+
+    def __init__(self, output: Output, name: str, fd: int) -> None:
+        self._output = output
+        self._stream = name
+        self._fd = fd
+
+    def write(self, data: Any) -> int:
+        content = bytes(data)
+        self._output.write(self._stream, self._fd, content)
+        return len(content)
+
+    def writable(self) -> bool:
+        return True
+
+    def fileno(self) -> int:
+        return self._fd
+
+    @property
+    def name(self) -> str:
+        return f"<{self._stream}>"
+
+    def close(self) -> None:
+        """Do nothing, so that a job that closes sys.stdout does not close it for others."""
+
+
+def _write_all(fd: int, data: bytes) -> None:
+    view = memoryview(data)
+    while view:
+        view = view[os.write(fd, view) :]

@@ -1,0 +1,158 @@
+"""Find out what the asyncio tasks of a job are waiting for. asyncio has no public way for that before Python 3.14."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from contextvars import Context
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.executors.durable.run_state import current_step
+from callboard.core.job import is_same_job
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Mapping
+    from types import FrameType
+
+Task = asyncio.Task[Any]
+_TICKS_MAX: Final = 100
+"""Turns of the loop in which the job's tasks can react to one outcome."""
+_SIGNALS: Final = ("asyncio.locks", "asyncio.queues")
+_SOCKET_CALLS: Final = ("receive", "send")
+"""AnyIO's sockets wait on an asyncio.Event."""
+
+
+@dataclass(slots=True)
+class Reach:
+    """All that some tasks wait for, directly or through other tasks.
+
+    Attributes:
+        names: Of the steps and waits among that.
+        busy: The tasks that run, or wait for I/O or a timer, outside any step.
+        signalled: One waits on a lock, a queue or the like, which any other task may release.
+    """
+
+    tasks: list[Task] = field(default_factory=list[Task])
+    names: set[str] = field(default_factory=set[str])
+    busy: set[Task] = field(default_factory=set[Task])
+    signalled: bool = False
+
+
+async def settle() -> None:
+    """Let the tasks of this job run until each of them waits."""
+    ready = getattr(asyncio.get_running_loop(), "_ready", None)  # uvloop does not show it
+    for _ in range(_TICKS_MAX):
+        await asyncio.sleep(0)
+        if ready is not None and not any(_is_ours(handle._context) for handle in ready.copy()):  # noqa: SLF001 - see above
+            return
+
+
+def _is_ours(context: Context) -> bool:
+    return is_same_job(context) and context.get(current_step) is None
+
+
+def job_tasks() -> list[Task]:
+    """Return the other tasks of this job, without those that are in a step or were started by one."""
+    return [task for task in asyncio.all_tasks() - {asyncio.current_task()} if _is_ours(_context_of(task))]
+
+
+def _context_of(task: Any) -> Context:
+    found = [task.get_context()] if hasattr(task, "get_context") else [
+        getattr(task, "_context", None), *gc.get_referents(task)]
+    return next((one for one in found if isinstance(one, Context)), Context())
+
+
+def _frames(task: Task) -> list[FrameType]:
+    """Return the frames of a suspended task, innermost first."""
+    frames: list[FrameType] = []
+    link: Any = task.get_coro()
+    while link is not None:
+        kind = next((one for one in ("cr", "ag", "gi") if getattr(link, f"{one}_frame", None)), None)
+        if kind is not None:
+            frames.append(getattr(link, f"{kind}_frame"))
+            link = getattr(link, "gi_yieldfrom" if kind == "gi" else f"{kind}_await")
+        elif link.__class__.__name__ in ("async_generator_asend", "async_generator_athrow", "coroutine_wrapper"):
+            link = gc.get_referents(link)[0]
+        else:
+            break
+    return frames[::-1]
+
+
+def _place(frame: FrameType) -> tuple[str, str]:
+    return frame.f_globals.get("__name__", ""), frame.f_code.co_name
+
+
+def _parts(future: Any) -> Collection[Any] | None:
+    """Return the futures behind that of `gather` or `shield`."""
+    if hasattr(future, "_children"):
+        return list(future._children)  # noqa: SLF001 - see above
+    for callback, _ in getattr(future, "_callbacks", None) or ():
+        if getattr(callback, "__qualname__", "") == "shield.<locals>._outer_done_callback":
+            return [callback.__closure__[callback.__code__.co_freevars.index("inner")].cell_contents]
+    return None
+
+
+def _awaited_by(task: Task, found: Reach) -> Collection[Any]:
+    waiter: Any = getattr(task, "_fut_waiter", None)
+    if waiter is None or waiter.done() or not (frames := _frames(task)):
+        found.busy.add(task)
+        return ()
+    if isinstance(waiter, asyncio.Task) or _parts(waiter) is not None:
+        return [waiter]
+    (module, function), variables = _place(frames[0]), frames[0].f_locals
+    if module == "asyncio.tasks" and function in ("_wait", "wait_for", "_cancel_and_wait"):
+        return list(variables.get("fs") or [variables["fut"]])
+    if function in ("__aexit__", "_aexit") and (group := getattr(variables.get("self"), "_tasks", None)):
+        return list(group)
+    caller = _place(frames[:2][-1])
+    if module in _SIGNALS and not (caller[0].startswith("anyio._backends") and caller[1] in _SOCKET_CALLS):
+        found.signalled = True
+        return ()
+    return [waiter]
+
+
+def reach(roots: Iterable[Task], durable: Mapping[Task, str]) -> Reach:
+    """Follow what these tasks wait for. `durable` names the step or wait that a task is in."""
+    found, seen = Reach(), set[object]()
+    open_ends: list[tuple[Task, Any]] = [(task, task) for task in roots]
+    while open_ends:
+        task, future = open_ends.pop()
+        if future in seen or future.done():
+            continue
+        seen.add(future)
+        if hasattr(future, "get_coro"):
+            found.tasks.append(future)
+            if future in durable:
+                found.names.add(durable[future])
+            else:
+                open_ends += [(future, part) for part in _awaited_by(future, found)]
+        elif (parts := _parts(future)) is not None:
+            open_ends += [(task, part) for part in parts]
+        else:
+            found.busy.add(task)
+    return found
+
+
+def sleep_s(task: Task) -> float:
+    """Return the length of the `asyncio.sleep` that a task is in, or 0."""
+    frames = _frames(task)
+    return frames[0].f_locals["delay"] if frames and _place(frames[0]) == ("asyncio.tasks", "sleep") else 0.0
+
+
+def unwind(tasks: Iterable[Task], error: Callable[[], BaseException]) -> None:
+    """End these tasks in one turn of the loop, so that none takes the end of another for an outcome.
+
+    Where asyncio allows it they get `error`, so that no `except CancelledError` mistakes a sleep for a cancel.
+    """
+    for task in tasks:
+        for future in (task, *_awaited_by(task, Reach())):  # else asyncio logs that nobody has seen the error
+            future.add_done_callback(lambda ended: ended.cancelled() or ended.exception())
+        waiter: Any = getattr(task, "_fut_waiter", None)
+        places = [_place(frame) for frame in _frames(task)[:1]]
+        takes_error = hasattr(waiter, "_children") or places in (
+            [("asyncio.tasks", "_wait")], [("asyncio.tasks", "wait_for")])
+        if takes_error and waiter is not None and not waiter.done():
+            waiter.set_exception(error())
+        else:
+            task.cancel()

@@ -1,0 +1,269 @@
+"""The calls that start other jobs: `job.run`, `job.wait_first` and `job.compensate`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from importlib import import_module
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.executors.durable.event_waits import Receive
+from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.executors.durable.waits import Checkpoint, Wait, timeout_at_ms
+from callboard.core.definitions.definition import BoundJob
+from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
+from callboard.core.execution import memory
+from callboard.core.execution.memory import Begun, pack_numbers
+from callboard.core.execution.result import decode_result, encode_returned
+from callboard.core.execution.result_types import child_result, winner_in
+from callboard.core.execution.steps import step_name
+from callboard.core.kv.children import Link, put_link
+from callboard.core.kv.events import Awaited, For
+from callboard.core.kv.sagas import COMPENSATIONS_MAX, put_undo
+from callboard.core.kv.values import Change, Move
+from callboard.core.lifecycle import Event
+from callboard.core.records import JobState
+from callboard.core.storage.ids import EVENT_NAME
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.backends.executors.durable.run_state import Call
+    from callboard.backends.executors.durable.waits import Rank, Seen
+
+CHOICES_MAX: Final = 100
+_FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE))
+
+
+def childjobs() -> Any:
+    """Return the module that pushes children and reads their results."""
+    return import_module("callboard.workflows.children")
+
+
+class Child(Checkpoint):
+    """`job.run`."""
+
+    prefix = memory.CHILD
+
+    def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
+        """Check the close policy. Raises InvalidArgument."""
+        super().__init__(call)
+        self._what = what
+        self._options = dict(options)
+        self._policy = self._options.pop("parent_close_policy", None) or "abandon"
+        if self._policy not in ("abandon", "cancel"):
+            raise InvalidArgument(f"parent_close_policy is 'abandon' or 'cancel', not {self._policy!r}")
+
+    def restore(self) -> None:
+        """See `Wait`. It stays new until its push is known to have arrived."""
+        super().restore()
+        self.is_new = not self.has_outcome and self.memory.find(memory.PUSHED + self.name) is None
+
+    def begin(self, now_ms: int) -> None:
+        """Push the child."""
+        if not self.begun.child:
+            self.begun = Begun(now_ms, None, childjobs().new_id())
+        childjobs().push(self.begun.child, self._what, self.state.context, self._options, self._link)
+        self.memory.add(memory.PUSHED + self.name, self.begun.pack())
+        self.is_new = False
+
+    def _link(self, last_step: str) -> None:
+        """Store the child's id before the push, so that no run pushes a second one."""
+        own, *inherited = self.memory.boxes
+        self.memory.add(memory.CHILD + self.name, self.begun.pack(),
+                        put_link(Link(self.begun.child, self.job_id, self.name, [*inherited, own], last_step)))
+        self._start()
+
+    def _start(self, *moves: Move) -> None:
+        undo = [put_undo(self.job_id, self.name, 0, self.begun.child)] if self._policy == "cancel" else []
+        self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token), *undo, *moves)
+        self.memory.write()
+
+    def children(self) -> Sequence[str]:
+        """See `Wait`."""
+        return () if self.is_new else (self.begun.child,)
+
+    def review(self, seen: Seen) -> None:
+        """Pass an operator's retry of the job on to a child that has failed or was cancelled."""
+        if self.is_new:
+            return
+        if self.begun.child not in seen.ended:
+            self.memory.add(memory.LIVE + self.name, pack_numbers(*self.state.context.token))
+        record = seen.ended.get(self.begun.child)
+        if record is None or record.state is JobState.COMPLETED or not self._is_retried():
+            return
+        if record.state is JobState.FAILED:
+            self._start(Move(record.id, Event.REOPEN))
+        else:
+            self.begun, self.is_new = Begun(0), True
+            self.memory.drop(memory.PUSHED + self.name)
+        del seen.ended[record.id]
+
+    def _is_retried(self) -> bool:
+        """Return True if the job has failed for good since it last saw the child alive."""
+        own, alive = store_of_jobs().job(self.job_id), self.memory.numbers(memory.LIVE + self.name)
+        runs = own.history if own is not None and own.state is JobState.RUNNING else ()  # else it is a replay
+        return any(run.end in _FINAL_ENDS and run.token >= alive for run in runs)
+
+    def rank(self, seen: Seen) -> Rank | None:
+        """See `Wait`."""
+        if self.has_outcome:
+            return self.done_rank()
+        if self.begun.child not in seen.ended:
+            return None
+        record = seen.ended[self.begun.child]
+        if record is None:
+            return self.begun.since_ms, 0
+        return record.finished_ms or 0, record.state is JobState.CANCELLED
+
+    def awaited(self) -> list[Awaited]:
+        """See `Wait`."""
+        return [Awaited(For.JOB, self.name, self.begun.since_ms, None, self.begun.child)]
+
+    def returned(self, seen: Seen) -> Any:
+        """Return the child's result as plain data. Raises JobFailed and ResultLost."""
+        return childjobs().result(self.name, self.begun.child, seen.ended[self.begun.child])
+
+    def take(self, seen: Seen) -> None:
+        """Copy the child's result into the job's memory."""
+        if not self.has_outcome:
+            try:
+                self.memory.add(self.name, encode_returned(self.returned(seen), None), timed=True)
+            except (JobFailed, ResultLost) as error:
+                self.error = error
+        super().take(seen)
+
+    def value(self) -> Any:
+        """See `Wait`."""
+        return child_result(decode_result(self.data))
+
+
+class First(Checkpoint):
+    """`job.wait_first`. Its stored result is the winner's key, whether that is an event, and its encoded value."""
+
+    prefix = memory.FIRST
+
+    def __init__(self, call: Call, choices: Mapping[str, Any], timeout: object) -> None:
+        """Check the choices. Raises InvalidArgument."""
+        super().__init__(call)
+        if not issubclass(type(choices), Mapping) or not 0 < len(choices) <= CHOICES_MAX:  # pyright: ignore[reportUnnecessaryIsInstance]  # callers pass anything
+            raise InvalidArgument(f"wait_first {self.name!r} takes a dict of 1 to {CHOICES_MAX} events and jobs, such "
+                                  'as {"paid": callboard.event("paid")}')
+        self._timeout = timeout
+        self._choices = {step_name(key): self._choice(key, what) for key, what in choices.items()}
+        self._children = [one for one in self._choices.values() if isinstance(one, Child)]
+
+    def _choice(self, key: str, what: Any) -> Receive | Child:
+        if not isinstance(what, BoundJob) or what.definition.name != EVENT_NAME:
+            childjobs().check(what, "job.wait_first")
+            return Child(replace(self.call, name=f"{self.name}/{key}"), what, {"parent_close_policy": "cancel"})
+        if what.arguments.get("timeout") is not None:
+            raise InvalidArgument(f"the event {key!r} of wait_first {self.name!r} takes no timeout: give it to "
+                                  "wait_first")
+        return Receive(replace(self.call, name=what.arguments["name"]))
+
+    def restore(self) -> None:
+        """See `Wait`."""
+        super().restore()
+        for child in self._children:
+            child.restore()
+        self.is_new = not self.has_outcome and (self.is_new or any(child.is_new for child in self._children))
+
+    def deadline_ms(self, now_ms: int) -> int | None:
+        """See `Wait`."""
+        return timeout_at_ms(self._timeout, now_ms, f"wait_first {self.name!r}")
+
+    def begin(self, now_ms: int) -> None:
+        """Decide the deadline, and push the children."""
+        if self.memory.find(self.prefix + self.name) is None:
+            super().begin(now_ms)
+        for child in self._children:
+            if child.is_new:
+                child.begin(now_ms)
+
+    def event_ids(self) -> Sequence[str]:
+        """See `Wait`."""
+        return [event_id for one in self._choices.values() for event_id in one.event_ids()]
+
+    def children(self) -> Sequence[str]:
+        """See `Wait`."""
+        return [child for one in self._children for child in one.children()]
+
+    def review(self, seen: Seen) -> None:
+        """See `Wait`."""
+        for one in self._choices.values():
+            one.review(seen)
+        self.is_new = self.is_new or any(child.is_new for child in self._children)
+
+    def _first(self, seen: Seen) -> tuple[Rank, str] | None:
+        """Return the winner's rank and key. The key of the deadline is empty."""
+        ranks = {key: one.rank(seen) for key, one in self._choices.items() if isinstance(one, Child) or one.sent(seen)}
+        ranks[""] = super().rank(seen)
+        return min(((rank, key) for key, rank in ranks.items() if rank), key=lambda one: one[0], default=None)
+
+    def rank(self, seen: Seen) -> Rank | None:
+        """See `Wait`."""
+        if self.has_outcome:
+            return self.done_rank()
+        first = self._first(seen)
+        return None if first is None else first[0]
+
+    def awaited(self) -> list[Awaited]:
+        """See `Wait`. The events have no deadline of their own, so they stay open for later waits."""
+        each = [awaited._replace(since_ms=self.begun.since_ms) for one in self._choices.values()
+                for awaited in one.awaited()]
+        return each if self.begun.until_ms is None else [*each, *super().awaited()]
+
+    def take(self, seen: Seen) -> None:
+        """Store the winner, and cancel the other children in the same write."""
+        if not self.has_outcome and (first := self._first(seen)) is not None:
+            cancels = [Move(child, Event.CANCEL) for child in self.children()]
+            try:
+                self.memory.add(self.name, encode_returned(self._won(first[1], seen), None), *cancels, timed=True)
+            except (JobFailed, ResultLost) as error:
+                store_of_jobs().note([Change(moves=cancels, run=self.memory.run)], durable=True)
+                self.error = error
+        super().take(seen)
+
+    def _won(self, key: str, seen: Seen) -> list[Any]:
+        winner = self._choices.get(key)
+        if not isinstance(winner, Receive):
+            return [key or None, False, None if winner is None else winner.returned(seen)]
+        winner.take(seen)
+        self.memory.add(memory.EVENT + winner.name, self.begun.pack())  # for the job's history, and for reruns
+        return [key, True, winner.answer.result]
+
+    def value(self) -> tuple[str | None, Any]:
+        """See `Wait`."""
+        return winner_in(decode_result(self.data))
+
+
+class Compensation(Wait):
+    """`job.compensate`. It is over at once, and takes its turn like a wait so that a replay keeps the order."""
+
+    prefix = memory.UNDO
+
+    def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
+        """Store nothing yet."""
+        super().__init__(call)
+        self._what, self._options = what, options
+        self.is_new = False
+
+    def rank(self, seen: Seen) -> Rank:
+        """See `Wait`."""
+        del seen
+        return 0, 0
+
+    def take(self, seen: Seen) -> None:
+        """Store the job to push. Raises as a push."""
+        del seen
+        if not self.memory.knows(self.prefix + self.name):
+            number = len(self.memory.names(self.prefix)) + 1
+            if number > COMPENSATIONS_MAX:
+                self.state.refuse(f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; "
+                                  "let one undo several things")
+            job = childjobs().compensation(self._what, self.state.context, self._options)
+            self.state.commit()
+            self.memory.add(self.prefix + self.name, Begun(self.memory.now_ms()).pack(),
+                            put_undo(self.job_id, self.name, number, job))
+        self.memory.write()

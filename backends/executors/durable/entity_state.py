@@ -1,0 +1,60 @@
+"""`job.state`: the state of a serial key during one run."""
+
+from __future__ import annotations
+
+import threading
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.core.errors import Conflict, InvalidArgument, PermanentError, Snooze
+from callboard.core.kv import state
+
+if TYPE_CHECKING:
+    from callboard.backends.executors.durable.step_memory import StepMemory
+
+
+class EntityState:
+    """A key's state as it was read, and as the job has changed it."""
+
+    def __init__(self, memory: StepMemory, key: str) -> None:
+        """Read the state. Raises as the store."""
+        self._memory = memory
+        self._loaded = state.load(store_of_jobs(), memory.run[0], key)
+        self._lock = threading.Lock()
+        self._value: dict[str, Any] | None = None
+        self._thread: int | None = None
+        self.saved_result = self._loaded.result
+
+    @property
+    def value(self) -> dict[str, Any]:
+        """The dict that the job may change. Raises CodecError."""
+        with self._lock:
+            if self._value is None:
+                self._value = state.decode_state(self._loaded.key, self._loaded.data)
+                self._thread = threading.get_ident()
+            return self._value
+
+    def snapshot(self) -> bytes | None:
+        """Return something to compare the state by, if it is this thread that works with it."""
+        if self._thread == threading.get_ident():
+            with suppress(InvalidArgument):  # it has to be plain data only when the job returns
+                return state.encode_state(self._loaded.key, self.value)
+        return None
+
+    def changed(self) -> bytes | None:
+        """Return the encoded state, or None if it is as it was. Raises PermanentError."""
+        try:
+            data = None if self._value is None else state.encode_state(self._loaded.key, self._value)
+        except InvalidArgument as error:
+            raise PermanentError(f"{error.message}; the old state stays", cause=error) from error
+        return None if data == self._loaded.data else data
+
+    def save(self, data: bytes, result: bytes | None) -> None:
+        """Store the state with the job's result. Raises as the store, and StaleToken."""
+        memory = self._memory
+        try:
+            state.save(store_of_jobs(), memory.run, self._loaded, data, result or b"", is_saga=memory.is_saga)
+        except Conflict as error:  # an operator has cleared it: run again from that
+            raise Snooze(0) from error
+        memory.is_saga = False

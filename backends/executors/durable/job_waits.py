@@ -1,0 +1,194 @@
+"""Begin waits, check them, and put the job to sleep. To wait is to end the run; the next one comes further."""
+
+from __future__ import annotations
+
+import threading
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.executors.durable.run_state import Sleeping
+from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.executors.durable.waits import Checkpoint, Seen, stale
+from callboard.backends.system import boot_ns
+from callboard.core.checks import DELAY_MAX_S
+from callboard.core.errors import StaleToken, StoreUnavailable, TimeLimitExceeded
+from callboard.core.execution import memory
+from callboard.core.execution.memory import pack_numbers
+from callboard.core.kv import events
+from callboard.core.kv.attempts import put_forgiven
+from callboard.core.kv.events import For
+from callboard.core.kv.runs import AWAITS
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, These
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.backends.executors.durable.run_state import RunState
+    from callboard.backends.executors.durable.waits import Rank, Wait
+    from callboard.core.kv.events import Awaited
+
+_WHY: Final = {For.TIME: "it sleeps", For.EVENT: "it waits for the event", For.JOB: "it waits for its run"}
+_PREFETCH_MAX: Final = 500
+
+
+class JobWaits:
+    """The waits of one run. Any thread may call; a method that raises StoreUnavailable can be called again."""
+
+    def __init__(self, state: RunState) -> None:
+        """Read nothing yet."""
+        self.seen = Seen()
+        self._state = state
+        self._memory = state.memory
+        self._job_id = state.context.job_id
+        self._lock = threading.RLock()
+        self._prefetched = False
+        self._said: int | None = None  # how many notes say what the job waits for; None: an earlier run knows
+
+    def block(self, wait: Wait) -> None:
+        """Return if the wait is over, else raise Asleep."""
+        ask = self._state.until_back
+        with self._lock:
+            ask(partial(self.prepare, [wait]))
+            if self.rank(wait) is None and self._state.sleeping is None:
+                ask(partial(self.announce, [wait]))
+            if self.rank(wait) is None:
+                raise self.fall_asleep(wait.awaited()).leave()
+
+    def rank(self, wait: Wait) -> Rank | None:
+        """Return when a wait was over, as far as this run has seen."""
+        return wait.rank(self.seen) or ((0, 0) if wait.has_failed else None)
+
+    def prepare(self, waits: Sequence[Wait]) -> None:
+        """Restore or begin waits, and check those that are not known to be over."""
+        with self._lock:
+            self.seen.now_ms = max(self.seen.now_ms, self._memory.read_ms)
+            for wait in waits:
+                wait.restore()
+                # A job that an earlier version let sleep within a step goes on as it began.
+                if wait.is_new and (outer := wait.call.outer) is not None and not self._slept_within(wait):
+                    self._state.refuse(f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
+                                       "again from its top: wait in the job, between two steps")
+            if open_waits := [wait for wait in waits if not self._is_final(wait)]:
+                self.look(open_waits)
+
+    def _slept_within(self, wait: Wait) -> bool:
+        inner = (wait.call.outer and wait.call.outer.inner) or ()
+        return any(self._memory.knows(prefix + name) for name in inner
+                   for prefix in (memory.SLEEP, memory.EVENT, memory.CHILD))
+
+    def _is_final(self, wait: Wait) -> bool:
+        if isinstance(wait, Checkpoint):
+            return wait.has_outcome
+        is_read = all(event_id in self.seen.events for event_id in wait.event_ids()[:1])
+        return wait.has_failed or (is_read and not wait.is_new and wait.rank(self.seen) is not None)
+
+    def look(self, waits: Sequence[Wait]) -> None:
+        """Read what has become of these waits, and begin the new ones."""
+        with self._lock:
+            ids = [event_id for wait in waits for event_id in wait.event_ids()]
+            if ids and not self._prefetched:  # one read serves the whole replay
+                names = self._memory.names(memory.EVENT)[:_PREFETCH_MAX]
+                ids += [events.event_id(self._memory.boxes[0], name) for name in names]
+            self.seen.read(ids, [child for wait in waits for child in wait.children()])
+            self._prefetched = self._prefetched or bool(ids)
+            for wait in waits:
+                wait.review(self.seen)
+            if new := [wait for wait in waits if wait.is_new]:
+                self._begin(new)
+
+    def _begin(self, waits: Sequence[Wait]) -> None:
+        self._state.commit([wait.name for wait in waits])
+        for wait in waits:
+            try:
+                wait.begin(self.seen.now_ms)
+            except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+                raise
+            except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
+                wait.error = error
+            else:
+                self._count_anew(wait.name)
+            wait.is_new = False
+        self._memory.write()
+
+    def _count_anew(self, name: str) -> None:
+        """Let the attempts count anew, if the job has come further than before.
+
+        One that names its waits by its attempt has not, and would be retried for ever.
+        """
+        last, attempts = self._memory.find(memory.LAST_WAIT), self._state.context.attempt - 1
+        if last is None or self._state.has_reached(last.decode(errors="replace")) or not attempts:
+            self._memory.add(memory.LAST_WAIT, name.encode(errors="replace"))
+            self.forgive(attempts)
+
+    def forgive(self, attempts: int) -> None:
+        """Set how many of the job's attempts do not count."""
+        if attempts != self._memory.numbers(memory.FORGIVEN)[0]:
+            self._memory.add(memory.FORGIVEN, pack_numbers(attempts), put_forgiven(self._job_id, attempts))
+
+    def take(self, wait: Wait) -> None:
+        """Make the outcome of a wait final."""
+        with self._lock:
+            if not wait.has_failed:
+                wait.take(self.seen)
+            if self._state.sleeping is None:
+                self._unsay()
+
+    def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
+        """Tell the store what the job waits for, and look once more: what came before that has woken nobody."""
+        awaited = [*(one for wait in waits for one in wait.awaited()), *more]
+        timers = sorted((one for one in awaited if one.what is For.TIME), key=lambda one: one.until_ms or 0)
+        awaited = [*(one for one in awaited if one.what is not For.TIME), *timers[:1]]
+        if len(awaited) > events.AWAITED_MAX:
+            self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} things at once: run its children "
+                               "as one workflow, job.run(name, callboard.group(jobs))")
+        with self._lock:
+            self._state.commit()
+            if len(awaited) > max(1, self._memory.numbers(memory.AWAITED)[0]):
+                self._memory.add(memory.AWAITED, pack_numbers(len(awaited)))
+            self._memory.write()
+            self._say(awaited)
+            self.look(waits)
+
+    def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:
+        """Have the run end as a sleep, until the nearest deadline."""
+        after_s = min(DELAY_MAX_S if one.until_ms is None else max(0, one.until_ms - self.seen.now_ms) / 1000
+                      for one in awaited)
+        sleeping = self._state.sleeping or Sleeping(f"{_WHY[awaited[0].what]} {awaited[0].name!r}", after_s, boot_ns())
+        self._state.sleeping = sleeping = sleeping._replace(after_s=min(after_s, sleeping.after_s))
+        return sleeping
+
+    def _unsay(self) -> None:
+        """Drop the notes of an earlier sleep, which would wake the job for nothing."""
+        if self._said is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
+            self._said = 0
+        if self._said != 0:
+            self._replace([])
+
+    def _say(self, awaited: Sequence[Awaited]) -> None:
+        if not self._replace(awaited):
+            raise stale(self._job_id)
+
+    def _replace(self, awaited: Sequence[Awaited]) -> bool:
+        """Replace the notes of what the job waits for. Return False if the run is stale.
+
+        Each write expects the version of the first note: one that got no answer may arrive much later.
+        """
+        job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
+        count = max(1, self._memory.numbers(memory.AWAITED)[0])
+        drops = [Drop(AWAITS, events.awaits_id(job_id, number)) for number in range(count)]
+        self._said = count
+        while True:
+            same = [Expect(AWAITS, job_id, self._memory.awaits_version)]
+            # A change of its own for each box: a child or an ancestor may be gone.
+            noted = store.note([Change(drops, same, run=run), *(
+                Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
+                       owner="" if one.box == job_id else one.box) for number, one in enumerate(awaited))])
+            if noted.done[0]:
+                self._said = len(awaited)
+                self._memory.awaits_version = noted.version if any(noted.done[1:2]) else ABSENT
+                return all(done or one.box != self._memory.boxes[0]
+                           for one, done in zip(awaited, noted.done[1:], strict=True))
+            (said,) = store.notes([These(AWAITS, [job_id])]).notes
+            self._memory.awaits_version = said[0].version if said else ABSENT
+            if self._memory.awaits_version == same[0].version:
+                return False

@@ -1,0 +1,325 @@
+"""What the steps and waits of one run share: their names, the failures that the job has seen, and how the run ends."""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeVar
+
+from callboard.backends.executors.durable.step_memory import StepMemory, store_of_jobs
+from callboard.backends.executors.imported import imported
+from callboard.backends.system import NS, boot_ns
+from callboard.core.errors import Asleep, PermanentError, StepFailed, StoreUnavailable
+from callboard.core.execution import memory
+from callboard.core.execution.error_groups import causes_of
+from callboard.core.execution.steps import step_name, told_twice
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection
+
+    from callboard.backends.executors.durable.stream_writer import StreamWriter
+    from callboard.core.context import JobContext
+
+T = TypeVar("T")
+_PAUSE_S: Final = 0.5
+"""Between two tries while the store is away."""
+_SLOW_S: Final = 1.0
+"""What leaving the job's function takes is part of its sleep from here on. Less is not: a clock may stand still."""
+_POOLS: Final = ("concurrent.futures.thread", "multiprocessing.pool")
+
+
+class Sleeping(NamedTuple):
+    """The run ends as a sleep, whatever its code does from here on."""
+
+    why: str
+    after_s: float
+    since_ns: int
+
+    def leave(self) -> Asleep:
+        """Return the exception that leaves the job's function."""
+        return Asleep(self.why)
+
+    def left_s(self) -> float:
+        """Return how long it sleeps from now on, unless it is woken."""
+        passed_s = (boot_ns() - self.since_ns) / NS
+        return max(0.0, self.after_s - passed_s) if passed_s > _SLOW_S else self.after_s
+
+
+@dataclass(slots=True, eq=False)
+class Call:
+    """One call of a step or a wait.
+
+    Attributes:
+        number: How often this name has failed before in this run.
+        outer: The step within which it is called.
+        inner: The names used within it; None unless its function is running.
+        code: That of a step's function.
+        task: The asyncio task that awaits it.
+        error: What it raised into the job.
+        replayed: That error was rebuilt from the store.
+    """
+
+    state: RunState
+    name: str
+    number: int
+    outer: Call | None
+    inner: list[str] | None = None
+    code: object = None
+    task: Any = None
+    error: Exception | None = field(default=None, repr=False)
+    replayed: bool = False
+    in_transaction: bool = False
+
+    @property
+    def key(self) -> str:
+        """The name of this call in the job's memory."""
+        return f"{self.number} {self.name}"
+
+
+current_step: ContextVar[Call | None] = ContextVar("callboard_step", default=None)
+
+
+class RunState:
+    """The state of one run. Any thread may call.
+
+    Attributes:
+        calls: The steps and waits so far, without those within steps.
+        threads: How many threads are in a step.
+        misuse: Why the job fails for good.
+        broken: The error of the store that has ended an async run.
+        concurrent: Several things were awaited at once since the last commit.
+        stream: None until the job emits, or is known to have emitted.
+    """
+
+    def __init__(self, context: JobContext) -> None:
+        """Read nothing yet."""
+        self.context = context
+        self.memory = StepMemory(context.job_id, context.token)
+        self.changed = threading.Condition()
+        self.names: set[str] = set()
+        self.calls = 0
+        self.threads = 0
+        self.concurrent = False
+        self.misuse: PermanentError | None = None
+        self.broken: Exception | None = None
+        self.sleeping: Sleeping | None = None
+        self.stream: StreamWriter | None = None
+        self._failed: dict[str, list[Call]] = {}
+        self._unstored: list[Call] = []
+        self._order: dict[str, bytes] = {}  # like those failures, stored only if the job goes on
+        self._delivered = 0
+        self._undelivered: dict[str, Exception] = {}
+        self._reached: set[str] = set()
+        self._over = False
+
+    def ending(self) -> BaseException | None:
+        """Return what ends this run, whatever its code does from here on."""
+        return self.misuse or self.broken or (None if self.sleeping is None else self.sleeping.leave())
+
+    def check_going(self) -> None:
+        """Raise that, if there is any."""
+        if (error := self.ending()) is not None:
+            raise error from error.__cause__
+
+    def claim(self, name: str) -> Call:
+        """Begin a call. Raises if the name is in use, or the run is already refused or asleep."""
+        with self.changed:
+            outer = self.running_step()
+            self.check_going()
+            if outer is not None and outer.in_transaction:
+                self.refuse(f"{name!r} is within the step {outer.name!r}, which has transaction=, and would stay done "
+                            "after a rollback: call it before or after that step")
+            if step_name(name) in self.names:
+                self.refuse(told_twice(name))
+            self._undelivered.pop(name, None)
+            for error in self._undelivered.values():  # this may be the fallback of a step that was done
+                raise error
+            self.names.add(name)
+            self._reached.add(name)
+            if outer is None or outer.inner is None:
+                self.calls += 1
+            else:
+                outer.inner.append(name)
+            return Call(self, name, len(self._failed.get(name, ())), outer)
+
+    def release(self, call: Call, error: BaseException) -> None:
+        """End a call that has raised: the job may try its name again."""
+        with self.changed:
+            self.names.discard(call.name)
+            if isinstance(error, Exception) and error is not call.error and self.memory.knows(call.name):
+                self._undelivered[call.name] = error
+
+    def has_reached(self, name: str) -> bool:
+        """Return True if this run has called a step or wait of this name."""
+        return name in self._reached
+
+    def stage_order(self, key: str) -> None:
+        """Note that the job gets this outcome now, after all earlier ones."""
+        with self.changed:
+            self._delivered = max(self._delivered, self.memory.numbers(memory.DELIVERED)[0]) + 1
+            self._order[memory.ORDER + key] = memory.pack_numbers(self._delivered, self.calls)
+            self._order[memory.DELIVERED] = memory.pack_numbers(self._delivered)
+
+    def refuse(self, why: str) -> NoReturn:
+        """Fail the job for good, even if it catches the error."""
+        self.misuse = PermanentError(why)
+        raise self.misuse
+
+    def load(self) -> None:
+        """Read the job's memory, once."""
+        self.until_back(self.memory.read)
+        if self.memory.refusal:
+            self.refuse(self.memory.refusal)
+        if self.memory.stream_head and self.stream is None:
+            self.open_stream().add()  # for the rollback of what an earlier run has left unfinished
+
+    def open_stream(self) -> StreamWriter:
+        """Return the writer of the job's stream."""
+        with self.changed:
+            if self.stream is None:
+                from callboard.backends.executors.durable.stream_writer import StreamWriter  # noqa: PLC0415 - few jobs emit
+
+                self.stream = StreamWriter(store_of_jobs(), self.memory)
+                self.memory.before_write = self.stream.flush
+            return self.stream
+
+    def running_step(self) -> Call | None:
+        """Return the step of this run within which the calling code is."""
+        call = current_step.get()
+        return call if call is not None and call.inner is not None and call.state is self else None
+
+    # Failures
+
+    def raise_failure(self, call: Call, error: Exception | None) -> None:
+        """Raise the call's error, or else the one that it had in an earlier run, if there is any."""
+        if error is None:
+            if (data := self.memory.find(memory.FAILED + call.key)) is None:
+                return
+            from callboard.backends.executors.durable.step_failures import decode_failure  # noqa: PLC0415 - few steps fail
+
+            try:
+                error, call.replayed = decode_failure(call.name, data), True
+            except PermanentError as refusal:
+                self.refuse(refusal.message)
+        call.error = error
+        with self.changed:
+            self._failed.setdefault(call.name, []).append(call)
+            if not call.replayed:
+                self._unstored.append(call)
+        raise error
+
+    def commit(self, retrying: Collection[str] = ()) -> None:
+        """Add to the memory all that the job has seen, because it is about to act on it. A write is to follow.
+
+        Failures of the steps in `retrying` are left out: to try a step again is not to go on from it.
+        """
+        with self.changed:
+            if self._over:
+                return
+            if self.stream is not None:
+                self.stream.go_on()
+            for call in self._unstored:
+                if call.name not in retrying and call.error is not None:
+                    self.store_failure(call, call.error)
+            self._unstored = [call for call in self._unstored if call.name in retrying]
+            while self._order:
+                self.memory.add(*self._order.popitem())
+            if self.concurrent and self.calls > self.memory.numbers(memory.CALLS)[0]:
+                self.memory.add(memory.CALLS, memory.pack_numbers(self.calls))
+            self.concurrent = False
+
+    def store_failure(self, call: Call, error: Exception) -> None:
+        """Add a call's error to the memory."""
+        from callboard.backends.executors.durable.step_failures import encode_failure  # noqa: PLC0415 - few steps fail
+
+        if self.memory.find(memory.FAILED + call.key) is None:
+            self.memory.add(memory.FAILED + call.key, encode_failure(error))
+
+    def is_failure(self, error: BaseException) -> bool:
+        """Return True if a step or wait has raised this error."""
+        with self.changed:
+            return any(call.error is error for calls in self._failed.values() for call in calls)
+
+    def end_attempt(self, error: BaseException) -> None:
+        """Forget the failures that have ended the attempt, so that the next one tries those steps again."""
+        with self.changed:
+            self._over = True
+            self._forget(error, list(self._failed))
+
+    def end_try(self, names: Collection[str], error: BaseException) -> None:
+        """Do the same for the steps within a step that has failed, and free their names for its next try."""
+        with self.changed:
+            self._forget(error, names)
+            self.names.difference_update(names)
+            for name in names:
+                self._failed.pop(name, None)
+
+    def _forget(self, error: BaseException, names: Collection[str]) -> None:
+        calls = [call for name in names for call in self._failed.get(name, ())]
+        causes, handled = causes_of(error), causes_of(error, implicit=True)
+        ended = [call for call in calls if id(call.error) in causes]
+        # A step with a policy stores its failure at once; the job has not gone on if it raises from the handler.
+        ended += [call for call in self._unstored if call.name in names and isinstance(call.error, StepFailed)
+                  and id(call.error) in handled]
+        if not ended:  # a retry loop that has given up has not gone on by its pauses
+            ended = [call for call in calls if call.number and call is self._failed[call.name][-1]
+                     and memory.has_only_slept(self.memory.names(""), memory.FAILED + call.key)]
+        codes = {call.code for call in ended}
+        again = {call.name for call in calls if _is_unseen(call, codes)}.union(call.name for call in ended)
+        for call in calls:
+            if call.name in again and not self.memory.knows(call.name):
+                self.memory.drop(memory.FAILED + call.key, memory.TRIES + call.key, memory.ORDER + call.key)
+        self._unstored = [call for call in self._unstored if call.name not in names]
+
+    @property
+    def replayed_failures(self) -> list[str]:
+        """The steps whose stored failure this run has raised again, and later runs will."""
+        with self.changed:
+            return [name for name, calls in self._failed.items() if calls[-1].replayed and name not in self.names
+                    and self.memory.find(memory.FAILED + calls[-1].key)]
+
+    # The store
+
+    def until_back(self, ask: Callable[[], T]) -> T:
+        """Ask the store, again and again while it is away, for as long as the job may run; in an event loop once."""
+        while True:
+            try:
+                return ask()
+            except StoreUnavailable:
+                if self.left_s() < _PAUSE_S or in_loop():
+                    raise
+            time.sleep(_PAUSE_S)  # nothing tells that a server is back
+
+    async def until_back_async(self, ask: Callable[[], T]) -> T:
+        """Do the same beside an event loop, and hold no thread between the tries."""
+        from asyncio import sleep, to_thread  # noqa: PLC0415 - who awaits this has it
+
+        while True:
+            try:
+                return await to_thread(ask)
+            except StoreUnavailable:
+                if self.left_s() < _PAUSE_S:
+                    raise
+            await sleep(_PAUSE_S)
+
+    def left_s(self) -> float:
+        """Return the time until the job's time limit."""
+        return self.context.deadline_boot_s - boot_ns() / NS
+
+
+def _is_unseen(call: Call, codes: Collection[object]) -> bool:
+    """Return True if a new failure still lies in a task, or in a thread pool beside one that ended the attempt."""
+    if call.replayed or call.error is None:
+        return False
+    if call.task is not None:
+        return getattr(call.task, "_log_traceback", False) and call.task.exception() is call.error
+    trace = call.error.__traceback__
+    return call.code in codes and trace is not None and trace.tb_frame.f_globals.get("__name__") in _POOLS
+
+
+def in_loop() -> bool:
+    """Return True if this thread runs an event loop now, which may be that of other jobs, too."""
+    asyncio = imported("asyncio")
+    return asyncio is not None and asyncio._get_running_loop() is not None  # noqa: SLF001 - the public one raises

@@ -1,0 +1,265 @@
+"""What the steps of one run did: read from the store when the first one begins, and written there as each is done."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Final, cast
+
+from callboard.backends.system import boot_ns
+from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
+from callboard.core.execution.memory import DONE_AT, Begun, numbers_of, reads_small_pages, whole, with_entries
+from callboard.core.execution.result import RESULT_MAX_BYTES
+from callboard.core.execution.steps import OURS, pack_steps, told_compensated
+from callboard.core.kv.runs import (
+    AWAITS,
+    DATA,
+    RETURNED,
+    SAGA,
+    SAGA_CHECK_MS,
+    STEP,
+    TOPIC,
+    UNDO,
+    memory_in,
+    page_id,
+    put_saga,
+    put_steps,
+    stream_id,
+    undone_id,
+    watched_id,
+)
+from callboard.core.kv.values import ABSENT, Change, Expect, InLine, Move, Put, These
+from callboard.core.storage.ids import flow_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Sequence
+
+    from callboard.core.kv.values import Note
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Token
+
+_own: Final[list[JobStore]] = []
+
+
+@contextmanager
+def jobs_come_from(store: JobStore) -> Generator[None]:
+    """The jobs that run in this process come from another store than the one that they push to."""
+    _own.append(store)
+    try:
+        yield
+    finally:
+        _own.pop()
+
+
+def store_of_jobs() -> JobStore:
+    """The one that this process's jobs come from, by the package's public way: no backend knows how."""
+    return _own[-1] if _own else cast("JobStore", sys.modules["callboard"].driver().store)
+
+
+def _is_large(name: str, data: bytes) -> bool:
+    return len(data) > RESULT_MAX_BYTES and not name.startswith(OURS)
+
+
+class StepMemory:
+    """Of one run; any thread may call. The store keeps it in pages, so one write at a time has all that is new.
+
+    Attributes:
+        read_ms: the store's time when it was read.
+        boxes: where the job's events arrive: its own box, then those of its ancestors, topmost first.
+        awaits_version: of the note that says what the job waits for.
+        is_saga: the leader has something to do if the job does not complete.
+        refusal: why the job must not go on; empty if it may.
+        stream_head: the note of the job's stream, if it has one.
+        before_write: stores what has to be there before a step counts as done.
+    """
+
+    def __init__(self, job_id: str, token: Token) -> None:
+        """Nothing is read yet."""
+        self._job_id = job_id
+        self.run = job_id, token
+        self._lock = threading.Lock()
+        self._read_lock = threading.Lock()
+        self._write_lock = threading.Lock()
+        self._kept: dict[str, bytes] = {}
+        self._pages: list[dict[str, bytes]] = []
+        self._version = self.awaits_version = ABSENT
+        self.read_ms = self._read_ns = 0
+        self._new: dict[str, bytes] = {}
+        self._with: list[Put | Move] = []
+        self._refused: dict[str, QueueError] = {}
+        self.boxes = [flow_of(job_id)]
+        self.is_read = self.is_saga = self._saw_old_node = False
+        self.refusal = ""
+        self.stream_head: Sequence[Note] = ()
+        self.before_write: Callable[[], None] | None = None
+
+    def read(self, store: JobStore | None = None) -> None:
+        """Ask the store, once. Raises as that."""
+        if self.is_read:
+            return
+        from callboard.core.kv.children import parent_of  # noqa: PLC0415 - most children run no steps
+
+        with self._read_lock:
+            job_id, store, refused = self._job_id, store or store_of_jobs(), ABSENT
+            while not self.is_read:
+                found = store.notes([InLine(STEP, job_id), These(AWAITS, [job_id]), These(SAGA, [job_id]),
+                                     These(DATA, [undone_id(job_id), stream_id(job_id)])])
+                self.read_ms, self._read_ns = found.now_ms, boot_ns()
+                pages, awaits, saga, data = found.notes
+                self.stream_head = [note for note in data if note.id == stream_id(job_id)]
+                self._take_pages(pages)
+                self._kept = whole(self._pages)
+                self.awaits_version = awaits[0].version if awaits else ABSENT
+                self.refusal = told_compensated(job_id) if len(data) > len(self.stream_head) else ""
+                if (link := parent_of(store, job_id)) is not None:
+                    self.boxes[1:] = link.boxes
+                if saga:
+                    if saga[0].version == refused:
+                        raise StaleToken(f"job {job_id} runs elsewhere by now")
+                    # Either this write or the leader's start of the compensations is refused.
+                    refused = saga[0].version
+                    change = Change([put_saga(job_id, SAGA_CHECK_MS, b"")], [Expect(SAGA, job_id, refused)],
+                                    run=self.run)
+                    self.is_saga = store.note([change]).done[0]
+                self.is_read = self.is_saga or not saga
+
+    def _take_pages(self, notes: Sequence[Note]) -> None:
+        self._pages = memory_in(self._job_id, notes)
+        last = page_id(self._job_id, len(self._pages) - 1)
+        self._version = next((note.version for note in notes if note.id == last), ABSENT)
+
+    def now_ms(self) -> int:
+        """The store's time, nearly, without asking it again."""
+        return self.read_ms + (boot_ns() - self._read_ns) // 1_000_000
+
+    def find(self, name: str) -> bytes | None:
+        """Return an entry, or None. Raises again what `refuse` was given."""
+        with self._lock:
+            if name in self._refused:
+                raise self._refused[name]
+            return self._new.get(name, self._kept.get(name)) or None
+
+    def knows(self, name: str) -> bool:
+        """Return True if there is such an entry, or it was refused."""
+        return name in self._refused or self.find(name) is not None
+
+    def numbers(self, name: str) -> tuple[int, int]:
+        """Return the numbers of an entry, or zeros."""
+        return numbers_of(self.find(name))
+
+    def names(self, prefix: str) -> list[str]:
+        """Return the names of the entries with this prefix, without it."""
+        with self._lock:
+            return [name.removeprefix(prefix) for name in self._kept | self._new if name.startswith(prefix)]
+
+    def add(self, name: str, data: bytes, *also: Put | Move, timed: bool = False) -> None:
+        """Add an entry, and what is to be written with it. Raises PayloadTooLarge where no page has room for it."""
+        if not _is_large(name, data):
+            pack_steps({name: data}, name)
+        with self._lock:
+            if timed:
+                self._new[DONE_AT + name] = Begun(self.now_ms()).pack()
+            if also or data != self._new.get(name, self._kept.get(name, b"")):
+                self._new[name] = data
+                self._with += also
+
+    def drop(self, *names: str) -> None:
+        """Remove entries. An empty one hides those on earlier pages."""
+        for name in names:
+            self.add(name, b"")
+
+    def refuse(self, name: str, error: QueueError) -> None:
+        """It was done, and this is why what it returned can't be kept."""
+        with self._lock:
+            self._refused[name] = error
+
+    @property
+    def is_dirty(self) -> bool:
+        """Whether there is something to write."""
+        return bool(self._new)
+
+    def is_unwritten(self, name: str) -> bool:
+        """Return True if the store does not have this entry yet."""
+        return name in self._new
+
+    def is_stored(self, name: str) -> bool:
+        """Return True if the store has this step's result."""
+        return name in self._kept
+
+    def write(self) -> None:
+        """Have the store keep what is new, that of other threads, too. Raises as that, and StaleToken."""
+        if not self._new:
+            return
+        with self._write_lock:
+            with self._lock:
+                new, also = dict(self._new), list(self._with)
+            for name in [name for name, data in new.items() if _is_large(name, data)]:
+                self._put_aside(name, new)
+            if not new:  # another thread's write had it
+                return
+            if self.before_write is not None:
+                self.before_write()
+            while not self._write_pages(new, also):
+                # An earlier write of this run may have arrived, and its answer not.
+                before = len(self._pages), self._version
+                self._take_pages(store_of_jobs().notes([InLine(STEP, self._job_id)]).notes[0])
+                if before == (len(self._pages), self._version):
+                    steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["what it did here"]
+                    raise StaleToken(f"job {self._job_id} runs elsewhere by now: {steps[-1]} is not kept")
+            with self._lock:
+                self._kept.update(new)
+                self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}
+                del self._with[: len(also)]
+
+    def _write_pages(self, new: dict[str, bytes], also: Sequence[Put | Move]) -> bool:
+        """Write over the last page as this run knows it, so that a copy which arrives late changes nothing."""
+        job_id, last, pages = self._job_id, len(self._pages) - 1, with_entries(self._pages, new, self._all_read_small)
+        puts = [put_steps(job_id, None if page is self._pages[-1] else pack_steps(page, next(reversed(new))), number)
+                for number, page in enumerate(pages, last)] + [one for one in also if isinstance(one, Put)]
+        if begins_saga := not self.is_saga and any(put.kind == UNDO for put in puts):
+            puts.append(put_saga(job_id, SAGA_CHECK_MS, b""))
+        change = Change(puts, [Expect(STEP, page_id(job_id, last), self._version)], run=self.run,
+                        moves=tuple(one for one in also if isinstance(one, Move)), rings=(TOPIC,) * begins_saga)
+        unwatched = Change(expects=[Expect(STEP, watched_id(job_id), ABSENT)])
+        noted = store_of_jobs().note([change, unwatched], durable=True)
+        if not noted.done[1]:
+            store_of_jobs().ring(f"job-{job_id}")
+        if noted.done[0]:
+            self._pages[last:], self._version = pages, noted.version
+            self.is_saga |= begins_saga
+        return noted.done[0]
+
+    def _all_read_small(self) -> bool:
+        self._saw_old_node = self._saw_old_node or not all(
+            reads_small_pages(view.info.version) for view in store_of_jobs().sessions())
+        return not self._saw_old_node
+
+    def tell_leader(self, *, returned: bool) -> None:
+        """Have the leader check a saga whose run is ending. It hears of no plain job's end by itself."""
+        put = put_saga(self._job_id, SAGA_CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
+        store_of_jobs().note([Change([put], run=self.run, rings=[] if returned else [TOPIC])])
+
+    def _put_aside(self, name: str, new: dict[str, bytes]) -> None:
+        """Let a reference stand for a large step from now on. One that can't be kept holds up no other."""
+        from callboard.core.kv.large_results import put_aside  # noqa: PLC0415 - for such steps alone
+
+        try:
+            new[name] = put_aside(store_of_jobs(), self.run, new[name], name)
+        except (StoreUnavailable, StaleToken, TimeLimitExceeded):
+            raise
+        except QueueError as error:
+            with self._lock:
+                self._refused[name] = error
+                for entry in (name, DONE_AT + name):
+                    new.pop(entry, None)
+                    self._new.pop(entry, None)
+        else:
+            with self._lock:
+                self._new[name] = new[name]
+
+    @property
+    def undone(self) -> list[str]:
+        """Steps that were done, and that a further attempt would do again."""
+        with self._lock:
+            return [name for name in (*self._new, *self._refused) if not name.startswith(OURS)]

@@ -1,0 +1,246 @@
+"""`job.emit`: the buffer of one run's stream, and the thread that writes the buffers of all runs together."""
+
+from __future__ import annotations
+
+import contextvars
+import threading
+import time
+from collections import deque
+from contextlib import ExitStack, contextmanager, suppress
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.store.refusals import StoreClosed
+from callboard.backends.threads import started
+from callboard.core.errors import StaleToken, StoreUnavailable
+from callboard.core.kv.runs import DATA, stream_id
+from callboard.core.kv.streams import Chunk, Entry, Head, append, entry_of, head_in, put_chunks
+from callboard.core.kv.values import ABSENT, These
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Sequence
+
+    from callboard.backends.executors.durable.step_memory import StepMemory
+    from callboard.core.kv.values import Change, Note
+    from callboard.core.ports import JobStore
+
+BUFFER_BYTES: Final = 1 << 20
+_WRITE_BYTES: Final = 1 << 20
+_PAUSE_MIN_S: Final = 0.005
+_PAUSE_MAX_S: Final = 0.1
+_PAUSE_PER_CHUNK_S: Final = 0.00005
+_RETRY_S: Final = 0.5
+
+
+class StreamWriter:
+    """The stream of one run. Any thread may call.
+
+    Attributes:
+        writing: Held while the store is asked.
+        error: Why nothing more can be written.
+    """
+
+    def __init__(self, store: JobStore, memory: StepMemory) -> None:
+        """Read nothing yet."""
+        self.store = store
+        self.writing = threading.Lock()
+        self.error: Exception | None = None
+        self._memory = memory
+        self._lock = threading.Lock()
+        self._entries: list[Entry] = []
+        self._buffered_bytes = 0
+        self._first: Head | None = None
+        self._chunks: list[Chunk] = []  # all of this run: a store may lose its last writes
+        self._stored = self._sent = 0
+        self._version = ABSENT
+        self._steps: dict[str | None, None] = {}
+        self._interrupted: list[str] = []
+
+    @property
+    def is_dirty(self) -> bool:
+        """Whether there is something to write."""
+        with self._lock:
+            return self._first is None or bool(self._entries) or self._stored < len(self._chunks)
+
+    @property
+    def is_full(self) -> bool:
+        """Whether the job has to wait for the store before it emits more."""
+        return self._buffered_bytes >= BUFFER_BYTES
+
+    @property
+    def chunks(self) -> int:
+        """The number of this run's chunks."""
+        return len(self._chunks)
+
+    def emit(self, step: str | None, value: object) -> None:
+        """Buffer a piece. Raises Unserialisable and PayloadTooLarge."""
+        self._steps[step] = None
+        self.add(entry_of(step, value))
+
+    def add(self, *entries: Entry) -> None:
+        """Buffer entries, and have them written soon."""
+        with self._lock:
+            self._entries += entries
+            self._buffered_bytes += sum(entry.size_bytes for entry in entries)
+        _flusher.schedule(self)
+
+    def step_failed(self, step: str, *, interrupted: bool) -> None:
+        """Roll a step's pieces back. Those of an interrupted one stay unless the job goes on."""
+        if interrupted:
+            with self._lock:
+                self._interrupted.append(step)
+        else:
+            self.add(Entry(step, None))
+
+    def go_on(self) -> None:
+        """Roll back the pieces of the steps that were interrupted."""
+        with self._lock:
+            steps, self._interrupted = self._interrupted, []
+        if steps:
+            self.add(*(Entry(step, None) for step in steps))
+
+    def roll_back_unfinished(self) -> None:
+        """Roll back the pieces of all steps without a result, such as the losers of a race."""
+        if steps := [step for step in self._steps.copy() if step is not None and not self._memory.knows(step)]:
+            self.add(*(Entry(step, None) for step in steps))
+
+    def check(self) -> None:
+        """Raise what has ended the writing."""
+        if self.error is not None:
+            raise self.error
+
+    def flush(self) -> None:
+        """Write all that was added so far. Raises as the store, and StaleToken."""
+        if self.is_dirty:
+            with self.writing:
+                self.check()
+                self.make_chunks()
+                while self._stored < len(self._chunks):
+                    noted = self.store.note([self.change()[0]], durable=True)
+                    self.written(noted.version if noted.done[0] else None)
+
+    # With `writing` held
+
+    def make_chunks(self) -> None:
+        """Encode the buffer. A run's first chunk rolls back what earlier runs have left unfinished."""
+        memory = self._memory
+        memory.read(self.store)
+        with self._lock:
+            if self._first is None:
+                self._first = self._take_head(memory.stream_head)
+                self._entries[:0] = [Entry(step, None) for step in self._first.open_steps]
+            head = self._chunks[-1].head if self._chunks else self._first
+            new = append(head, self._entries, memory.run[1], memory.is_stored)
+            self._entries = []
+            self._chunks += new
+            self._count_buffer()
+
+    def _take_head(self, notes: Sequence[Note]) -> Head:
+        self._version = notes[0].version if notes else ABSENT
+        return head_in(notes[0].data if notes else None)
+
+    def _count_buffer(self) -> None:
+        self._buffered_bytes = (sum(len(chunk.data) for chunk in self._chunks[self._stored :])
+                                + sum(entry.size_bytes for entry in self._entries))
+
+    @property
+    def has_chunks(self) -> bool:
+        """Whether `change` has something to write."""
+        return self._stored < len(self._chunks)
+
+    def change(self) -> tuple[Change, int]:
+        """Return the next write, and its size in bytes."""
+        self._sent, size_bytes = self._stored, 0
+        while self._sent < len(self._chunks) and size_bytes < _WRITE_BYTES:
+            size_bytes += len(self._chunks[self._sent].data)
+            self._sent += 1
+        return put_chunks(self._memory.run, self._chunks[self._stored : self._sent], self._version), size_bytes
+
+    def written(self, version: int | None) -> None:
+        """Take the answer to that write; None if it was refused. Raises as the store, and StaleToken."""
+        if version is None:  # an answer was lost, or a write, or the run is over
+            job_id, heads = self._memory.run[0], [self._first, *(chunk.head for chunk in self._chunks)]
+            (notes,) = self.store.notes([These(DATA, [stream_id(job_id)])]).notes
+            head, version = head_in(notes[0].data if notes else None), notes[0].version if notes else ABSENT
+            if version == self._version or head not in heads:
+                self.error = StaleToken(f"job {job_id} has ended or runs elsewhere: what it emits here is not stored")
+                raise self.error
+            self._sent = heads.index(head)
+        with self._lock:
+            self._stored, self._version = self._sent, version
+            self._count_buffer()
+
+
+class _Flusher:
+    """Writes the buffers of this process. Its thread lives while there is something to write."""
+
+    def __init__(self) -> None:
+        self.after_fork()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        self._lock = threading.Lock()
+        self._due: dict[StreamWriter, None] = {}
+        self._thread: threading.Thread | None = None
+
+    def schedule(self, writer: StreamWriter) -> None:
+        with self._lock:
+            self._due[writer] = None
+            if self._thread is None:  # in a context of its own: it works for no single job
+                self._thread = contextvars.Context().run(started, self._run, "callboard-emit")
+
+    def _run(self) -> None:
+        while writers := self._take():
+            begun_s, pause_s, left = time.monotonic(), _RETRY_S, deque(writers)
+            with suppress(StoreUnavailable):  # the buffers stay, and a job that has to wait gets this error itself
+                while left:
+                    _write_some(left)
+                # Fewer and larger writes for a slow store, and for a stream that has many chunks already.
+                long_s = min(writer.chunks for writer in writers) * _PAUSE_PER_CHUNK_S
+                pause_s = min(_PAUSE_MAX_S, max(_PAUSE_MIN_S, long_s, 2 * (time.monotonic() - begun_s)))
+            for writer in writers:
+                if writer.is_dirty and writer.error is None:
+                    self.schedule(writer)
+            time.sleep(pause_s)
+
+    def _take(self) -> list[StreamWriter]:
+        with self._lock:
+            writers, self._due = list(self._due), {}
+            if not writers:
+                self._thread = None
+            return writers
+
+
+def _write_some(left: deque[StreamWriter]) -> None:
+    """Write the first of these streams in one transaction. Raises StoreUnavailable."""
+    store, size_bytes, changes = left[0].store, 0, dict[StreamWriter, "Change"]()
+    with ExitStack() as locks:
+        while left and left[0].store is store and size_bytes < _WRITE_BYTES:
+            writer = left.popleft()
+            if writer.error is None and writer.writing.acquire(blocking=False):
+                locks.callback(writer.writing.release)
+                with _errors_go_to(writer):
+                    writer.make_chunks()
+                    if writer.has_chunks:
+                        changes[writer], more_bytes = writer.change()
+                        size_bytes += more_bytes
+        if changes:
+            with _errors_go_to(*changes):
+                noted = store.note(list(changes.values()), durable=True)
+                for writer, done in zip(changes, noted.done, strict=True):
+                    with _errors_go_to(writer):
+                        writer.written(noted.version if done else None)
+
+
+@contextmanager
+def _errors_go_to(*writers: StreamWriter) -> Generator[None]:
+    try:
+        yield
+    except Exception as error:
+        if isinstance(error, StoreUnavailable) and not isinstance(error, StoreClosed):
+            raise
+        for writer in writers:
+            writer.error = error  # raised in the job, at its next emit, step or return
+
+
+_flusher: Final = _Flusher()

@@ -1,0 +1,197 @@
+"""The common form of all that a job can wait for, and the simplest such thing: a sleep."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from datetime import datetime
+from typing import TYPE_CHECKING, Any
+
+from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.core.checks import from_now
+from callboard.core.errors import InvalidArgument, StaleToken
+from callboard.core.execution import memory
+from callboard.core.execution.memory import Begun, begun_of
+from callboard.core.execution.result import reference_in
+from callboard.core.kv.events import Awaited, For
+from callboard.core.kv.job_states import in_parts, states_of
+from callboard.core.kv.runs import EVENT
+from callboard.core.kv.values import NUMBER_MAX, These
+from callboard.core.lifecycle import LIVE
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.backends.executors.durable.run_state import Call
+    from callboard.core.kv.values import Note
+    from callboard.core.records import JobRecord
+
+Rank = tuple[int, int]
+"""When something came, by the store's clock, and a number that breaks ties."""
+
+
+@dataclass(slots=True)
+class Seen:
+    """What a run has read of the things that it waits for.
+
+    Attributes:
+        events: By the ids of their notes.
+        ended: The children that have ended; None for one that is gone.
+    """
+
+    now_ms: int = 0
+    events: dict[str, Note] = field(default_factory=dict[str, "Note"])
+    ended: dict[str, JobRecord | None] = field(default_factory=dict[str, "JobRecord | None"])
+
+    def read(self, event_ids: Sequence[str], children: Sequence[str] = ()) -> None:
+        """Read the store's time, these events, and the states of these children."""
+        store = store_of_jobs()
+        found = store.notes([These(EVENT, event_ids)] if event_ids else [])
+        states = states_of(store, children)
+        for part in in_parts([child for child in children if states.get(child) not in LIVE]):
+            records = {record.id: record for record in store.records(part)}
+            self.ended.update((child, record) for child in part
+                              if (record := records.get(child)) is None or record.state not in LIVE)
+        for event_id in event_ids:
+            self.events.pop(event_id, None)
+        self.events.update((note.id, note) for notes in found.notes for note in notes)
+        self.now_ms = found.now_ms
+
+
+class Wait:
+    """Something that a job waits for.
+
+    `restore`, `begin`, `review` and `take` may block and raise StoreUnavailable; they are then called again.
+
+    Attributes:
+        prefix: Of its entry in the job's memory.
+        is_new: No earlier run has begun it.
+        error: Its outcome, if that is a new failure.
+    """
+
+    prefix = ""
+
+    def __init__(self, call: Call) -> None:
+        """Read nothing yet."""
+        self.call = call
+        self.name = call.name
+        self.state = call.state
+        self.memory = call.state.memory
+        self.job_id = call.state.context.job_id
+        self.begun = Begun(0)
+        self.is_new = True
+        self.error: Exception | None = None
+
+    def restore(self) -> None:
+        """Read what an earlier run decided about it."""
+        if (data := self.memory.find(self.prefix + self.name)) is not None:
+            self.begun, self.is_new = begun_of(data), False
+
+    def begin(self, now_ms: int) -> None:
+        """Decide its deadline, for all later runs."""
+        self.begun = Begun(now_ms, self.deadline_ms(now_ms))
+        self.memory.add(self.prefix + self.name, self.begun.pack())
+
+    def deadline_ms(self, now_ms: int) -> int | None:
+        """Return the deadline of a wait that begins now."""
+        del now_ms
+        return self.begun.until_ms
+
+    def event_ids(self) -> Sequence[str]:
+        """Return the events that can end it."""
+        return ()
+
+    def children(self) -> Sequence[str]:
+        """Return the children whose end can end it."""
+        return ()
+
+    def review(self, seen: Seen) -> None:
+        """Set aside what was just read and does not count."""
+
+    def rank(self, seen: Seen) -> Rank | None:
+        """Return when it was over, or None if it is not."""
+        until_ms = self.begun.until_ms
+        return (until_ms, NUMBER_MAX) if until_ms is not None and until_ms <= seen.now_ms else None
+
+    def awaited(self) -> list[Awaited]:
+        """Return what the store is told while the job sleeps."""
+        return [Awaited(For.TIME, self.name, self.begun.since_ms, self.begun.until_ms, self.job_id)]
+
+    def take(self, seen: Seen) -> None:
+        """Make its outcome final."""
+
+    def value(self) -> Any:
+        """Return what the job gets."""
+
+    def result(self) -> Any:
+        """Return or raise its outcome."""
+        self.state.raise_failure(self.call, self.error)
+        return self.value()
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether its outcome is a failure, of this run or an earlier one."""
+        return self.error is not None or self.memory.find(memory.FAILED + self.call.key) is not None
+
+
+class Checkpoint(Wait):
+    """A wait whose result is stored under its name."""
+
+    data = b""
+
+    @property
+    def has_outcome(self) -> bool:
+        """Whether it has a result or a failure."""
+        return self.has_failed or self.memory.knows(self.name)
+
+    def done_rank(self) -> Rank:
+        """Return when it got its outcome."""
+        data = self.memory.find(memory.DONE_AT + self.name)
+        return (0 if data is None else begun_of(data).since_ms), 0
+
+    def take(self, seen: Seen) -> None:
+        """Store the result, and read all of a large one."""
+        del seen
+        if self.has_failed:
+            return
+        if self.memory.is_unwritten(self.name):
+            self.memory.write()
+        self.data = whole_result(self.memory.find(self.name) or b"")
+
+
+class Sleep(Wait):
+    """`job.sleep`."""
+
+    prefix = memory.SLEEP
+
+    def __init__(self, call: Call, after: object) -> None:
+        """Keep the time unchecked: only that of the first run counts."""
+        super().__init__(call)
+        self._after = after
+
+    def deadline_ms(self, now_ms: int) -> int:
+        """Return when the sleep is over. Raises InvalidArgument."""
+        after, what = self._after, f"the time of sleep {self.name!r}"
+        if isinstance(after, datetime):
+            if after.utcoffset() is None:
+                raise InvalidArgument(f"{what} needs a time zone, as in {after!r}.replace(tzinfo=UTC)")
+            after = after.timestamp() - now_ms / 1000
+        return now_ms + round(from_now(after, what) * 1000)
+
+
+def timeout_at_ms(timeout: object, now_ms: int, of: str) -> int | None:
+    """Return when a timeout is over. Raises InvalidArgument."""
+    return None if timeout is None else now_ms + round(from_now(timeout, f"the timeout of {of}") * 1000)
+
+
+def stale(job_id: str) -> StaleToken:
+    """Return the error of a run that may not wait any more."""
+    return StaleToken(f"job {job_id} runs elsewhere by now, or its workflow is gone: it can't wait here")
+
+
+def whole_result(data: bytes) -> bytes:
+    """See `callboard.core.kv.large_results.whole`."""
+    if reference_in(data) is None:
+        return data
+    from callboard.core.kv.large_results import whole  # noqa: PLC0415 - for such results alone
+
+    return whole(store_of_jobs(), data)

@@ -1,0 +1,134 @@
+"""The base of executor hosts: their pools, the I/O thread ("pump") that serves them, and host-wide events."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.executors.io_loop import Pump
+from callboard.backends.executors.lifecycle_hooks import HookFailed
+from callboard.backends.executors.options import KINDS
+from callboard.backends.executors.pool import ChildPool
+from callboard.core.checks import did_you_mean
+from callboard.core.errors import CROWDED, AppImportFailed, UnknownOption
+
+if TYPE_CHECKING:
+    from callboard.backends.executors.options import ExecutorOptions, Kind
+    from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.ports import Clock
+
+TAIL_LINES: Final = 15
+WHY_MAX: Final = 4_000
+_UNTOLD_MAX: Final = 200
+_TICK_S: Final = 0.25
+
+
+class _Crowded(AppImportFailed):
+    """The system gives no process or thread for the import. No setting is wrong, so another start may succeed."""
+
+    exit_code = 1
+
+
+def why_not_imported(kind: str, text: str, traceback: str) -> str:
+    """Format a process's report of its failure to import the app."""
+    tail = "\n".join(traceback.strip().splitlines()[-TAIL_LINES:])
+    return f"{text}\n{tail}" if kind == HookFailed.__name__ else f"{kind}: {text}\n{tail}"
+
+
+class Hosting:
+    """The part of an ExecutorHost that does not depend on how its children are made.
+
+    Args:
+        app: modules ("package.module") or scripts ("path/file.py") that define the jobs.
+        kind: "process", "thread" or "asyncio": what each pool's children are.
+        options: numbers.
+        clock: boot_s must be that of `callboard.backends.system`, as children read it themselves.
+    """
+
+    def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
+        """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
+        if kind not in KINDS:
+            near = did_you_mean(kind, KINDS)
+            raise UnknownOption(f"there is no executor {kind!r}{near}; there are {', '.join(KINDS)}")
+        self.app = app
+        self.kind: Kind = kind
+        self.options = options
+        self.clock = clock
+        self.pump = Pump("callboard-executors", clock)
+        self.up = False
+        self.template_pid = 0
+        self._pools: list[ChildPool] = []
+        self._untold: deque[tuple[str, dict[str, str | float]]] = deque(maxlen=_UNTOLD_MAX)
+        self._imported = threading.Event()
+        self._specs: tuple[JobSpec, ...] = ()
+        self._error: AppImportFailed | None = None
+        self._stopping = False
+
+    def start(self) -> tuple[JobSpec, ...]:
+        """See ExecutorHost."""
+        self.pump.start()
+        self.pump.call(self._launch)
+        if not self._imported.wait(self.options.import_timeout_s):
+            self._error = AppImportFailed(f"importing {', '.join(self.app)} took longer than "
+                                          f"{self.options.import_timeout_s:g} s; see ExecutorOptions.import_timeout_s")
+        if self._error is not None:
+            error = self._error
+            self.stop()
+            raise error
+        self.pump.call(self._tick)
+        return self._specs
+
+    def _launch(self) -> None:
+        """Start the app's import, and set `_imported` when it ends. Runs in the I/O thread."""
+        raise NotImplementedError
+
+    def stop(self) -> None:
+        """See ExecutorHost."""
+        raise NotImplementedError
+
+    def executor(self, pool: str, slots: int) -> ChildPool:
+        """See ExecutorHost."""
+        made = ChildPool(self, pool, slots)  # type: ignore[arg-type]  # the rest of a ForkingHost is the subclass's
+        self._pools.append(made)
+        return made
+
+    def forget(self, pool: object) -> None:
+        """Remove a pool that has stopped."""
+        self._pools = [one for one in self._pools if one is not pool]
+
+    def _tend(self) -> None:
+        for pool in self._pools:
+            if pool.started:
+                pool.children.tend()
+
+    def _tick(self) -> None:
+        """Check, four times a second, the children that run a single job, for which this thread is not woken."""
+        if self._stopping:
+            return
+        for pool in self._pools:
+            pool.watch.tick()
+        self._rest()
+        self.pump.later(self.clock.boot_s() + _TICK_S, self._tick)
+
+    def _rest(self) -> None:
+        """Release resources that are not needed now."""
+
+    def _failed(self, why: str) -> None:
+        """Record that the app can't be imported."""
+        if not self._imported.is_set():
+            kind = _Crowded if CROWDED in why else AppImportFailed
+            self._error = kind(f"{', '.join(self.app)} can't be imported: {why[:WHY_MAX]}")
+            self._imported.set()
+
+    def _note(self, event: str, **fields: str | float) -> None:
+        """Log a host-wide event through the first started pool."""
+        self._untold.append((event, fields))
+        self.announce()
+
+    def announce(self) -> None:
+        """Deliver the buffered host-wide events, if a pool has started. Runs in the I/O thread."""
+        for pool in [pool for pool in self._pools if pool.started][:1]:
+            untold = list(self._untold)
+            self._untold.clear()
+            pool.tell(untold)

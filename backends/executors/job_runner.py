@@ -1,0 +1,535 @@
+"""One run of one job in a child: from the bytes that came to what its end means."""
+
+from __future__ import annotations
+
+import functools
+import os
+import traceback
+from types import AsyncGeneratorType, GeneratorType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.backends.executors.durable.async_timeouts import follow_timeouts, main_task, timeouts_of
+from callboard.backends.executors.durable.job_steps import (
+    result_aside,
+    steps_at_end,
+    steps_begun,
+    steps_of_run,
+    throttle,
+)
+from callboard.backends.executors.jobinputs import inputs_of_job
+from callboard.backends.system import NS
+from callboard.core.body import Body, plain_arguments, read_body
+from callboard.core.checks import from_now
+from callboard.core.context import JobContext
+from callboard.core.definitions.argument_fit import refused
+from callboard.core.definitions.signature_compat import fault, mark
+from callboard.core.error_record import decode_error, error_record
+from callboard.core.errors import (
+    CodecError,
+    InvalidArgument,
+    PermanentError,
+    QueueError,
+    RetryLater,
+    Snooze,
+    Throttled,
+    TimeLimitExceeded,
+    Unserialisable,
+)
+from callboard.core.execution.error_groups import decisive, only_sleeps, parts_of
+from callboard.core.execution.result import RESULT_MAX_BYTES, encode_returned, lost_result
+from callboard.core.execution.runs import EndKind
+from callboard.core.execution.steps import told_replayed
+from callboard.core.job import FailedJobError
+from callboard.core.records import ErrorRecord, Step, TakenJob, Token
+from callboard.core.registry import registry
+from callboard.core.storage.ids import id_after, is_member
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from callboard.backends.executors.durable.job_steps import JobSteps
+    from callboard.core.definitions.definition import JobDefinition
+
+_PACKAGE: Final = __file__.rpartition("/backends/")[0]
+_OURS: Final = (f"{_PACKAGE}/backends/executors/", f"{_PACKAGE}/core/definitions/definition.py",
+                f"{_PACKAGE}/testing/engine.py", f"{_PACKAGE}/celery/", f"{_PACKAGE}/django/task_jobs.py")
+"""Files whose frames only lead to a job's own code."""
+_LAZY: Final = (GeneratorType, AsyncGeneratorType, map, filter)
+"""What runs only when it is gone through."""
+_HANDLE: Final = Step.HANDLE
+_CHAIN_MAX: Final = 50
+_MESSAGE_MAX: Final = 1_000
+"""Characters of a job's own error where there is more to say."""
+_OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its child's memory limit")
+
+
+class Ending(NamedTuple):
+    """How a run ended, unless it simply completed with nothing to be kept."""
+
+    kind: EndKind
+    error: ErrorRecord | None = None
+    permanent: bool = False
+    retry_after_s: float | None = None
+    snooze_s: float | None = None
+    result: bytes | None = None
+
+
+class Run:
+    """One job that is about to run, or runs. Made by `Batch.begin`; what few jobs need is made when it is asked for.
+
+    Attributes:
+        index: its child's.
+        arguments: where its function is simply called with them.
+        made: its context, once somebody has asked for it: without that it has printed, reported and started nothing.
+        instance: the Job object, once it is made; None for a function.
+        result: what it returned, encoded, if that is to be kept.
+        unreadable: why its arguments can't be read as their annotations say.
+        reported: it said something of its progress.
+        said: something else was sent of it, which its result must not overtake.
+    """
+
+    batch: Batch
+    index: int
+    started_ns: int
+    arguments: dict[str, Any] | None = None
+    read: Body | None = None
+    made: JobContext | None = None
+    instance: Any = None
+    result: bytes | None = None
+    reported = False
+    said = False
+    unreadable: InvalidArgument | None = None
+
+    @property
+    def job(self) -> TakenJob:
+        """The first one of its hand: like this one but for id, token and body."""
+        return self.batch.job
+
+    @property
+    def definition(self) -> JobDefinition:
+        """Of its name."""
+        return self.batch.definition
+
+    @property
+    def body(self) -> Body:
+        """What its body holds."""
+        return self.read or Body(self.arguments or {})
+
+    @property
+    def token(self) -> Token:
+        """Its own."""
+        epoch, seq = self.batch.job.token
+        return Token(epoch, seq + self.index - self.batch.first)
+
+    @property
+    def context(self) -> JobContext:
+        """The same one for all threads that ask."""
+        if self.made is not None:
+            return self.made
+        batch, token = self.batch, self.token
+        job, options = batch.job, {} if self.read is None else self.read.options
+
+        def report(fields: dict[str, Any]) -> None:
+            self.reported = True
+            batch.runs.progress(token, fields)
+
+        context = JobContext(
+            id_after(job.id, self.index - batch.first), token, batch.definition.name, job.queue, job.attempt,
+            job.losses, batch.timeout_s, self.started_ns / NS + batch.timeout_s, options.get("headers", {}), report,
+            options.get("tags", ()), steps_of_run, options.get("tenant"), job.at_most_once, options.get("serial"),
+        )
+        follow_timeouts()  # a plain job may start an event loop of its own
+        first: JobContext = vars(self).setdefault("made", context)
+        return first
+
+    def note(self, event: str, fields: dict[str, Any]) -> None:
+        """Send an event from inside user code."""
+        self.said = True
+        self.batch.runs.note(event, self.token, fields)
+
+    def call(self) -> Any:
+        """Run the user's code; what it returns may have to be awaited."""
+        try:
+            arguments = self.arguments
+            returned = self._call() if arguments is None else self.batch.function(**arguments)
+            if returned is not None and hasattr(returned, "__await__"):
+                return self._awaited(returned)
+            if self.made is not None and (steps := steps_at_end(self.made)) is not None:
+                steps.check()
+                steps.returned(self._encoder(returned))
+        except BaseException as error:
+            if self.made is None or (steps := steps_at_end(self.made)) is None:
+                raise
+            cause = steps.behind(error)
+            steps.end(cause or error)
+            if cause is not None:
+                raise cause from None
+            raise
+        return returned
+
+    def steps(self) -> JobSteps | None:
+        """If it has begun any."""
+        return None if self.made is None else steps_begun(self.made)
+
+    async def _awaited(self, returned: Awaitable[Any]) -> Any:
+        main_task.set(follow_timeouts())
+        if self.made is not None:
+            timeouts_of(self.made).all.clear()  # a hook's timeout is for this run alone
+        try:
+            returned = await returned
+            if self.made is not None and (steps := steps_at_end(self.made)) is not None:
+                steps.check()
+                await steps.areturned(self._encoder(returned))
+        except BaseException as error:
+            if self.made is None or (steps := steps_at_end(self.made)) is None:
+                raise
+            cause = steps.behind(error)
+            await steps.aend(cause or error)
+            if cause is not None:
+                raise cause from None
+            raise
+        finally:
+            main_task.set(None)
+        return returned
+
+    def _encoder(self, value: object) -> Callable[[], bytes | None] | None:
+        def encoded() -> bytes | None:
+            self.returned(value)
+            return self.result
+
+        return encoded if self.job.step == _HANDLE else None
+
+    def stay_asleep(self) -> None:
+        """A hook has swallowed what the job raised: one that went to sleep has not completed by that."""
+        if (steps := self.steps()) is not None and steps.sleeping is not None:
+            raise steps.sleeping.leave()
+
+    def _call(self) -> Any:
+        if not self.body.options.get("serial") or self.job.step != _HANDLE:
+            return self._call_function()
+        steps = steps_of_run(self.context)
+        if self.definition.is_async:
+            return self._call_serial_async(steps)
+        return self._call_unless_saved(steps.until_back(steps.load_state).saved_result)
+
+    async def _call_serial_async(self, steps: JobSteps) -> Any:
+        returned = self._call_unless_saved((await steps.until_back_async(steps.load_state)).saved_result)
+        return await returned if hasattr(returned, "__await__") else returned
+
+    def _call_unless_saved(self, result: bytes | None) -> Any:
+        """Call a serial job, unless an earlier run has saved its state and result."""
+        self.result = result or None
+        return self._call_function() if result is None else None
+
+    def _call_function(self) -> Any:
+        self.read_inputs()
+        definition, body = self.definition, self.body
+        if body.types or body.first is not None:
+            try:
+                self.read = body = definition.typed(body)
+            except InvalidArgument as error:
+                self.unreadable = error
+                raise
+        if not definition.is_class:
+            return None if self.job.step == Step.FAILED_HOOK else definition.call(body)
+        self.instance = definition.instance(body)
+        if self.job.step == Step.FAILED_HOOK:
+            return self.instance.failed(self._failure())
+        return self.instance.handle()
+
+    def read_inputs(self) -> None:
+        """Get the arguments that other jobs returned, if there are any. Raises as `inputs_of_job`, PermanentError."""
+        body = self.read
+        if body is not None and body.inputs:
+            from callboard.core.execution.result_types import as_taken  # noqa: PLC0415 - for jobs of workflows alone
+
+            packed, types = inputs_of_job(body.inputs), self.definition.annotations.types
+            try:
+                found = {name: as_taken(value, types.get(name)) for name, value in packed.items()}
+            except CodecError as error:
+                raise PermanentError(error.message, cause=error) from error
+            self.read = body._replace(arguments={**body.arguments, **found}, inputs={})
+
+    def returned(self, value: object) -> None:
+        """Keep what handle() returned. Raises PermanentError."""
+        if value is not None and (large := self.keep_small(value)) is not None:
+            self.keep_large(large)
+
+    def keep_small(self, value: object) -> bytes | None:
+        """The part of `returned` that asks no store; what is left for `keep_large`."""
+        if isinstance(value, _LAZY):
+            raise PermanentError(f"it returned a {type(value).__name__}, of which nothing has run: collect what it "
+                                 "yields, and return that")
+        batch = self.batch
+        if value is None or not batch.job.keeps_result or batch.job.step != _HANDLE or self.result is not None:
+            return None
+        try:
+            data = encode_returned(value, batch.definition.annotations.returned, batch.job.name)
+        except TimeLimitExceeded:
+            raise
+        except Exception as error:  # noqa: BLE001 - of a subclass of dict or list it is user code that is asked
+            self._not_kept(error)
+            return None
+        if len(data) > RESULT_MAX_BYTES:
+            return data
+        self.result = data
+        return None
+
+    def keep_large(self, data: bytes) -> None:
+        """The rest of `returned`."""
+        if self.batch.runs.process != os.getpid():
+            return  # a fork of the job has returned, and would write over what the job itself keeps
+        try:
+            self.result = result_aside(self.context, data)
+        except TimeLimitExceeded:
+            raise
+        except Exception as error:  # noqa: BLE001 - the work is done: whatever this is, it must not be done again
+            self._not_kept(error)
+
+    def _not_kept(self, error: Exception) -> None:
+        """A workflow must not go on without it. Of a job by itself mostly nobody asks, and who does is told."""
+        if isinstance(error, Unserialisable) and self.definition.annotations.returned is None:
+            error = Unserialisable(f"{error.message}, or annotate the function with the type that it returns",
+                                   cause=error)
+        if is_member(self.job.id):
+            raise PermanentError("its work was done, but what it returned can't be kept for its workflow, and a retry "
+                                 f"does the work again: {in_a_line(error)}", cause=error) from error
+        self.result = lost_result(error)
+        self.note("job.result_lost", {"error": in_a_line(error)})
+
+    def ending(self) -> Ending | bytes | None:
+        """How it ended, as nothing was raised: no more than its result, unless that would overtake what it said."""
+        if self.reported or (self.said and self.result is not None):
+            return Ending(EndKind.COMPLETED, result=self.result)
+        return self.result
+
+    def _failure(self) -> FailedJobError:
+        try:
+            record = decode_error(self.job.error or b"")
+        except CodecError:
+            record = ErrorRecord("Unknown", "what the job failed of can't be read")
+        return FailedJobError(record.kind, record.message, record.traceback)
+
+
+@functools.cache
+def _as_set(names: tuple[str, ...]) -> frozenset[str]:
+    """Of a function's parameters: one for all its jobs."""
+    return frozenset(names)
+
+
+class Batch:
+    """Jobs of one hand in a child, and what is the same for them.
+
+    Attributes:
+        job: the first one.
+        first: its index.
+        definition: not there where the app has none of this name: then no run is made.
+        function: what is called with plain arguments.
+        spent_ns: where the durations of their runs are gathered.
+    """
+
+    __slots__ = ("_names", "_required", "definition", "first", "function", "job", "known", "runs", "spent_ns",
+                 "timeout_s")
+    spent_ns: list[int]
+
+    def __init__(self, runs: Runs, job: TakenJob, first: int, timeout_s: float) -> None:
+        """`timeout_s`: of each."""
+        self.runs, self.job, self.first, self.timeout_s = runs, job, first, timeout_s
+        self._names: frozenset[str] | None = None
+        definition = registry.find(job.name)
+        self.known = definition is not None
+        if definition is None:
+            return
+        self.definition = definition
+        callee = definition.callee
+        self.function = callee.target
+        simple = callee.outer is None and definition.calls is None and not definition.is_class
+        if simple and callee.parameters is not None and job.step == _HANDLE:
+            self._names, self._required = _as_set(callee.parameters.names), callee.parameters.required
+
+    def begin(self, index: int, data: bytes, started_ns: int) -> Run | Ending:
+        """Everything that needs no user code, for the job with this body."""
+        run = Run()  # an __init__ would take longer than all these lines
+        run.batch = self
+        run.index = index
+        run.started_ns = started_ns
+        arguments, names = plain_arguments(data), self._names
+        if arguments is not None and names is not None and (
+                names.issuperset(arguments) and (len(arguments) == len(names) or arguments.keys() >= self._required)):
+            run.arguments = arguments
+            return run
+        name = self.job.name
+        if not self.known:
+            message = f"no job is named {name!r} in this node's app"
+            return Ending(EndKind.UNKNOWN_JOB, error_record("UnknownJob", message))
+        try:
+            run.read = read_body(data) if arguments is None else Body(arguments)
+        except QueueError as error:
+            return Ending(EndKind.RAISED, error_record(type(error).__name__, str(error)), permanent=True)
+        if need := self.definition.lacks(run.read):
+            return unfit(self.job, need, error_record("InvalidArgument", f"job {name!r}: {fault(need)}"))
+        return run
+
+
+class Runs:
+    """Makes runs of jobs, and judges how they ended."""
+
+    def __init__(
+        self,
+        note: Callable[[str, Token | None, dict[str, Any]], None],
+        progress: Callable[[Token, dict[str, Any]], None],
+    ) -> None:
+        """`note` and `progress` send from inside user code."""
+        self.note = note
+        self.progress = progress
+        self.process = os.getpid()
+
+    def begin(self, job: TakenJob, started_ns: int, timeout_s: float) -> Run | Ending:
+        """Everything that needs no user code, for a job by itself."""
+        return Batch(self, job, 0, timeout_s).begin(0, job.body, started_ns)
+
+    def judge(self, run: Run, error: BaseException) -> Ending:
+        """What this exception means. Runs user code: the retry_after method."""
+        steps = run.steps()
+        why = "" if steps is None else steps.misuse or steps.undone
+        if steps is not None and steps.sleeping is not None and only_sleeps(error) and not why:
+            return Ending(EndKind.ASLEEP, snooze_s=steps.sleeping.left_s())
+        ending = self._judge(run, error)
+        if steps is not None and ending.error is not None and (replayed := steps.replayed_failures):
+            kind, message, trace = ending.error[:3]
+            ending = ending._replace(error=error_record(kind, message, f"{trace}{told_replayed(replayed)}\n"))
+        if not why or ending.error is None:
+            return ending
+        message = ending.error.message[:_MESSAGE_MAX]
+        if ending.kind is EndKind.TIMED_OUT:  # raised from another thread it has no message of its own
+            message = message or timeout_message(run.batch.timeout_s)
+        if str(why) not in ending.error.message:
+            message = f"{message}; {why}" if message else str(why)
+        return Ending(ending.kind, ending.error._replace(message=message), permanent=True)
+
+    def _judge(self, run: Run, error: BaseException) -> Ending:
+        record = describe(error)
+        permanent: tuple[type[BaseException], ...] = (PermanentError, *run.definition.permanent)
+        error = decisive(error, permanent)
+        if isinstance(error, Snooze):
+            return self._snoozed(run, error, record)
+        misfit = isinstance(error, TypeError) and self._misfit(run, error)
+        if misfit and (need := refused(run.definition.signature, run.body.arguments, error)):
+            return unfit(run.job, need, record._replace(kind="InvalidArgument"))
+        if error is run.unreadable or misfit:
+            return Ending(EndKind.RAISED, record._replace(kind="InvalidArgument"), permanent=True)
+        if isinstance(error, permanent):
+            return Ending(EndKind.RAISED, record, permanent=True)
+        retry_after_s = self._retry_after(run, error)
+        if isinstance(error, TimeLimitExceeded):
+            return Ending(EndKind.TIMED_OUT, record._replace(kind="Timeout"), retry_after_s=retry_after_s)
+        return Ending(EndKind.RAISED, record, retry_after_s=retry_after_s)
+
+    @staticmethod
+    def _snoozed(run: Run, error: Snooze, record: ErrorRecord) -> Ending:
+        try:
+            snooze_s = from_now(error.after, "Snooze(after)")
+            if isinstance(error, Throttled) and run.body.options.get("limit"):
+                throttle(run.context.job_id, snooze_s)
+            return Ending(EndKind.RAISED, record, snooze_s=snooze_s)
+        except InvalidArgument as invalid:
+            return Ending(EndKind.RAISED, error_record("InvalidArgument", str(invalid), record.traceback))
+
+    @staticmethod
+    def _misfit(run: Run, error: TypeError) -> bool:
+        """The arguments do not fit the signature, so no further attempt can help."""
+        if run.instance is not None or run.job.step == Step.FAILED_HOOK:
+            return False
+        return run.definition.callee.refuses(run.body.arguments, error)
+
+    @staticmethod
+    def _retry_after(run: Run, error: BaseException) -> float | None:
+        """The job's own wish in seconds, or None."""
+        method = run.instance.retry_after if run.instance is not None else run.definition.retry_method
+        try:
+            if isinstance(error, RetryLater) and error.after is not None:
+                return from_now(error.after, "RetryLater(after)")
+            if run.job.step == Step.FAILED_HOOK or run.definition.retry_method is None:
+                return None
+            if run.job.backoff is not None:  # where the job has a method, only the push can have given it
+                return None
+            if method is None or (run.definition.is_class and run.instance is None):
+                return None  # its own __init__ raised: there is nothing to ask
+            return from_now(method(run.job.attempt), "what retry_after returned")
+        except TimeLimitExceeded:
+            raise
+        except BaseException as failure:  # noqa: BLE001 - user code may raise anything; the job's own end counts
+            run.note("job.retry_after_failed", {"error": in_a_line(failure)})
+            return None
+
+
+def unfit(job: TakenJob, need: str, error: ErrorRecord) -> Ending:
+    """Its function did not run, and never will here: the mark of nodes whose code meets this need goes with it."""
+    return Ending(EndKind.RAISED, error, permanent=True, result=mark(job.name, need).encode())
+
+
+def timeout_message(timeout_s: float) -> str:
+    """Of a TimeLimitExceeded."""
+    return f"the job ran longer than its timeout of {timeout_s:g} s"
+
+
+def say_timeout(ending: Ending, timeout_s: float) -> Ending:
+    """An exception that was raised from another thread has no message of its own."""
+    if ending.error is None or ending.kind != EndKind.TIMED_OUT or ending.error.message:
+        return ending
+    return ending._replace(error=ending.error._replace(message=timeout_message(timeout_s)))
+
+
+def unjudged(error: BaseException) -> Ending:
+    """How a run ended if this was raised while its end was judged: by the time limit, or by user code."""
+    if isinstance(error, TimeLimitExceeded):
+        return Ending(EndKind.TIMED_OUT, describe(error)._replace(kind="Timeout"))
+    return Ending(EndKind.RAISED, describe(error))
+
+
+def describe(error: BaseException) -> ErrorRecord:
+    """An exception in strings, whatever its own methods do."""
+    try:
+        if isinstance(error, MemoryError):
+            traceback.clear_frames(error.__traceback__)  # what filled the memory mostly hangs there
+        return error_record(type(error).__name__, _message(error), _traceback(error))
+    except MemoryError:
+        return _OUT_OF_MEMORY
+
+
+def in_a_line(error: BaseException) -> str:
+    """An exception for an event, whatever its own methods do."""
+    return f"{type(error).__name__}: {_message(error)}"[:500]
+
+
+def _message(error: BaseException) -> str:
+    try:
+        if isinstance(error, BaseExceptionGroup):  # its own message only counts what is in it
+            return f"{error}: " + "; ".join(in_a_line(part) for part in parts_of(error))
+        return str(error)
+    except MemoryError:
+        raise
+    except BaseException as failure:  # noqa: BLE001 - a __str__ of user code may raise anything
+        return f"<its __str__ raised {type(failure).__name__}>"
+
+
+def _traceback(error: BaseException) -> str:
+    try:
+        shown = traceback.TracebackException(type(error), error, error.__traceback__)
+        _leave_ours_out(shown)
+        return "".join(shown.format())
+    except MemoryError:
+        raise
+    except BaseException as failure:  # noqa: BLE001 - as in _message
+        return f"<the traceback can't be shown: {type(failure).__name__}>"
+
+
+def _leave_ours_out(shown: traceback.TracebackException) -> None:
+    """Leave the executor's own frames out, in what caused it too."""
+    part: traceback.TracebackException | None = shown
+    for _ in range(_CHAIN_MAX):
+        if part is None:
+            return
+        theirs = [frame for frame in part.stack if not frame.filename.startswith(_OURS)]
+        part.stack = traceback.StackSummary.from_list(theirs)
+        part = part.__cause__ or part.__context__

@@ -1,0 +1,146 @@
+"""A pool's pending jobs ("line"), which wait outside its children, and the jobs for which a child reserves a slot.
+
+A suspect job, one that may have killed a node, may do so again as soon as it starts. Its start mark then shows that it
+ran, but another `careful` job that was marked and not yet started would be charged wrongly. So a pool tries suspects
+one at a time: the next `careful` job is marked only after the previous one has ended or run for a while.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import TYPE_CHECKING, Final, TypeAlias
+
+from callboard.core.execution.placement import UNKNOWN, Need
+from callboard.core.execution.prefetch import HELD_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+    from callboard.core.records import Hand, TakenJob, Token
+
+SUSPECT_S: Final = 0.2
+"""Seconds after which a running job is no longer suspect. One that kills at once has done so by then."""
+
+Waiting: TypeAlias = "tuple[Hand, float, float]"
+"""Jobs for a child, with what each is expected to take and its time limit, in seconds."""
+
+
+class Kept(dict["Token", Waiting]):
+    """The `careful` jobs for which one child reserves a slot until they are admitted.
+
+    Attributes:
+        running: The number of `careful` jobs already sent to the child.
+        suspect: The reserved or running job that is still suspect, if any.
+    """
+
+    def __init__(self) -> None:
+        """Start with no reservations."""
+        super().__init__()
+        self.running = 0
+        self.suspect: Token | None = None
+
+    def keep(self, waiting: Waiting) -> None:
+        """Reserve a slot for a job."""
+        job = waiting[0].job
+        self[job.token] = waiting
+        if job.suspect:
+            self.suspect = job.token
+
+    def admit(self, token: Token) -> Waiting:
+        """Remove and return a job that is now sent to the child. Raises KeyError if it has no reservation."""
+        self.running += 1
+        return self.pop(token)
+
+    def ended(self, job: TakenJob) -> None:
+        """Record that one of the child's jobs has ended or was revoked."""
+        if job.careful:
+            self.running -= 1
+            self.trust(job.token)
+
+    def trust(self, token: Token) -> None:
+        """Stop treating a job as suspect."""
+        if self.suspect == token:
+            self.suspect = None
+
+
+class Line:
+    """The pending assignments. Suspect jobs are queued separately, as they start one at a time."""
+
+    def __init__(self) -> None:
+        """Start empty."""
+        self._plain: deque[Hand] = deque()
+        self._suspects: deque[Hand] = deque()
+
+    def __bool__(self) -> bool:
+        """Return True if any job is pending."""
+        return bool(self._plain or self._suspects)
+
+    def add(self, hand: Hand) -> None:
+        """Append an assignment."""
+        (self._suspects if hand.job.suspect else self._plain).append(hand)
+
+    def add_first(self, hands: Sequence[Hand]) -> None:
+        """Prepend assignments, keeping their order."""
+        for hand in reversed(hands):
+            (self._suspects if hand.job.suspect else self._plain).appendleft(hand)
+
+    def ready(self, *, suspect: bool) -> bool:
+        """Return True if a job may be placed. While one suspect is being tried, no other may be."""
+        return bool(self._plain or (self._suspects and not suspect))
+
+    def look(self, expected: Callable[[str], float | None], *, suspect: bool) -> Iterator[tuple[float, Need, int]]:
+        """Yield groups of placeable jobs in order. `placement.place` consumes only as many as it needs."""
+        if self._suspects and not suspect:
+            job = self._suspects[0].job
+            yield expected(job.name) or UNKNOWN, Need.CHILD if job.losses else Need.SLOT, 1
+        name, jobs, most = "", 0, 2  # group assignments of one name, doubling the group's size while they fit
+        for job, bodies in self._plain:
+            if jobs and (jobs >= most or job.name != name or job.at_most_once):
+                yield expected(name) or UNKNOWN, Need.ROOM, jobs
+                jobs, most = 0, min(2 * most, HELD_MAX)
+            if job.at_most_once:
+                yield expected(job.name) or UNKNOWN, Need.SLOT, 1
+            else:
+                name, jobs = job.name, jobs + len(bodies)
+        if jobs:
+            yield expected(name) or UNKNOWN, Need.ROOM, jobs
+
+    def take(self, jobs: int, *, suspect: bool) -> list[Hand]:
+        """Remove and return the next `jobs` jobs, which must belong to one group from `look`."""
+        if self._suspects and not suspect:
+            return [self._suspects.popleft()]
+        plain = self._plain
+        hands: list[Hand] = []
+        while jobs > 0:
+            hands.append(hand := plain.popleft())
+            jobs -= len(hand.bodies)
+        if jobs:
+            size = len(hands[-1].bodies)
+            plain.appendleft(hands[-1].part(size + jobs, size))
+            hands[-1] = hands[-1].part(0, size + jobs)
+        return hands
+
+    def remove(self, token: Token) -> bool:
+        """Remove a job, and return True if it was pending."""
+        for hands in (self._plain, self._suspects):
+            for at, hand in enumerate(hands):
+                offset, jobs = token.seq - hand.job.token.seq, len(hand.bodies)
+                if token.epoch == hand.job.token.epoch and 0 <= offset < jobs:
+                    del hands[at]
+                    for start, stop in ((offset + 1, jobs), (0, offset)):
+                        if start < stop:
+                            hands.insert(at, hand.part(start, stop))
+                    return True
+        return False
+
+    def recall(self) -> list[Hand]:
+        """Remove and return all jobs that are not suspect."""
+        hands = list(self._plain)
+        self._plain.clear()
+        return hands
+
+    def clear(self) -> list[Hand]:
+        """Remove and return all jobs."""
+        hands = [*self._suspects, *self.recall()]
+        self._suspects.clear()
+        return hands

@@ -1,0 +1,100 @@
+"""A process child: one job at a time, in the main thread."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.executors.child_base import ChildBase
+from callboard.backends.executors.job_runner import timeout_message
+from callboard.backends.executors.process_state import surroundings
+from callboard.backends.executors.shared_memory import FIRST_SLOT, OVERRUN
+from callboard.backends.executors.slot import Slot
+from callboard.backends.executors.statements import interrupt_statements
+from callboard.backends.executors.wire import ToChild
+from callboard.backends.system import NS, SOFT_SIGNAL, boot_ns
+
+if TYPE_CHECKING:
+    from types import FrameType
+
+    from callboard.backends.executors.job_runner import Run
+
+_OVERRUN: Final = FIRST_SLOT + OVERRUN
+_SENT_S: Final = 1.0
+"""The longest wait for an interrupted job's SQL cancellations to be sent. It is taken from the job's cleanup time."""
+
+
+class ProcessChild(ChildBase):
+    """A child that runs its jobs one at a time, in order."""
+
+    _interrupted = 0  # index of the job that TimeLimitExceeded was raised in
+    _shield = 0  # above 0: a frame is being sent, and half a frame would be the end of the socket
+    _cancelled = False
+
+    def serve(self) -> None:
+        """Run jobs until the node says END, or one has left this process without its output."""
+        slot = self._slot = Slot(self, 0, self.aio, self._tidy)
+        self.output.lone = lambda: slot.run
+        self.channel.nudge = self._post
+        signal.signal(SOFT_SIGNAL, self._on_signal)
+        self.ready()
+        while not self.spoilt:  # else its programs go with it, and its jobs to another one
+            frames = self.receive(wait=False)
+            if not frames:
+                self.account.say()
+                frames = self.receive(wait=True)
+            for kind, *rest in frames:
+                if kind == ToChild.END:
+                    return
+                if kind == ToChild.RUN:
+                    self.take(*rest)
+            slot.work()
+
+    def _tidy(self, run: Run) -> None:
+        """Undo a job's changes to the process before reporting its outcome, so that it is blamed for lasting ones."""
+        if left := surroundings.after_lone_job():
+            self.left_behind(run.token, left)
+        if not _has_output():
+            self.left_behind(run.token, "descriptor 1 or 2, which it closed")
+        if self._cancelled or self.spoilt:
+            self.spoilt = self._slot.pauses = True
+
+    def _post(self) -> None:
+        """Send frames from user code, deferring the time limit meanwhile."""
+        if threading.current_thread() is not threading.main_thread():
+            self.channel.drain()
+            return
+        self._shield += 1
+        try:
+            self.channel.drain()
+        finally:
+            self._shield -= 1
+        self._interrupt()
+
+    def _on_signal(self, _number: int, _frame: FrameType | None) -> None:
+        self._interrupt()
+
+    def _interrupt(self) -> None:
+        """Raise TimeLimitExceeded if the job that runs is the one that the node means, once."""
+        index, run = self._slot.target.armed, self._slot.run
+        if (not index or run is None or self._shield or self._interrupted == index
+                or self.memory.words[_OVERRUN] != index or self.forked):
+            return
+        self._interrupted = index
+        timeout_s = run.batch.timeout_s
+        late = boot_ns() - run.started_ns >= timeout_s * NS
+        self._cancelled = not late
+        message = timeout_message(timeout_s) if late else "the job was cancelled"
+        raised = interrupt_statements(run.token, _SENT_S)
+        if not self.aio.cancel(message, only_waiting=True):
+            raise raised(message)
+
+
+def _has_output() -> bool:
+    """Return True if descriptors 1 and 2 are intact. One that Python reopened would not be inheritable."""
+    try:
+        return os.get_inheritable(1) and os.get_inheritable(2)
+    except OSError:
+        return False

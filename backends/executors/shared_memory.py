@@ -1,0 +1,156 @@
+"""The memory that a node shares with one child: its lease, its slots, and one state byte for each job it holds.
+
+The layout is fixed: 64-bit words, a ring of bytes, and a cell for a small result at each place of the ring. Each word
+has one writer, is aligned and written whole. Cells take memory only once jobs return something.
+
+| word | written by | says |
+|---|---|---|
+| 0 | node | the lease: instant of CLOCK_BOOTTIME in ns after which no job starts |
+| 1 | node | jobs with an index below this that have not started are taken back |
+| 2 | child | the memory's version, once it is mapped |
+| 3 | child | 1: it has read that it is given up |
+| 4 | child | index of the job that blocks the event loop of all; 0: none was found |
+| 5 | node | 1: it will look at the state bytes by itself; 2: and at the cells |
+| 8 + 4 s | child | slot s: when its job started, in ns |
+| 9 + 4 s | child | slot s: index of its job, or of the last one if that has completed; 0: none |
+| 10 + 4 s | node | slot s: index of the job that has overrun |
+| 11 + 4 s | child | slot s: index of the job whose own code has begun |
+"""
+
+from __future__ import annotations
+
+import os
+import struct
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.backends.system import NS, fence, global_barrier, map_memory
+from callboard.core.execution.runs import SLOTS_MAX
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Iterator
+
+RING: Final = 4_096
+"""Jobs that a child may hold, and more: a power of two."""
+MASK: Final = RING - 1
+LEASE: Final = 0
+REVOKED: Final = 1
+HEARD: Final = 3
+BLOCKER: Final = 4
+LOOK: Final = 5
+FIRST_SLOT: Final = 8
+SLOT_WORDS: Final = 4
+START: Final = 0
+INDEX: Final = 1
+OVERRUN: Final = 2
+BEGUN: Final = 3
+NEVER_NS: Final = (1 << 63) - 1
+LOOKS_AT_CELLS: Final = 2
+CELL_MAX_BYTES: Final = 43
+"""The largest result in a cell. A UUID as text fits."""
+
+_CELL: Final = struct.Struct(f"<f{CELL_MAX_BYTES + 1}p")  # seconds that the job took, and its result
+_WORDS: Final = FIRST_SLOT + SLOT_WORDS * SLOTS_MAX
+_CELLS_AT: Final = _WORDS * 8 + RING
+MEMORY_BYTES: Final = _CELLS_AT + RING * _CELL.size
+
+
+class SharedState:
+    """Both sides' view of one child's memory.
+
+    Attributes:
+        words: the 64-bit words.
+        ring: one SlotState byte a job, at its index modulo RING.
+    """
+
+    def __init__(self, place: int | str) -> None:
+        """Map what `callboard.backends.system.new_memory` has made; a descriptor may be closed afterwards."""
+        self._map = map_memory(place, MEMORY_BYTES)
+        whole = memoryview(self._map)
+        self.words = whole[: _WORDS * 8].cast("q")
+        self.ring = whole[_WORDS * 8 : _CELLS_AT]
+
+    def close(self) -> None:
+        """Unmap. Harmless when repeated."""
+        self.words.release()
+        self.ring.release()
+        try:
+            self._map.close()
+        except BufferError:
+            return  # another thread still reads a slice; the map is freed with it
+
+    def running(self, slots: int) -> list[tuple[int, float]]:
+        """Return the job index and start time (CLOCK_BOOTTIME seconds) of each busy slot among the first `slots`."""
+        table = self.words[FIRST_SLOT : FIRST_SLOT + SLOT_WORDS * slots].tolist()
+        slots_at = range(0, len(table), SLOT_WORDS)
+        return [(table[at + INDEX], table[at + START] / NS) for at in slots_at if table[at + INDEX]]
+
+    def keep_result(self, index: int, duration_s: float, result: bytes) -> None:
+        """Write a job's cell, before its state says so."""
+        _CELL.pack_into(self._map, _CELLS_AT + (index & MASK) * _CELL.size, duration_s, result)
+        if fence is not None:
+            fence()
+
+    def results(self, index: int, jobs: int) -> Iterator[tuple[float, bytes]]:
+        """Read the cells of consecutive jobs. Cross a barrier between reading their states and calling this."""
+        at = _CELLS_AT + (index & MASK) * _CELL.size
+        return _CELL.iter_unpack(self._map[at : at + jobs * _CELL.size])
+
+    def begin(self, at: int) -> None:
+        """Record, as the last step before user code, that the job in the slot at word `at` begins."""
+        self.words[at + BEGUN] = self.words[at + INDEX]
+
+    def begun(self, slots: int) -> set[int]:
+        """Return the indices of jobs whose own code has begun, in the first `slots` slots. Some may have ended."""
+        return set(self.words[FIRST_SLOT + BEGUN : FIRST_SLOT + SLOT_WORDS * slots : SLOT_WORDS].tolist())
+
+
+def let_go(place: int | str) -> None:
+    """Close shared memory's descriptor, if it has one, once everyone has mapped it."""
+    if isinstance(place, int):
+        os.close(place)
+
+
+class ChildFiles(NamedTuple):
+    """The socket, shared memory and pipes between a node and one child.
+
+    Attributes:
+        sock, memory, stdout, stderr: the node's ends.
+        child_sock: the child's end of the socket; None: it has that already.
+        child_fds: all that a forked child gets: socket, memory, stdout, stderr.
+    """
+
+    sock: socket.socket
+    memory: SharedState
+    stdout: int
+    stderr: int
+    child_sock: socket.socket | None = None
+    child_fds: tuple[int, ...] = ()
+
+
+class Barrier:
+    """A memory barrier on all CPUs that run our processes, from one side only (Linux' membarrier).
+
+    The node stores `revoked` and then loads a job's state; a child stores the state and then loads `revoked`. The node
+    takes a job back only if it sees QUEUED after the barrier, and then the child is sure to see `revoked`: so a job
+    that was taken back never starts, and the child pays nothing for it.
+
+    On other systems both sides order their own accesses (`fence`), which costs children a microsecond
+    a job.
+    """
+
+    def __init__(self) -> None:
+        """Find the system call. Without one, `cross` returns False."""
+        self._calls = global_barrier()
+
+    def join(self) -> None:
+        """Let this process be reached by others' barriers."""
+        if self._calls is not None:
+            self._calls[0]()
+
+    def cross(self) -> bool:
+        """Order all earlier stores before all later loads, on every side. Return False if that is not possible."""
+        if fence is not None:
+            fence()
+            return True
+        return self._calls is not None and self._calls[1]() == 0

@@ -1,0 +1,109 @@
+"""A spawned child, which imports the app, reports the result, and then waits for its settings."""
+
+from __future__ import annotations
+
+import _thread
+import os
+import struct
+import threading
+from dataclasses import asdict
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends import job_secrets
+from callboard.backends.executors.aio import AsyncRunner, load_asyncio
+from callboard.backends.executors.app import import_app
+from callboard.backends.executors.child import live
+from callboard.backends.executors.child_base import ChildSettings
+from callboard.backends.executors.child_io import Output
+from callboard.backends.executors.inherited_connections import Inherited
+from callboard.backends.executors.job_runner import describe
+from callboard.backends.executors.lifecycle_hooks import start_node
+from callboard.backends.executors.process_state import surroundings
+from callboard.backends.executors.shared_memory import SharedState, let_go
+from callboard.backends.executors.stop_signal import NodeSign
+from callboard.backends.executors.thread_interrupt import watch_sleep
+from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromTemplate, frame
+from callboard.backends.system import SOFT_SIGNAL
+from callboard.backends.system.common import chunks, take_input
+from callboard.backends.system.families import end_own_family, take_socket
+from callboard.core.registry import registry
+from callboard.core.workflows.event_job import event_job
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable
+
+_LENGTH: Final = struct.Struct("<I")
+
+
+def _one_frame(take: Callable[[int], bytes]) -> list[Any]:
+    """Read exactly one frame, leaving later bytes for another reader."""
+    def exactly(count: int) -> bytes:
+        data = b""
+        while len(data) < count:
+            data += take(count - len(data)) or end_own_family()
+        return data
+
+    head = exactly(_LENGTH.size)
+    (found,) = FrameReader().feed(head + exactly(_LENGTH.unpack(head)[0]))
+    return found
+
+
+def _live_with(life: int, sign: NodeSign) -> None:
+    """Handle the node's control bytes on standard input, and exit as soon as the node does."""
+    for said in chunks(life):
+        if STOPS in said:
+            sign.show()
+        if INTERRUPTS in said:
+            _thread.interrupt_main(SOFT_SIGNAL)  # type: ignore[arg-type]  # any number will do
+    end_own_family()
+
+
+def _import(sock: socket.socket, app: list[str], path: list[str]) -> None:
+    """Import the app, and report the result to the node."""
+    try:
+        import_app(app, path)
+        load_asyncio(registry)
+        surroundings.watch_loaded()
+        start_node(AsyncRunner().run)  # jobs find in memory what these hooks set up, as in a fork
+    except BaseException as error:  # noqa: BLE001 - sys.exit at import is a failure to import like any other
+        sock.sendall(frame(FromTemplate.FAILED, list(describe(error))))
+        os._exit(1)
+    sock.sendall(frame(FromTemplate.READY, [asdict(spec) for spec in registry.specs()]))
+    event_job()  # after the specs, as it is not one of the app's jobs
+
+
+def _settings(sock: socket.socket) -> ChildSettings:
+    """Wait until this process is wanted as a child."""
+    def take(count: int) -> bytes:
+        try:
+            return sock.recv(count)
+        except OSError:
+            return b""
+
+    _, _ident, settings = _one_frame(take)
+    return ChildSettings(*settings)
+
+
+def main() -> None:
+    """Read the startup parameters from standard input, and run as a child."""
+    life = take_input()  # it closes when the node exits
+    _, app, path, secrets, (handed_sock, place) = _one_frame(partial(os.read, life))
+    sign = NodeSign()
+    threading.Thread(target=_live_with, args=(life, sign), name="callboard-life", daemon=True).start()
+    sock = take_socket(handed_sock)
+    sock.settimeout(None)
+    memory = SharedState(place)
+    let_go(place)
+    job_secrets.keep(secrets)
+    surroundings.watch()
+    watch_sleep()
+    output = Output()
+    output.install()
+    _import(sock, app, path)
+    live(sock, memory, sign, _settings(sock), output, Inherited())
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,259 @@
+"""The host of spawned rather than forked children, for macOS and Windows.
+
+There is no fork server. Each child imports the app itself, and one that is not needed yet waits as a spare. The first
+reports the app's jobs. The pool, shared memory and frames are as on Linux.
+"""
+
+from __future__ import annotations
+
+import errno
+import itertools
+import os
+import threading
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from callboard.backends.executors.host_base import TAIL_LINES, WHY_MAX, Hosting, why_not_imported
+from callboard.backends.executors.shared_memory import Barrier
+from callboard.backends.executors.spawned_process import Born, SpawnedLink
+from callboard.backends.executors.wire import INTERRUPTS, READ_BYTES, STOPS, FromTemplate
+from callboard.backends.system import resident_bytes
+from callboard.backends.system.families import Families
+from callboard.backends.threads import started
+from callboard.core.definitions.job_spec import JobSpec
+from callboard.core.errors import CodecError, in_words
+
+if TYPE_CHECKING:
+    from callboard.backends.executors.child_base import ChildSettings
+    from callboard.backends.executors.link import ChildLink
+    from callboard.backends.executors.options import ExecutorOptions, Kind
+    from callboard.backends.executors.pool_context import ChildOwner
+    from callboard.core.ports import Clock
+
+_IMPORTS_MAX: Final = max(2, os.cpu_count() or 1)
+"""Children that import the app at once."""
+SPARE_S: Final = 60.0
+_END_S: Final = 10.0
+
+
+class SpawnHost(Hosting):
+    """`callboard.core.ports.ExecutorHost` for all systems: see Hosting."""
+
+    def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
+        """Create the host without starting anything. Raises UnknownOption for an unknown kind."""
+        super().__init__(app, kind, options, clock)
+        self._barrier = Barrier()
+        self._families = Families()
+        self._idents = itertools.count(1)
+        self._alive: set[Born] = set()
+        self._spare: Born | None = None
+        self._tail: list[str] = []
+        self._shown = False
+        self._ended = threading.Condition()
+
+    def stop(self) -> None:
+        """See ExecutorHost. What still runs ends as INTERRUPTED."""
+        for pool in list(self._pools):
+            pool.stop(self.clock.boot_s())
+        with self._ended:  # no spawn is in progress
+            self._stopping = True
+            for born in self._alive:
+                born.family.kill()
+            self._ended.wait_for(lambda: not self._alive, _END_S)
+        self.pump.stop()
+        self._families.close()
+
+    def _said(self, stream: str, lines: list[str], dropped: int) -> None:
+        """Log the output of a process that is not a child yet."""
+        self._tail = (self._tail + lines)[-TAIL_LINES:]
+
+        def tell() -> None:
+            for line in lines:
+                self._note("job.output", stream=stream, line=line)
+            if dropped:
+                self._note("job.output_dropped", lines=dropped)
+
+        self.pump.call(tell)
+
+    def show_stopping(self) -> None:
+        """Let all jobs see that the node is stopping."""
+        self._shown = True
+        for born in list(self._alive):
+            born.send(STOPS)
+
+    # For pools --------------------------------------------------------------------------------------------------------
+
+    @property
+    def may_fork(self) -> bool:
+        """True if another process may import the app now. Pools are tended again when this changes."""
+        return self._spare is not None or sum(not born.imported for born in self._alive) < _IMPORTS_MAX
+
+    def wake(self) -> None:
+        """Spawn a spare process, because a child is or will be needed."""
+        if self._spare is None and self.may_fork:
+            with suppress(OSError):  # `new_link` raises the error when a child is requested
+                self._spare = self._bear()
+
+    def new_link(self, owner: ChildOwner, slots: int) -> ChildLink:
+        """Return a link to a child that gets its settings in `fork`. Raises OSError."""
+        born, self._spare = self._spare or self._bear(), None
+        born.owner, born.link = owner, SpawnedLink(next(self._idents), slots, self, self._barrier, born)
+        return born.link
+
+    def fork(self, link: ChildLink, settings: ChildSettings) -> None:
+        """See ForkingHost."""
+        born = self._born(link)
+        link.pid = born.process.pid
+        born.settings = settings
+        self._begin(born)
+
+    def kill(self, link: ChildLink) -> None:
+        """See ForkingHost."""
+        self._born(link).family.kill()
+
+    def signal(self, link: ChildLink, number: int) -> None:
+        """See ForkingHost. On Windows a byte says it, as there are no signals between processes."""
+        born = self._born(link)
+        if not born.family.signal(number):
+            born.send(INTERRUPTS)
+
+    @staticmethod
+    def _born(link: ChildLink) -> Born:
+        assert isinstance(link, SpawnedLink)  # noqa: S101 - for the type checker: new_link made it
+        return link.born
+
+    # Processes --------------------------------------------------------------------------------------------------------
+
+    def _launch(self) -> None:
+        try:
+            self._spare = self._bear()
+        except OSError as error:
+            self._failed(f"its process could not be started: {in_words(error)}")
+
+    def _bear(self) -> Born:
+        """Spawn a process. On OSError, nothing is left behind."""
+        with self._ended:
+            if self._stopping:
+                raise OSError(errno.ECANCELED, "the node is stopping")
+            try:
+                born = Born(self, self._families, self._said)
+                self._await(born)
+            except RuntimeError as error:  # the system gives no further thread
+                raise OSError(errno.EAGAIN, in_words(error)) from error
+            self._alive.add(born)
+        if self._shown:
+            born.send(STOPS)
+        self.template_pid = self.template_pid or born.process.pid
+        self.pump.watch(born.files.sock.fileno(), lambda: self._heard(born))
+        return born
+
+    def _await(self, born: Born) -> None:
+        """Start a thread that waits for a child's exit, as not every system has pidfds."""
+        def wait() -> None:
+            status = born.process.wait()
+            if born.link is not None:
+                born.link.exiting = True
+            if left := born.family.bury():
+                born.tell("stderr", left, 0)
+            self.pump.call(lambda: self._exited(born, status))
+
+        try:
+            started(wait, "callboard-child")
+        except RuntimeError:
+            born.abort()
+            raise
+
+    def _heard(self, born: Born) -> None:
+        """Read the import's result. Later frames are for the pool."""
+        frames: list[list[Any]] = []
+        try:
+            data = born.files.sock.recv(READ_BYTES)
+            frames = born.reader.feed(data)
+        except BlockingIOError:
+            return
+        except (OSError, CodecError):
+            data = b""
+        if not data:
+            self.pump.watch(born.files.sock.fileno(), None)
+        for message in frames:
+            match message:
+                case [FromTemplate.READY, specs]:
+                    self._ready(born, specs)
+                case [FromTemplate.FAILED, [str(kind), str(text), str(traceback)]]:
+                    self._give_up(born, why_not_imported(kind, text, traceback))
+                case _:
+                    self._give_up(born, "its process said what makes no sense")
+
+    def _give_up(self, born: Born, why: str) -> None:
+        """Kill a process whose import has failed. The reason is logged when it exits."""
+        born.why = born.why or why
+        born.family.kill()
+
+    def _ready(self, born: Born, specs: Any) -> None:
+        if not self._imported.is_set():
+            try:
+                self._specs = msgspec.convert(specs, tuple[JobSpec, ...])
+            except msgspec.ValidationError as error:
+                self._give_up(born, f"what its jobs are can't be read: {error}")
+                return
+            self.up = True
+            self._imported.set()
+        born.imported = True
+        self.pump.watch(born.files.sock.fileno(), None)
+        self._begin(born)
+        self._tend()
+
+    def _begin(self, born: Born) -> None:
+        """Make a process a child, if it has imported the app and is wanted."""
+        link, owner, settings = born.link, born.owner, born.settings
+        if not born.imported or link is None or owner is None or settings is None or link.dead:
+            return
+        born.family.limit_memory(settings.memory_max_bytes)
+        link.begin(settings)
+        owner.forked(link)
+
+    def _exited(self, born: Born, status: int) -> None:
+        if not born.imported:
+            self._not_imported(born, status)
+        if self._spare is born:
+            self._spare = None
+        if born.link is not None and born.owner is not None:
+            born.owner.exited(born.link, status)
+        else:
+            self.pump.watch(born.files.sock.fileno(), None)
+        born.close()
+        with self._ended:
+            self._alive.discard(born)
+            self._ended.notify_all()
+        self._tend()
+
+    def _not_imported(self, born: Born, status: int) -> None:
+        """Report a failed import. Later children read the app's current files, which someone may be editing."""
+        self._heard(born)
+        for output in born.outputs:
+            output.close()
+        why = born.why or f"its process ended with status {status}"
+        if not self._imported.is_set():
+            self._failed(why if born.why else "\n".join([why, *self._tail]))
+        elif born.why and not self._stopping:
+            self._note("child.import_failed", reason=why[:WHY_MAX])
+
+    def _rest(self) -> None:
+        """Kill an unused spare, imports that have timed out, and children over their memory limit."""
+        now_s = self.clock.boot_s()
+        for born in list(self._alive):
+            age_s = now_s - born.since_s
+            if not born.imported and age_s > self.options.import_timeout_s:
+                self._give_up(born, f"the import took longer than {self.options.import_timeout_s:g} s")
+            elif born is self._spare and born.imported and age_s > SPARE_S:
+                self._spare = None
+                born.family.kill()
+            elif born.link is not None and born.owner is not None and _outgrown(born):
+                born.owner.outgrown(born.link)
+
+
+def _outgrown(born: Born) -> bool:
+    """Return True if a child is over its memory limit. Windows enforces the limit itself, but macOS does not."""
+    return born.settings is not None and resident_bytes(born.process.pid) > born.settings.memory_max_bytes

@@ -1,0 +1,73 @@
+"""The node's shutdown signal to all its children: one descriptor that becomes readable and stays so."""
+
+from __future__ import annotations
+
+import math
+import os
+import time
+from typing import TYPE_CHECKING, Final
+
+from callboard.backends.system import WINDOWS, readable
+from callboard.backends.waker import Waker
+
+if TYPE_CHECKING:
+    import asyncio
+
+_GLANCE_S: Final = 0.1
+_LOOK_S: Final = 0.25
+"""The longest single wait. A time limit can be raised in a thread only between waits."""
+
+
+class NodeSign:
+    """A `callboard.core.execution.stop_signal.StopSign` built on a waker that is never cleared."""
+
+    def __init__(self, fd: int | None = None) -> None:
+        """Create a signal, or attach to an existing one by its descriptor. Raises OSError."""
+        self._waker = Waker() if fd is None else None
+        self.fd = self._waker.fileno() if self._waker else fd or 0
+
+    def show(self) -> None:
+        """Signal that the node is stopping. Idempotent."""
+        if self._waker is not None:
+            self._waker.ring()
+
+    def close(self) -> None:
+        """Give the descriptor back, if it was made here. Harmless when repeated, also by two threads at once."""
+        if self._waker is not None:
+            self._waker.close()
+
+    def seen(self, timeout_s: float | None) -> bool:
+        """See StopSign."""
+        end_s = None if timeout_s is None else time.monotonic() + timeout_s
+        while True:
+            left_s = _LOOK_S if end_s is None else max(end_s - time.monotonic(), 0.0)
+            if readable(min(left_s, _LOOK_S), self.fd):
+                return True
+            if left_s <= 0:
+                return False
+
+    async def aseen(self, timeout_s: float | None) -> bool:
+        """See StopSign."""
+        import asyncio  # noqa: PLC0415 - costs 40 ms, and most apps have no async job
+
+        if WINDOWS:  # its loop can't watch sockets
+            end_s = math.inf if timeout_s is None else time.monotonic() + timeout_s
+            while not (shown := self.seen(0.0)) and time.monotonic() < end_s:  # noqa: ASYNC110 - it is another process's
+                await asyncio.sleep(_GLANCE_S)
+            return shown
+        loop = asyncio.get_running_loop()
+        noted: asyncio.Future[None] = loop.create_future()
+        fd = os.dup(self.fd)  # a loop knows one reader for each descriptor, and several jobs may wait
+        try:
+            loop.add_reader(fd, _note, noted)
+            done, _ = await asyncio.wait([noted], timeout=timeout_s)
+            return bool(done)
+        finally:
+            loop.remove_reader(fd)
+            os.close(fd)
+
+
+def _note(shown: asyncio.Future[None]) -> None:
+    """Resolve the future once. The loop keeps calling this until the reader is removed."""
+    if not shown.done():
+        shown.set_result(None)

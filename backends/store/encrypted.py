@@ -1,0 +1,404 @@
+"""A store whose rows keep jobs' data sealed: arguments, results and errors can be read and made with the key alone.
+
+Stands before any store, which sees opaque bytes in their place. Each piece is bound to its job's id and to what it is,
+so that none can be put in another's place. Names, queues, options, progress and times stay readable.
+
+A piece is SEALED, the key's id (4 bytes), a random salt (16), and what AES-256-GCM makes of the data with a key of this
+piece's own: HMAC-SHA256 of the salt by the payload key. So no nonce is used twice with a key, however many pieces there
+are.
+
+Arguments are bound to their job's name, too: `keep(path)` can't be made `delete(path)`. Their salt is not random: it is
+NAMED, then a mac of the name, the place and the arguments by the payload key. Stored jobs may have been sealed by a
+version that bound no name: NAMED tells the two apart.
+"""
+
+from __future__ import annotations
+
+import hmac
+import os
+from dataclasses import replace
+from functools import partial
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from callboard.backends.extras import not_installed
+from callboard.backends.store.sealedtags import open_tags, seal_tags
+from callboard.core.codec import SEALED
+from callboard.core.error_record import encode_error
+from callboard.core.errors import CodecError
+from callboard.core.kv.cron import DEBOUNCED
+from callboard.core.kv.runs import OF_USERS, STEP, page_id
+from callboard.core.kv.values import Put
+from callboard.core.records import Completed, ErrorRecord, Held, NewJobs, NewPack, Outcome, OutcomeKind, TakenJobs
+from callboard.core.storage.assignments import hands_of
+from callboard.core.storage.ids import FLOW_NAME, id_in_step
+from callboard.core.storage.key_fingerprints import KEY_ID_BYTES, UNSEALED, WITHHELD, mark
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+    from callboard.core.kv.values import Ask, Change, Found, Note, Noted
+    from callboard.core.ports import Bell, JobStore
+    from callboard.core.records import (
+        AssignReceipt,
+        Epoch,
+        FinishReceipt,
+        JobRecord,
+        JobsInOrder,
+        JobState,
+        NewJob,
+        PageMark,
+        Plan,
+        PushReceipt,
+        ScheduleRow,
+        SessionId,
+        TakenJob,
+        Tick,
+        Token,
+    )
+    from callboard.core.storage.payload_keys import PayloadKeys
+
+_KEY_ID, _SALT, _TAG = KEY_ID_BYTES, 16, 16
+_HEAD: Final = len(SEALED) + _KEY_ID + _SALT
+_NONCE: Final = bytes(12)
+_KINDS: Final = frozenset({*OF_USERS, DEBOUNCED})
+"""Of notes whose data are sealed."""
+_NAMED: Final = b"name"
+"""A random salt begins so once in four billion times."""
+
+
+class OtherKey(CodecError):
+    """This process can't open it, and one with another setting can."""
+
+
+class Sealer:
+    """Seals and opens pieces."""
+
+    def __init__(self, keys: PayloadKeys) -> None:
+        """Raises UsageError where the package `cryptography` is missing."""
+        try:
+            from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - only who has a payload key needs it
+            from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - as above
+        except ImportError as error:
+            raise not_installed("a payload key needs", "cryptography", "sealing", error) from error
+        self._cipher: Callable[[bytes], Any] = AESGCM
+        self._invalid = InvalidTag
+        self._keys = {sha256(b"callboard payload key id\0" + key).digest()[:_KEY_ID]: key for key in keys.secrets}
+        self._plain = keys.plain
+        self._first = next(iter(self._keys.items())) if keys.seals else None
+        self.opens = (*map(mark, self._keys), *([UNSEALED] if keys.plain else []))
+        self.seals = "" if self._first is None else mark(self._first[0])
+
+    def seal_body(self, job: NewJob, what: str, owner: str) -> bytes:
+        """A job's arguments, for a job of this name alone; equal ones of one owner become equal pieces."""
+        if self._first is None:
+            return job.body
+        salt = _named_salt(self._first[1], job.body, job.name, what, owner)
+        return self._piece(*self._first, salt, job.body, f"{what}\0{owner}")
+
+    def open_body(self, data: bytes, name: str, what: str, owner: str) -> bytes:
+        """The arguments of a job of this name. Raises as `open`."""
+        body, salt = self.open(data, what, owner), data[_HEAD - _SALT : _HEAD]
+        if data is body or not salt.startswith(_NAMED):
+            return body  # not sealed, or by a version that did not bind the name
+        key = self._keys[data[len(SEALED) : len(SEALED) + _KEY_ID]]
+        if not hmac.compare_digest(salt, _named_salt(key, body, name, what, owner)):
+            raise CodecError(f"the {what} of job {owner!r} were sealed for a job of another name than {name!r}")
+        return body
+
+    def seal(self, data: bytes, what: str, owner: str) -> bytes:
+        """With the first key; as it is where nothing is sealed yet."""
+        if self._first is None:
+            return data
+        return self._piece(*self._first, os.urandom(_SALT), data, f"{what}\0{owner}")
+
+    def _piece(self, key_id: bytes, key: bytes, salt: bytes, data: bytes, place: str) -> bytes:
+        made: bytes = self._of(key, salt).encrypt(_NONCE, data, place.encode())
+        return SEALED + key_id + salt + made
+
+    def open(self, data: bytes, what: str, owner: str) -> bytes:
+        """What was sealed.
+
+        Raises:
+            OtherKey: Raised when it was sealed with another key, or is not sealed.
+            CodecError: Raised when it was sealed for another place, or was changed.
+        """
+        if not data.startswith(SEALED):
+            if self._plain:
+                return data
+            raise OtherKey(f"the {what} of job {owner!r} are not sealed, and this process has a payload key; while "
+                             "old jobs are worked off, let CALLBOARD_PAYLOAD_KEY end with ,plain")
+        key = self._keys.get(data[len(SEALED) : len(SEALED) + _KEY_ID])
+        if key is None:
+            raise OtherKey(f"the {what} of job {owner!r} are sealed with another payload key than this process has")
+        try:
+            return bytes(self._of(key, data[_HEAD - _SALT : _HEAD]).decrypt(
+                _NONCE, data[_HEAD:], f"{what}\0{owner}".encode()))
+        except (self._invalid, ValueError) as error:  # ValueError: cut short
+            raise CodecError(f"the {what} of job {owner!r} were changed, or put in another's place") from error
+
+    def digests(self, data: bytes) -> list[bytes]:
+        """See `Sealing`. Without a key nobody can try whether a text is behind one."""
+        keyed = [hmac.digest(key, b"callboard digest 1\0" + data, "sha256") for key in self._keys.values()]
+        plain = [sha256(data).digest()] if self._plain else []
+        return [*plain, *keyed] if self._first is None else [*keyed, *plain]
+
+    def _of(self, key: bytes, salt: bytes) -> Any:
+        return self._cipher(hmac.digest(key, b"callboard payload 1\0" + salt, "sha256"))
+
+
+def _named_salt(key: bytes, body: bytes, name: str, what: str, owner: str) -> bytes:
+    told = f"callboard payload name 1\0{what}\0{owner}\0{name}\0".encode() + body
+    return _NAMED + hmac.digest(key, told, "sha256")[: _SALT - len(_NAMED)]
+
+
+def _sealed_as(kind: str) -> str:
+    return "steps" if kind == STEP else kind
+
+
+def _in(row: ScheduleRow, step: NewJob) -> str:
+    """Whose the arguments of a job in an entry's workflow are. No entry's name has a blank."""
+    return f"{row.name} {step.id}"
+
+
+class _Sealed:
+    """What has data of jobs in it; everything else is the store's own."""
+
+    def __init__(self, inner: JobStore, sealer: Sealer) -> None:
+        self._inner = inner
+        self.sealing = sealer
+        self.opens = sealer.opens
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._inner, name)
+
+    # Producers and schedules
+
+    def _job(self, job: NewJob) -> NewJob:
+        if job.name == FLOW_NAME:  # names and numbers of steps, which the leader reads whatever keys it has
+            return replace(job, body=seal_tags(self.sealing, job.id, job.body))
+        return replace(job, body=self.sealing.seal_body(job, "arguments", job.id))
+
+    def _jobs(self, jobs: Sequence[NewJob]) -> Sequence[NewJob]:
+        if not isinstance(jobs, NewJobs):
+            return [self._job(job) for job in jobs]
+        return NewJobs([self._pack(part) if isinstance(part, NewPack) else self._job(part) for part in jobs.parts])
+
+    def _pack(self, pack: NewPack) -> NewPack:
+        each = [self._job(job) for job in pack.each()]
+        return NewPack(each[0], [job.body for job in each])
+
+    def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
+        return self._inner.push(self._jobs(jobs))
+
+    def fire_ticks(self, epoch: Epoch, ticks: Sequence[Tick]) -> tuple[bool, ...]:
+        return self._inner.fire_ticks(epoch, [tick._replace(jobs=tuple(map(self._job, tick.jobs))) for tick in ticks])
+
+    def schedules(self, names: Sequence[str] | None = None) -> tuple[ScheduleRow, ...]:
+        return tuple(self._schedule(row) for row in self._inner.schedules(names))
+
+    def _schedule(self, row: ScheduleRow) -> ScheduleRow:
+        try:
+            body = self.sealing.open_body(row.job.body, row.job.name, "schedule", row.name)
+            steps = tuple(replace(one, body=self.sealing.open_body(one.body, one.name, "schedule", _in(row, one)))
+                          for one in row.steps)
+            return row._replace(job=replace(row.job, body=body), steps=steps)
+        except CodecError as error:
+            return row if row.unreadable else row._replace(unreadable=error.message)
+
+    def put_schedule(self, row: ScheduleRow) -> None:
+        self._inner.put_schedule(self._sealed_row(row))
+
+    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
+        return self._inner.sync_schedules(program, [self._sealed_row(row) for row in rows])
+
+    def _sealed_row(self, row: ScheduleRow) -> ScheduleRow:
+        """An unchanged entry is the same again, and is not written."""
+        seal = self.sealing.seal_body
+        return row._replace(job=replace(row.job, body=seal(row.job, "schedule", row.name)),
+                            steps=tuple(replace(one, body=seal(one, "schedule", _in(row, one))) for one in row.steps))
+
+    # Workflows
+
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
+                  fresh: bool = False) -> bool:
+        return self._inner.add_steps(job_id, token, [self._job(job) for job in jobs], data, fresh=fresh)
+
+    def step_results(self, step_id: str) -> Mapping[int, bytes]:
+        found = self._inner.step_results(step_id)
+        return {place: data and self.sealing.open(data, "result", id_in_step(step_id, place))
+                for place, data in found.items()}
+
+    # Notes
+
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        return self._inner.note([
+            change._replace(writes=[self._put(one) if isinstance(one, Put) else one for one in change.writes],
+                            jobs=self._jobs(change.jobs)) for change in changes], epoch, durable=durable)
+
+    def _put(self, put: Put) -> Put:
+        if put.kind not in _KINDS or not isinstance(put.data, bytes):
+            return put
+        return put._replace(data=self.sealing.seal(put.data, _sealed_as(put.kind), put.id))
+
+    def notes(
+        self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
+    ) -> Found:
+        found = self._inner.notes(asks, epoch, news_max=news_max, lengths_of=lengths_of)
+        return found._replace(notes=tuple(
+            tuple(self._note(ask.kind, one) for one in some) if ask.kind in _KINDS else some
+            for ask, some in zip(asks, found.notes, strict=True)))
+
+    def _note(self, kind: str, note: Note) -> Note:
+        """What can't be opened is there all the same; whoever decodes it hears that it is sealed."""
+        opened = partial(self.sealing.open, note.data, _sealed_as(kind), note.id)
+        return note._replace(data=self._as_it_is(opened, WITHHELD))
+
+    # Nodes
+
+    def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
+        receipt = self._inner.assign(epoch, plan, take_for)
+        if take_for is None or not receipt.taken:
+            return receipt
+        return receipt._replace(taken=self._taken(take_for, receipt.taken))
+
+    def take(self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None) -> TakenJobs:
+        return self._taken(session, self._inner.take(session, queues, holding))
+
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+        def tell(job: TakenJob) -> None:
+            for opened in self._taken(session, [job]):
+                callback(opened)
+
+        return self._inner.hear(session, pool, tell)
+
+    def _taken(self, session: SessionId, jobs: Sequence[TakenJob]) -> TakenJobs:
+        """What was tampered with goes to the failed list at once, and says why: an operator may retry it.
+
+        What another node may open keeps its seal: this one hands it back (`core/storage/key_fingerprints.py`).
+        """
+        opened: list[TakenJob] = []
+        refused: list[Outcome] = []
+        for job in jobs:
+            try:
+                body = self.sealing.open_body(job.body, job.stored_name, "arguments", job.id)
+            except OtherKey:
+                opened.append(job if job.body.startswith(SEALED) else job._replace(body=WITHHELD))
+            except CodecError as error:
+                record = encode_error(ErrorRecord("Unsealed", str(error)))
+                refused.append(Outcome(job.held, OutcomeKind.FAILED, error=record))
+            else:
+                opened.append(job._replace(body=body, error=self._readable(job.error, "error", job.id)))
+        if refused:
+            self._inner.finish(session, refused)
+        return TakenJobs(hands_of(opened))
+
+    def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
+        return self._inner.finish(session, [self._outcome(one) for one in outcomes])
+
+    def _outcome(self, outcome: Outcome | Completed) -> Outcome | Completed:
+        if isinstance(outcome, Completed) or (outcome.error is None and outcome.result is None):
+            return outcome
+        seal = partial(self.sealing.seal, owner=outcome.held.id)
+        return outcome._replace(error=None if outcome.error is None else seal(outcome.error, "error"),
+                                result=None if outcome.result is None else seal(outcome.result, "result"))
+
+    # Reading
+
+    def _readable(self, data: bytes | None, what: str, owner: str) -> bytes | None:
+        """An error of the store's own is not sealed; what can't be opened is shown as what it is."""
+        if data is None or not data.startswith(SEALED):
+            return data
+        try:
+            return self.sealing.open(data, what, owner)
+        except CodecError as error:
+            return encode_error(ErrorRecord("Unsealed", str(error)))
+
+    def _as_it_is(self, read: Callable[[], bytes], data: bytes) -> bytes:
+        """Opened, or as it is: whoever decodes it says that it is no data of ours, and the job's rest can be seen."""
+        try:
+            return read()
+        except CodecError:
+            return data
+
+    def _record(self, record: JobRecord) -> JobRecord:
+        job_id, result = record.id, record.result
+        if record.name == FLOW_NAME:
+            record = record._replace(body=open_tags(self.sealing, job_id, record.body))
+        history = tuple(run._replace(error=self._readable(run.error, "error", job_id)) for run in record.history)
+        open_body = partial(self.sealing.open_body, record.body, record.stored_name, "arguments", job_id)
+        return record._replace(
+            body=self._as_it_is(open_body, record.body), history=history,
+            error=self._readable(record.error, "error", job_id),
+            result=None if result is None else self._as_it_is(
+                partial(self.sealing.open, result, "result", job_id), result))
+
+    def job(self, job_id: str) -> JobRecord | None:
+        found = self._inner.job(job_id)
+        return found and self._record(found)
+
+    def body_to_run(self, record: JobRecord) -> bytes:
+        """The arguments of a job of `job`, as a node would take them. Raises as `Sealer.open_body`."""
+        found = self._inner.job(record.id)
+        return b"" if found is None else self.sealing.open_body(found.body, found.stored_name, "arguments", found.id)
+
+    def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
+        return tuple(map(self._record, self._inner.records(job_ids)))
+
+    def await_end(self, job_id: str) -> JobRecord | None:
+        found = self._inner.await_end(job_id)
+        return found and self._record(found)
+
+    def jobs(
+        self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
+    ) -> tuple[JobRecord, ...]:
+        return tuple(map(self._record, self._inner.jobs(state, queue, limit, before_id)))
+
+    def remember(self, job_id: str, token: Token, data: bytes, page: int = 0) -> bool:
+        return self._inner.remember(job_id, token, self.sealing.seal(data, "steps", page_id(job_id, page)), page)
+
+    def remembered(self, job_id: str, page: int = 0) -> bytes | None:
+        found = self._inner.remembered(job_id, page)
+        return None if found is None else self.sealing.open(found, "steps", page_id(job_id, page))
+
+    def in_order(
+        self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
+    ) -> JobsInOrder:
+        page = self._inner.in_order(state, queue, limit, after)
+        return page._replace(jobs=tuple(map(self._record, page.jobs)))
+
+    def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
+        page = self._inner.workflows(state, limit, after)
+        return page._replace(jobs=tuple(map(self._record, page.jobs)))
+
+
+class _Joining(_Sealed):
+    """Before a store that can push in a caller's transaction."""
+
+    def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
+        inner = cast("Any", self._inner)
+        return cast("PushReceipt", inner.push_within(self._jobs(jobs), connection))
+
+    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+        inner = cast("Any", self._inner)
+        return bool(inner.claim_within([self._put(one) for one in puts], connection, rings=rings))
+
+
+class _Ahead(_Sealed):
+    """Before a store that prepares a batch while it waits for the one before."""
+
+    def push_in_turn(self, batches: Iterable[Sequence[NewJob]]) -> Iterator[PushReceipt]:
+        inner = cast("Any", self._inner)
+        return cast("Iterator[PushReceipt]", inner.push_in_turn(map(self._jobs, batches)))
+
+
+def sealed(store: JobStore, keys: PayloadKeys) -> JobStore:
+    """The store, with what jobs carry sealed; the store itself where there is no key.
+
+    Raises:
+        UsageError: Raised when the package `cryptography` is missing.
+    """
+    if not keys:
+        return store
+    parts = [kind for name, kind in (("push_within", _Joining), ("push_in_turn", _Ahead)) if hasattr(store, name)]
+    return cast("JobStore", type("SealedStore", (*parts, _Sealed), {})(store, Sealer(keys)))

@@ -1,0 +1,70 @@
+"""Standing orders in the memory store: `core/leader/direct_dispatch.py` says what they are."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.leader.direct_dispatch import beats, given_topic
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Sequence
+
+    from callboard.core.records import Epoch, StandingOrder
+
+    from .rows import JobRow, SessionRow
+    from .table import Table
+
+
+class Taker(NamedTuple):
+    """Who gets the job that is being pushed, by the order of this epoch."""
+
+    session: SessionRow
+    pool: str
+    epoch: Epoch
+
+
+def leave_orders(table: Table, epoch: Epoch, orders: Sequence[StandingOrder]) -> None:
+    """In place of those before; none where a job waits to run alone, for a node that holds nothing."""
+    alone = any(queue.isolated and not queue.paused for queue in table.queues.values())
+    table.standing = epoch, {order.queue: order for order in orders if not alone}
+
+
+def taker_of(table: Table, queue: str, now_ms: int, listened: Collection[str]) -> Taker | None:
+    """The pool that a lone job of the queue goes to, if an order says so and still holds.
+
+    Args:
+        table: as it is before the push.
+        queue: the job's.
+        now_ms: the store's time.
+        listened: the topics that anybody listens to.
+    """
+    epoch, order = table.standing[0], table.standing[1].get(queue)
+    if order is None or epoch is None or not _in_force(table, epoch) or _overtakes(table, queue):
+        return None
+    session = table.open_to(order.session, queue)
+    if session is None or not beats(now_ms - session.heard_ms, session.ttl_s * 1000):
+        return None
+    room = session.free(order.pool, queue)
+    held = session.pools[order.pool].capacity - room if order.pool in session.pools else 0
+    if min(room, order.most - held) < 1 or given_topic(order.session, order.pool) not in listened:
+        return None
+    return Taker(session, order.pool, epoch)
+
+
+def _in_force(table: Table, epoch: Epoch) -> bool:
+    return table.waiting and table.epoch == epoch
+
+
+def _overtakes(table: Table, queue: str) -> bool:
+    return table.queue(queue).has_waiting()
+
+
+def hand(table: Table, row: JobRow, taker: Taker, now_ms: int) -> str:
+    """Give the new job to the pool, running; returns the topic to ring."""
+    token = table.next_token(taker.epoch)
+    table.queue(row.job.queue).ready.pop()  # nobody else waits there; left in it, it would be found in a later life
+    table.give(row, taker.session, token, now_ms)
+    table.take(row, now_ms)
+    table.made_ready.discard(row.job.queue)
+    taker.session.given.setdefault(taker.pool, []).append(row.taken(token))
+    return given_topic(taker.session.session, taker.pool)

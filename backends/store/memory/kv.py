@@ -1,0 +1,123 @@
+"""The memory store's acts on notes."""
+
+from __future__ import annotations
+
+from itertools import compress, islice
+from typing import TYPE_CHECKING
+
+from callboard.backends.store import refusals
+from callboard.core.kv.rules import (
+    Facts,
+    Standing,
+    check,
+    delay_of,
+    holds,
+    moves_of,
+    named_jobs,
+    shows_data,
+    writes_of,
+)
+from callboard.core.kv.values import Found, Heard, Note, Noted
+from callboard.core.records import JobState
+from callboard.core.storage.ids import flow_of
+from callboard.core.storage.placement import Spot
+
+from .base import MemoryBase
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.kv.rules import Writes
+    from callboard.core.kv.values import Ask, Change
+    from callboard.core.records import Epoch
+
+    from .table import Table
+
+
+class NoteActs(MemoryBase):
+    """`callboard.core.ports.NoteStore`."""
+
+    def notes(
+        self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
+    ) -> Found:
+        """Read notes, news and the lengths of lines."""
+        with self._lock:
+            table, now_ms = self._open(), self._now_ms()
+            if epoch is not None:
+                table.fenced(epoch)
+            news = tuple(one if shows_data(one.job_id, one.state) else one._replace(data=None)
+                         for one in islice(table.news.values(), news_max))
+            return Found(now_ms, tuple(table.notes.find(ask, now_ms) for ask in asks), news,
+                         table.notes.lengths(lengths_of))
+
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        """Carry out the changes whose conditions hold."""
+        del durable  # nothing is
+        check(changes)
+        with self._lock:
+            table, now_ms = self._open(), self._now_ms()
+            if epoch is not None:
+                table.fenced(epoch)
+            facts = _facts(table, changes, now_ms)
+            done = tuple(holds(change, facts) for change in changes)
+            held = list(compress(changes, done))
+            self._push(table, held, now_ms)  # first: it may be refused
+            version = _write(table, writes_of(held, now_ms))
+            for change in held:
+                for n in change.hears:
+                    table.news.pop(n, None)
+                for told in change.tells:
+                    table.tell(*told)
+                for topic in change.rings:
+                    self._bells.ring(topic)
+            ready = self._move(table, held, facts)
+            if epoch is None:
+                self._wake_leader(table)
+            table.made_ready.clear()  # a leader knows what it has moved
+            return Noted(done, version, now_ms, ready)
+
+    def _push(self, table: Table, changes: Sequence[Change], now_ms: int) -> None:
+        if jobs := [job for change in changes for job in change.jobs]:
+            if any(change.fresh for change in changes) and any(table.is_known(job.id) for job in jobs):
+                raise refusals.not_fresh()
+            self._write(table, jobs, now_ms)
+
+    def _move(self, table: Table, changes: Sequence[Change], facts: Facts) -> int:
+        """How many jobs became ready."""
+        moves, stops = moves_of(changes, facts.jobs)
+        for job_id in stops:
+            self._stop(table.by_id[job_id])
+        rows = [table.by_id[move.job_id] for move in moves]
+        for move, row in zip(moves, rows, strict=True):
+            if row.state is not JobState.FORGOTTEN:  # a failed job that the end of another one has pruned just now
+                table.move(row, move.event, facts.now_ms, delay_s=delay_of(move, facts.now_ms), error=move.error,
+                           ordered=Spot(move.line, move.place))
+        return sum(row.state is JobState.READY for row in rows)
+
+
+def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
+    notes = {(one.kind, one.id): (note.version, note.place) for change in changes for one in change.expects
+             if (note := table.notes.of_kind(one.kind).get(one.id)) is not None}
+    jobs = {job_id: Standing(row.state, row.step, row.token, row.line) for job_id in named_jobs(changes)
+            if (row := table.by_id.get(job_id)) is not None}
+    news_of: dict[str, list[int]] = {}
+    if any(change.unless_news_of for change in changes):
+        for one in table.news.values():
+            news_of.setdefault(flow_of(one.job_id), []).append(one.n)
+    return Facts(now_ms, notes, jobs, table.news, news_of)
+
+
+def _write(table: Table, writes: Writes) -> int:
+    """The version of the notes that were put."""
+    book, version = table.notes, table.notes.next_version()
+    for sweep in writes.sweeps:
+        book.sweep(sweep)
+    for drop in writes.drops:
+        book.drop(*drop)
+    for put in writes.puts:
+        if put.data is not None:
+            data = table.news[put.data.n].data or b"" if isinstance(put.data, Heard) else put.data
+            book.put(put.kind, Note(put.id, version, put.line, put.place, data))
+        elif (note := book.of_kind(put.kind).get(put.id)) is not None:
+            book.put(put.kind, Note(put.id, version, put.line, put.place, note.data))
+    return version

@@ -1,0 +1,76 @@
+"""The memory store's notes, by id and by line."""
+
+from __future__ import annotations
+
+from heapq import nsmallest
+from typing import TYPE_CHECKING
+
+from callboard.core.kv.values import Note, These
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.kv.values import Ask, Put, Sweep
+
+
+class Notebook:
+    """Nothing here locks."""
+
+    def __init__(self) -> None:
+        """No notes."""
+        self._by_id: dict[str, dict[str, Note]] = {}
+        self._by_line: dict[str, dict[str, dict[str, Note]]] = {}
+        self._last_version = 0
+
+    def next_version(self) -> int:
+        """A version that no note had."""
+        self._last_version += 1
+        return self._last_version
+
+    def of_kind(self, kind: str) -> Mapping[str, Note]:
+        """All notes of a kind, by id."""
+        return self._by_id.get(kind, {})
+
+    def lengths(self, kind: str) -> dict[str, int]:
+        """How many notes each line of a kind has."""
+        return {line: len(notes) for line, notes in self._by_line.get(kind, {}).items()}
+
+    def find(self, ask: Ask, now_ms: int) -> tuple[Note, ...]:
+        """What is asked for."""
+        if isinstance(ask, These):
+            notes = self.of_kind(ask.kind)
+            return tuple(notes[one] for one in dict.fromkeys(ask.ids) if one in notes)
+        last = now_ms if ask.last is None else ask.last
+        line = self._by_line.get(ask.kind, {}).get(ask.line, {}).values()
+        return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last], key=_order))
+
+    def put(self, kind: str, note: Note) -> None:
+        """Add a note, or replace it."""
+        self.drop(kind, note.id)
+        self._by_id.setdefault(kind, {})[note.id] = note
+        self._by_line.setdefault(kind, {}).setdefault(note.line, {})[note.id] = note
+
+    def drop(self, kind: str, note_id: str) -> None:
+        """Remove a note, if it is there."""
+        note = self._by_id.get(kind, {}).pop(note_id, None)
+        if note is not None:
+            lines = self._by_line[kind]
+            del lines[note.line][note_id]
+            if not lines[note.line]:
+                del lines[note.line]
+
+    def write(self, put: Put, now_ms: int) -> None:
+        """Put a note that a store's own act writes."""
+        if isinstance(put.data, bytes):
+            self.put(put.kind, Note(put.id, self.next_version(), put.line, put.place + put.from_now * now_ms, put.data))
+
+    def sweep(self, sweep: Sweep) -> None:
+        """Remove the notes that it names."""
+        lines = self._by_line.get(sweep.kind, {})
+        names = [line for line in lines if line.startswith(sweep.line)] if sweep.prefix else [sweep.line]
+        for note in [note for name in names for note in lines.get(name, {}).values() if note.place <= sweep.last]:
+            self.drop(sweep.kind, note.id)
+
+
+def _order(note: Note) -> tuple[int, str]:
+    return note.place, note.id

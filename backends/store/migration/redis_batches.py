@@ -1,0 +1,114 @@
+"""A carried job as today's Redis layout has it; docs/internals/decisions/redis.md lists the keys."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.backends.store.redis.part import pack_arguments
+from callboard.backends.store.redis.values import INLINE_MAX_BYTES
+from callboard.core.kv.values import Put
+from callboard.core.storage.assignments import parts_of
+from callboard.core.storage.history import HISTORY_MAX, HISTORY_MAX_BYTES
+from callboard.core.storage.ids import split_id
+from callboard.core.storage.options import pack_options
+from callboard.core.storage.placement import Spot
+from callboard.core.storage.wait_lists import FOR_GATE, LATER
+
+from .redis_keys import of_lua
+
+if TYPE_CHECKING:
+    from callboard.core.records import RunRecord
+
+    from .jobs import Carried, End, LastRun
+    from .redis_keys import Commands
+
+NEW_KEYS: Final = (
+    "packs", "bodies", "waits", "waits:/later", "moved", "ends", "ends:results", "ends:until", "over:completed",
+    "over:cancelled", "over:failed", "over:forgotten", "lives", "lives:error", "lives:history", "keys", "keys:until",
+    "told", "runs", "more", "counting",
+)
+NEW_KEYS_OF_A_QUEUE: Final = ("waits:", "later:", "asks:")
+"""No release wrote these."""
+_HAS_RESULTS, _FREE = 1, 2
+_HAS_ERROR, _HAS_HISTORY, _NOTED = 1, 2, 4
+
+
+def write_job(out: Commands, job: Carried) -> None:
+    """Add all that the store keeps of it, but for news and counters."""
+    pack, where = job.pack, job.where
+    number = f"{pack.number:014}"
+    field, run = f"{number}0000", f"{number}00000001{pack.id}"
+    line = where.line if isinstance(where, Spot) and where.line != pack.queue else ""
+    inline = len(pack.body) <= INLINE_MAX_BYTES
+    out.add("HSET", "packs", pack.id, pack_arguments(
+        pack.number, 0, 1, pack.queue, pack.name, pack.priority, pack.due_ms, pack.pushed_ms, pack.expires_ms or 0,
+        pack.unique or "", pack.gate or False, pack_options(pack.options), line,
+        pack.body if inline else len(pack.body)))
+    if not inline:
+        out.add("HSET", "bodies", field, pack.body)
+    if split_id(pack.id):
+        out.add("ZADD", "counting", 0, pack.id)
+    if isinstance(where, Spot):
+        _wait(out, run, pack.queue, where)
+    else:
+        _end(out, field, run, where, job.life.run)
+    if job.has_life:
+        _life(out, field, job)
+    for put in job.notes:
+        out.put(put)
+    if job.expires:
+        out.put(Put("expires", field, run.encode(), place=pack.expires_ms or 0))
+
+
+def _wait(out: Commands, run: str, queue: str, spot: Spot) -> None:
+    out.add("ZADD", f"waits:{spot.line}", spot.place, run)
+    if spot.line.startswith("/"):
+        out.add("ZADD", "waits", 0, spot.line)
+    if spot.line == LATER:
+        out.add("ZADD", f"later:{queue}", spot.place, run)
+    elif spot.line.startswith(FOR_GATE):
+        out.add("ZADD", f"asks:{queue}", 0, run)
+
+
+def _end(out: Commands, field: str, run: str, end: End, last: LastRun | None) -> None:
+    flags = _FREE if end.free else 0
+    if end.result is not None and end.result_until_ms is not None:
+        flags |= _HAS_RESULTS
+        out.add("HSET", "ends:results", field, end.result)
+        out.add("ZADD", "ends:until", end.result_until_ms, field)
+    out.add("HSET", "ends", field,
+            pack_arguments(1, int(end.state), end.finished_ms, flags, end.result_until_ms or 0, *_run(last)))
+    out.add("ZADD", f"over:{end.state.name.lower()}", end.finished_ms, run)
+
+
+def _life(out: Commands, field: str, job: Carried) -> None:
+    life, flags = job.life, _NOTED if job.noted else 0
+    history = life.history if job.told is None else _with_run(life.history, job.told)
+    for flag, key, value in ((_HAS_ERROR, "lives:error", life.error), (_HAS_HISTORY, "lives:history", history)):
+        if value:
+            flags |= flag
+            out.add("HSET", key, field, value)
+    out.add("HSET", "lives", field, pack_arguments(
+        life.attempts, life.losses, life.doubts, int(life.step), flags, job.pack.due_ms,
+        *_run(life.run if isinstance(job.where, Spot) else None)))
+
+
+def _run(run: LastRun | None) -> tuple[object, ...]:
+    """An old token is taken for a hand and a place in it, and so stays what it was."""
+    if run is None:
+        return 0, 0, 0, 0, "", 0, 0, 0
+    return (*parts_of(run.token), 0, run.node, run.assigned_ms or 0, run.taken_ms or 0,
+            run.started_ms or 0)
+
+
+def _with_run(history: bytes | None, run: RunRecord) -> bytes:
+    """As `core.storing.history.add_run`, of a list of lists."""
+    runs: list[Any] = []
+    with suppress(ValueError, TypeError):  # what can't be read is begun anew
+        runs = [*of_lua(history or b"\x90")]
+    runs = [*runs, [*run.token, run.node, run.assigned_ms, run.taken_ms, run.started_ms or 0, run.ended_ms, run.end,
+                    run.error or b""]][-HISTORY_MAX:]
+    while len(data := pack_arguments(*runs)) > HISTORY_MAX_BYTES:
+        del runs[0]
+    return data

@@ -1,0 +1,61 @@
+"""What a node has taken, as jobs; what can't be read goes to the failed list."""
+
+from __future__ import annotations
+
+import logging
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.error_record import encode_error
+from callboard.core.errors import CodecError
+from callboard.core.records import ErrorRecord, Hand, OutcomeKind, TakenJobs
+
+from .part import Part
+from .rows import id_in, taken_hand, taken_job, taken_parts
+from .values import singles_of, span_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.records import SessionId
+
+_LOG: Final = logging.getLogger(__name__)
+
+
+class TakingPart(Part):
+    """Reading what `take` and `assign` return."""
+
+    def _read_taken(self, session: SessionId, found: Sequence[Any], beside: Sequence[object]) -> TakenJobs:
+        hands: list[Hand] = []
+        damaged: list[tuple[bytes, int, int, str]] = []
+        parts = iter(found)
+        for run, epoch, hand, pack, more in zip(parts, parts, parts, parts, parts, strict=True):
+            span = span_of(run) if more and isinstance(more[2], list) else None
+            if span is None:
+                if beside and more and type(more[2]) is int and 0 < more[2] <= len(beside):
+                    more[2] = beside[more[2] - 1]
+                try:
+                    job = taken_job(run, epoch, hand, pack, more)
+                    hands.append(tuple.__new__(Hand, (job, (job.body,))))
+                except CodecError as error:
+                    damaged.append((run, epoch, hand, error.message))
+                continue
+            for part, bodies in taken_parts(run, span[0], more[2]):
+                try:
+                    hands.append(taken_hand(part, epoch, hand, pack, more, bodies))
+                except CodecError as error:
+                    damaged += [(one, epoch, hand, error.message) for one in singles_of(part)]
+        if damaged:
+            self._fail(session, damaged)
+        hands.sort(key=attrgetter("job.token"))
+        return TakenJobs(hands)
+
+    def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
+        """Each is a run of one, its epoch and hand, and what is wrong with it."""
+        runs, epochs, hands, reasons = zip(*damaged, strict=True)
+        _LOG.warning("%d jobs of session %d in job store %s can't be read, and go to the failed list: %r",
+                     len(runs), session, self._client.address.shown, [id_in(run)[:100] for run in runs[:10]])
+        more = {place: [0, encode_error(ErrorRecord("DamagedRow", f"it is damaged in the store: {why}")), "", "", ""]
+                for place, why in enumerate(reasons, 1)}
+        kinds = [int(OutcomeKind.FAILED)] * len(runs)
+        self._call("finish", session, runs, epochs, list(map(str, hands)), kinds, more, ())

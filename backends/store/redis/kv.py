@@ -1,0 +1,80 @@
+"""A Redis store's acts on notes; `lua/noting.lua` says how changes are packed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.backends.store import refusals
+from callboard.core.kv.rules import check, noted_jobs
+from callboard.core.kv.values import Drop, Found, Heard, Note, Noted, Sweep, These
+from callboard.core.records import JobState, News
+from callboard.core.storage.assignments import parts_of
+
+from .part import Part, Refusal
+from .scripts import EVENT_NUMBERS
+from .values import pack_jobs, shown_text
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.kv.values import Ask, Change, Put
+    from callboard.core.records import Epoch
+
+
+class NotePart(Part):
+    """`callboard.core.ports.NoteStore`."""
+
+    def notes(
+        self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
+    ) -> Found:
+        """Read notes, news and the lengths of lines."""
+        now_ms, found, news, lengths = self._call(
+            "notes", epoch is not None and self._fence(epoch), [_ask(ask) for ask in asks], news_max, lengths_of)
+        return Found(
+            int(now_ms), tuple(tuple(_note(*one) for one in some) for some in found),
+            tuple(News(int(n), shown_text(job_id), JobState(state), data or None) for n, job_id, state, data in news),
+            {shown_text(line): length for line, length in lengths if length})
+
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        """Carry out the changes whose conditions hold."""
+        del durable  # the server's appendfsync decides
+        check(changes)
+        act = "note_moves" if any(change.moves for change in changes) else "note"
+        try:
+            done, version, now_ms, ready = self._call(
+                act, epoch is not None and self._fence(epoch), [pack_change(change) for change in changes],
+                self._options.queue_max_jobs)
+        except Refusal as refusal:
+            raise refusals.not_fresh() from refusal
+        return Noted(tuple(map(bool, done)), int(version), int(now_ms), ready)
+
+
+def _ask(ask: Ask) -> tuple[object, ...]:
+    if isinstance(ask, These):
+        return ask.kind, list(dict.fromkeys(ask.ids))
+    return ask.kind, ask.line, ask.limit, ask.first, False if ask.last is None else ask.last
+
+
+def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes) -> Note:
+    return Note(shown_text(note_id), int(version), shown_text(line), int(place), data)
+
+
+def pack_change(change: Change) -> tuple[object, ...]:
+    """A change as `lua/noting.lua` takes it."""
+    moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops,
+              one.leaves, one.line, one.place) for one in change.moves]
+    return (
+        [_write(one) for one in change.writes], [tuple(one) for one in change.expects], list(change.hears), moves,
+        [(job_id, int(state), data or b"") for job_id, state, data in change.tells],
+        pack_jobs(change.jobs) if change.jobs else (), change.fresh,
+        change.run is not None and (change.run[0], parts_of(change.run[1]), change.run[0] in noted_jobs([change])),
+        change.unless_news_of, list(change.rings), change.owner)
+
+
+def _write(write: Put | Drop | Sweep) -> tuple[object, ...]:
+    if isinstance(write, Drop):
+        return write.kind, write.id
+    if isinstance(write, Sweep):
+        return write.kind, False, write.line, write.last, write.prefix
+    data = write.data.n if isinstance(write.data, Heard) else False if write.data is None else write.data
+    return write.kind, write.id, write.line, write.place, write.from_now, data

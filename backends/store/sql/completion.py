@@ -1,0 +1,144 @@
+"""What a session runs, in short: enough to complete plain jobs by runs, and to mark starts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import TYPE_CHECKING
+
+from callboard.core.records import JobState, OutcomeKind
+from callboard.core.storage.assignments import HAND_PLACES
+from callboard.core.storage.batches import join_pieces, place_of
+from callboard.core.storage.ids import MEMBER, PACK_PLACES
+from callboard.core.storage.ranges import EndedRun, rest_of
+
+from .columns import id_in, options_in, storable
+from .range_cuts import Cuts, Locked, Table, do_at
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+    from callboard.core.records import Held, Outcome, SessionId
+    from callboard.core.storage.ranges import Run
+
+    from .range_cuts import Key
+    from .tx import Tx
+
+HandRow = tuple[int, int, int, str, int, int, int, str, bytes, int]
+"""pack, first, till; the pack's id and jobs; epoch, hand, queue, options, plain."""
+
+
+class Running:
+    """The runs that `finding.hands` has locked. One that was cut while it waited may be there in part only."""
+
+    def __init__(self, rows: Iterable[HandRow]) -> None:
+        """Of these."""
+        self.lone: dict[object, HandRow] = {}  # packs of one, by their `Held`
+        self._of_pack: dict[int, list[HandRow]] = {}
+        for row in rows:
+            if row[4] == 1:
+                self.lone[row[0] * PACK_PLACES, row[3], (row[5], row[6] * HAND_PLACES)] = row
+            else:
+                self._of_pack.setdefault(row[0], []).append(row)
+
+    def having(self, held: Held, jobs: int = 1) -> Iterator[tuple[HandRow, Run]]:
+        """The runs that have some of so many jobs from this one on, under these ids and tokens; and which."""
+        if (lone := self.lone.get(held)) is not None:
+            yield lone, (0, 1)
+        pack, at = place_of(held.ref)
+        for row in self._of_pack.get(pack, ()):
+            _, first, till, pack_id, pack_jobs, epoch, hand, *_ = row
+            if (first < at + jobs and at < till and held.token == (epoch, hand * HAND_PLACES + at)
+                    and held.id == id_in(pack_id, pack_jobs, at)):
+                yield row, (max(first, at), min(till, at + jobs))
+
+
+def locked(row: HandRow) -> Locked:
+    """Its run."""
+    return Locked(Table.HANDS, *row[:3])
+
+
+def is_plain_end(outcome: Outcome) -> bool:
+    """Whether an outcome needs no more than a row in `ends`, if its hand is plain."""
+    return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and MEMBER not in outcome.held.id
+
+
+def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None:
+    """Count plain jobs of a session that have completed, by queue."""
+    for queue, count in jobs.items():
+        tx.moved(queue, JobState.RUNNING, JobState.COMPLETED, count)
+        tx.hold(session, queue, -count)
+        tx.freed()
+
+
+class Completing:
+    """Completes jobs of whose end nobody need be told; written by `flush`."""
+
+    def __init__(self, tx: Tx, session: SessionId, running: Running) -> None:
+        """None has yet."""
+        self._tx = tx
+        self._session = session
+        self._running = running
+        self._cuts = Cuts(tx)
+        self._whole: list[Key] = []
+        self._empty: list[Key] = []  # those of them that returned nothing
+        self._ends: list[tuple[object, ...]] = []
+        self._jobs: Counter[str] = Counter()
+
+    def runs(self, runs: Sequence[EndedRun]) -> list[Outcome]:
+        """Complete what can be of these; the outcomes of the other jobs."""
+        others: list[Outcome] = []
+        for run in runs:
+            at = place_of(run.held.ref)[1]
+            done = [found for found in self._running.having(run.held, run.jobs) if found[0][-1]]
+            for row, (first, till) in done:
+                results = run.results[first - at : till - at]
+                self._end(row, first, till, join_pieces(results) if any(results) else None)
+                self._jobs[row[7]] += till - first
+            if rest := rest_of((at, at + run.jobs), [piece for _, piece in done]):
+                each = run.each()
+                others += [outcome for first, till in rest for outcome in each[first - at : till - at]]
+        return others
+
+    def singles(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
+        """The same of packs of one."""
+        lone = self._running.lone
+        others: list[Outcome] = []
+        queues: list[str] = []
+        empty: list[Key] = []
+        for outcome in outcomes:
+            row = lone.pop(outcome.held, None)  # a second outcome of the same run comes after the first
+            if row is None or not row[-1] or not is_plain_end(outcome):
+                others.append(outcome)
+                continue
+            queues.append(row[7])
+            if outcome.result is None:
+                empty.append((row[0], 1))
+            else:
+                self._end(row, 0, 1, outcome.result)
+        self._whole += empty
+        self._empty += empty
+        self._jobs.update(queues)
+        return others
+
+    def flush(self) -> None:
+        """Write the ends, and what is left of the hands."""
+        tx = self._tx
+        tx.many("changes.complete", self._ends)
+        do_at(tx, "changes.complete_all", self._empty, tx.now_ms, self._session)
+        do_at(tx, "cuts.leave_hands", self._whole)
+        self._cuts.flush()
+        count_completed(tx, self._session, self._jobs)
+
+    def _end(self, row: HandRow, first: int, till: int, results: bytes | None) -> None:
+        key, whole = (row[0], row[2]), first == row[1] and till == row[2]
+        if whole:
+            self._whole.append(key)
+        else:
+            self._cuts.take(locked(row), (first, till))
+        if results is not None and (ttl_ms := options_in(row[8]).result_ttl_ms) > 0:
+            now_ms = self._tx.now_ms
+            self._ends.append((*key, first, till, now_ms, storable(now_ms + ttl_ms), first, till, results))
+        elif whole:
+            self._empty.append(key)
+        else:
+            self._ends.append((*key, first, till, self._tx.now_ms, None, None, None, None))

@@ -1,0 +1,255 @@
+"""The listener's thread. MariaDB itself waits for notifications, in one long statement; MySQL is polled."""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from hashlib import sha256
+from typing import TYPE_CHECKING, Any, Final
+
+from pymysql.err import MySQLError
+
+from callboard.backends.store.sql.mariadb.connection import MariadbConnection
+from callboard.backends.store.sql.mariadb.errors import is_gone
+from callboard.backends.store.sql.mariadb.literals import Many
+from callboard.backends.store.sql.poll_interval import LIVELY_S, POLL_MAX_S, POLL_MIN_S, Pace
+from callboard.backends.threads import started
+from callboard.core.errors import QueueError
+from callboard.core.leader.due import DUE_TOPIC
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Mapping, Sequence
+
+    from callboard.backends.notifier import Bells
+    from callboard.backends.store.sql.mariadb.connection import Raw
+
+_LOG: Final = logging.getLogger(__name__)
+LOOKS_S: Final = 0.02
+"""Between two looks of the server's own while nothing rings."""
+_CALLERS_S: Final = 0.1
+"""The same for what callers' own transactions pushed."""
+_WAIT_S: Final = 5.0
+_ANSWER_S: Final = 15.0
+"""A server that is so busy that its looks take as long as its pauses answers after twice the time."""
+_POLLS_S: Final = 60.0
+"""How long we ask instead, after the server could not wait."""
+_PAUSE_MIN_S: Final = 0.1
+_PAUSE_MAX_S: Final = 5.0
+_JOIN_S: Final = 2.0
+_TOPIC_CHARS: Final = 64  # as wide as the column
+_PATIENCE: Final = f"SET SESSION max_statement_time = {_ANSWER_S:g}, long_query_time = 31536000"
+"""It may last, and is no slow query: it sleeps."""
+
+
+class Ears:
+    """Hears what others ring, on a connection of its own, and calls back who listens here."""
+
+    def __init__(
+        self, connect: Callable[[float], Raw], statements: Mapping[str, str], here: Bells, sender: str, *, callers: bool
+    ) -> None:
+        """Hear nothing yet.
+
+        Args:
+            connect: opens a connection whose answers may take so many seconds.
+            statements: the dialect's.
+            here: who listens in this process.
+            sender: who rings from here, and has told those who listen here.
+            callers: whether to look for what callers' own transactions pushed: their commits ring nobody.
+        """
+        self._connect = connect
+        self._statements = statements
+        self._here = here
+        self._sender = sender
+        self.own = f"own-{sender}"
+        self._changed = threading.Condition()
+        self._seen: dict[str, int] = {}
+        self._callers: int | None = 0 if callers else None
+        self._lively_s = time.monotonic()
+        self._polls_until_s = 0.0
+        self._deaf = False
+        self._closed = False
+        self._raw: Raw | None = None
+        self._thread: threading.Thread | None = None
+        self.hears = False
+
+    def start(self) -> None:
+        """Begin to hear; harmless when repeated."""
+        with self._changed:
+            if self._thread is None and not self._closed:
+                self._thread = started(self._run, "callboard-listen")
+
+    @property
+    def started(self) -> bool:
+        """Whether anybody has listened."""
+        return self._thread is not None
+
+    def new(self) -> list[str]:
+        """Topics that are listened to, and not known yet."""
+        topics = self._here.topics()
+        with self._changed:
+            return sorted(topics - self._seen.keys())
+
+    def know(self, topics: Collection[str], rows: Sequence[Any]) -> None:
+        """What was rung last: from now on, another ring is heard."""
+        found = {key: rung for key, rung, _ in rows}
+        with self._changed:
+            for topic in self._here.topics().intersection(topics):  # who did not wait for this may have left meanwhile
+                self._seen.setdefault(topic, found.get(key_of(topic), 0))
+            self._changed.notify_all()
+
+    def forget(self, topic: str) -> None:
+        """One listener less."""
+        with self._changed:
+            if topic not in self._here.topics():
+                self._seen.pop(topic, None)
+
+    def wait_for(self, topic: str, wait_s: float) -> None:
+        """Until rings of this topic are heard, or can't be."""
+        with self._changed:
+            self._changed.wait_for(lambda: topic in self._seen or self._deaf or self._closed, wait_s)
+
+    def stir(self) -> None:
+        """Something goes on: look more often for a while."""
+        self._lively_s = time.monotonic()
+
+    def end(self) -> None:
+        """Hear no more, as soon as the statement under way ends."""
+        with self._changed:
+            self._closed = True
+            self._changed.notify_all()
+
+    def join(self) -> None:
+        """Wait until the thread has ended; hang up where the server does not answer."""
+        thread = self._thread
+        if thread is None or thread is threading.current_thread():
+            return
+        thread.join(_JOIN_S)
+        raw = self._raw
+        if thread.is_alive() and raw is not None:
+            raw.hang_up()
+            thread.join(_JOIN_S)
+
+    def _run(self) -> None:
+        pause_s = _PAUSE_MIN_S
+        while not self._closed:
+            begun_s = time.monotonic()
+            try:
+                self._attend()
+            except (MySQLError, OSError, QueueError) as error:
+                if not self._closed:
+                    _LOG.warning("bells between nodes are silent until the store can be reached again, polling goes "
+                                 "on: %s", error)
+            except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
+                _LOG.exception("the thread that listens for bells had a bug; it begins anew")
+            self.hears = False
+            pause_s = _PAUSE_MIN_S if time.monotonic() - begun_s > _PAUSE_MAX_S else min(pause_s * 2, _PAUSE_MAX_S)
+            with self._changed:
+                self._deaf = True  # whoever waits for it polls
+                self._changed.notify_all()
+                self._changed.wait_for(lambda: self._closed, pause_s)
+
+    def _attend(self) -> None:
+        self._raw = raw = self._connect(_ANSWER_S)
+        try:
+            connection = MariadbConnection(raw)
+            if "bells.wait" not in self._statements:
+                self._poll(connection)
+                return
+            connection.send([_PATIENCE])
+            pace = Pace()
+            self._look(connection)
+            while not self._closed:
+                if time.monotonic() >= self._polls_until_s and self._wait(connection):
+                    continue
+                self.hears = False
+                self._pause(pace)
+                self._look(connection)
+        finally:
+            self._raw = None
+            if raw.open:
+                raw.close()
+
+    def _poll(self, connection: MariadbConnection) -> None:
+        """Make the checks of `bells.wait` from the client, until closed."""
+        pace, callers_s = Pace(), 0.0
+        while not self._closed:
+            begun_s = time.monotonic()
+            self._look(connection)
+            took_s = time.monotonic() - begun_s
+            if self._callers is not None and time.monotonic() >= callers_s:
+                callers_s = time.monotonic() + _CALLERS_S
+                self._heed(connection.run(self._statements["bells.callers"]).fetchone()[0])
+            self.hears = True
+            self._pause(pace, took_s)
+
+    def _pause(self, pace: Pace, took_s: float = 0.0) -> None:
+        with self._changed:
+            lively = time.monotonic() - self._lively_s < POLL_MAX_S
+            self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively, took_s=took_s))
+
+    def _listened(self) -> list[str]:
+        return [*self._here.topics(), self.own]
+
+    def _look(self, connection: MariadbConnection) -> None:
+        """Ask what was rung."""
+        topics = self._listened()
+        keys = Many(key_of(topic) for topic in topics)
+        self._hear(topics, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
+
+    def _wait(self, connection: MariadbConnection) -> bool:
+        """Have the server wait for a ring. Returns False where it can't."""
+        topics = self._listened()
+        with self._changed:
+            known = Many({0, *self._seen.values()})
+        quick = time.monotonic() - self._lively_s < LIVELY_S
+        wait_s, pause_s = (LIVELY_S, POLL_MIN_S) if quick else (_WAIT_S, LOOKS_S)
+        values = (Many(key_of(topic) for topic in topics), known, self._sender, round(wait_s / pause_s), pause_s,
+                  self._callers, round(_CALLERS_S / pause_s))
+        self.hears = True
+        try:
+            rows = connection.block(self._statements["bells.wait"], values)
+        except (MySQLError, OSError) as error:
+            self._polls_until_s = time.monotonic() + _POLLS_S
+            if is_gone(error):  # perhaps by a proxy that ends what lasts
+                raise
+            _LOG.debug("the server can't wait for bells, they are looked for: %s", error)
+            return False
+        self._hear(topics, rows)
+        self._heed(next(number for key, number, _ in rows if not key))
+        return True
+
+    def _hear(self, topics: Sequence[str], rows: Sequence[Any]) -> None:
+        """What was found of these topics: tell who listens to those that others have rung since the last time."""
+        found = {key: (rung, sender) for key, rung, sender in rows}
+        heard: list[str] = []
+        with self._changed:
+            missed, self._deaf = self._deaf, False
+            listened = {*self._here.topics(), self.own}
+            for topic in topics:
+                rung, sender = found.get(key_of(topic), (0, ""))
+                before = self._seen.get(topic)
+                if topic in listened:
+                    self._seen[topic] = rung
+                if missed or (before not in (None, rung) and rung and sender != self._sender):
+                    heard.append(topic)  # if missed: it may have been rung while nobody listened
+            self._changed.notify_all()
+        if heard:
+            self.stir()
+        for topic in heard:
+            self._here.ring(topic)
+
+    def _heed(self, callers: int | None) -> None:
+        """What callers' own transactions have pushed since pruning counted it elsewhere."""
+        before, self._callers = self._callers, callers
+        if callers and callers != before:
+            self.stir()
+            for topic in ("leader", DUE_TOPIC):
+                self._here.ring(topic)
+
+
+def key_of(topic: str) -> str:
+    """The topic's name in the table: of a long one, a digest."""
+    if len(topic) <= _TOPIC_CHARS:
+        return topic
+    return f"#{sha256(topic.encode()).hexdigest()[: _TOPIC_CHARS - 1]}"

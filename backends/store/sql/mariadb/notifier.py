@@ -1,0 +1,250 @@
+"""Bells between nodes: a table of topics, whose rings the server waits for; on one machine also sockets."""
+
+from __future__ import annotations
+
+import logging
+import secrets
+import threading
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from pymysql.constants import ER
+from pymysql.err import MySQLError
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.notifier import BellHandle, Bells
+from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.store.sql.mariadb.connection import READ_TIMEOUT_S, MariadbConnection
+from callboard.backends.store.sql.mariadb.errors import code_of
+from callboard.backends.store.sql.mariadb.listener import Ears, key_of
+from callboard.backends.store.sql.mariadb.literals import Listed, Many, Written, statement
+from callboard.backends.threads import started
+from callboard.core.errors import QueueError, StoreUnavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.backends.store.sql.mariadb.connection import Raw
+    from callboard.core.ports import Bell
+
+_LOG: Final = logging.getLogger(__name__)
+_PAUSE_MIN_S: Final = 0.1
+_PAUSE_MAX_S: Final = 5.0
+_KEEP_S: Final = 20
+"""How old a ring may be when it is heard. The table holds some 46,000, and each awaited job that ends is one."""
+_TIDY_S: Final = 5.0
+_NOW: Final = Written("unix_timestamp()")
+_REST_S: Final = 10.0
+"""After so long without a ring the connection for them is closed: it would count against the server's limit."""
+
+
+class MariadbBells:
+    """Who listens here is rung by every client of the same store; nobody but a slow poll makes up for a lost ring.
+
+    One thread hears (`Ears`), one rings, each on a connection of its own: what was rung while the server waits for a
+    ring can't be said on the same one.
+    """
+
+    def __init__(
+        self, connect: Callable[[float], Raw], statements: Mapping[str, str], subject: str, wait_s: float, *,
+        callers: bool = False,
+    ) -> None:
+        """Connect nothing yet: that is done with the first listener or ring.
+
+        Args:
+            connect: opens a connection whose answers may take so many seconds.
+            statements: the dialect's.
+            subject: the same for all clients of the store.
+            wait_s: how long `listen` waits for the server; without an answer it hears as soon as there is one.
+            callers: whether the leader is rung for what callers' own transactions pushed.
+        """
+        self._connect = connect
+        self._statements = statements
+        self._wait_s = wait_s
+        self._callers = callers
+        self._here = Bells("callboard-bells")
+        self._near = SocketBells(subject)
+        self._tidy_s = 0.0
+        self._closed = False
+        self._begin()
+        renew_in_children(self)
+
+    def after_fork(self) -> None:
+        """In a child: the parent's threads are not here, and hear the child as somebody else."""
+        self._begin()
+
+    def _begin(self) -> None:
+        self._sender = secrets.token_hex(8)
+        self._ears = Ears(self._connect, self._statements, self._here, self._sender, callers=self._callers)
+        self._changed = threading.Condition()
+        self._to_ring: set[str] = set()
+        self._thread: threading.Thread | None = None
+
+    def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+        """Call back at each ring of topic, until the handle is closed."""
+        here = self._here.listen(topic, callback)
+        near: Bell | None = None
+        with suppress(StoreUnavailable):  # no safe directory for sockets: the table does it alone
+            near = self._near.listen(topic, callback)
+        self._ears.start()
+        with self._changed:
+            self._start()
+            self._changed.notify_all()
+        self._ears.wait_for(topic, self._wait_s)
+        return _Handle(self, topic, here, near)
+
+    def ring(self, topic: str) -> None:
+        """Wake who listens, here and on this machine at once and elsewhere soon. Never blocks, never raises."""
+        self.ring_near(topic)
+        with self._changed:
+            if self._closed:
+                return
+            self._to_ring.add(topic)
+            self._start()
+            self._changed.notify_all()
+
+    def ring_near(self, topic: str) -> None:
+        """Wake who listens here and on this machine."""
+        self._near.ring(topic)
+        self._here.ring(topic)
+        self._ears.stir()
+
+    def ringing(self, *topics: str) -> str:
+        """The statement that rings elsewhere, for who has a connection at hand."""
+        rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._ears.own else self._sender, _NOW))
+                      for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
+        return statement(self._statements["bells.ring"]).filled((rows,))
+
+    def hears(self) -> bool:
+        """Whether the server tells of rings now."""
+        return self._ears.hears
+
+    def forget(self, topic: str) -> None:
+        """One listener less."""
+        self._ears.forget(topic)
+
+    def close(self) -> None:
+        """Ring and listen no more."""
+        self._ears.end()
+        with self._changed:
+            self._closed = True
+            if self._ears.started:
+                self._to_ring.add(self._ears.own)  # the server need not wait any more
+            self._changed.notify_all()
+            thread = self._thread
+        if thread is not None and thread is not threading.current_thread():
+            thread.join(timeout=5.0)
+        self._ears.join()
+        self._near.close()
+        self._here.close()
+
+    def _start(self) -> None:
+        if self._closed or self._thread is not None:
+            return
+        self._thread = started(self._run, "callboard-ring")
+
+    def _run(self) -> None:
+        pause_s = _PAUSE_MIN_S
+        while not self._closed or self._to_ring:
+            self._served = False
+            try:
+                self._serve()
+            except (MySQLError, OSError, QueueError) as error:
+                if self._served:  # the connection may have died while nobody used it
+                    pause_s = _PAUSE_MIN_S
+                    continue
+                if not self._closed:
+                    _LOG.warning("other nodes can't be rung until the store can be reached again, they poll: %s", error)
+            except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
+                _LOG.exception("the thread that rings bells had a bug; it begins anew")
+            else:
+                pause_s = _PAUSE_MIN_S
+                continue
+            pause_s = min(pause_s * 2, _PAUSE_MAX_S)
+            with self._changed:
+                if self._changed.wait_for(lambda: self._closed, pause_s):
+                    return
+
+    def _serve(self) -> None:
+        """Until nothing was to be rung for a while."""
+        self._has_work_within(None)
+        if self._closed and not self._to_ring:
+            return
+        raw = self._connect(READ_TIMEOUT_S)
+        try:
+            connection = MariadbConnection(raw)
+            while self._has_work_within(_REST_S):
+                self._work_off(connection)
+                self._served = True
+                if self._closed:
+                    return
+        finally:
+            if raw.open:
+                raw.close()
+
+    def _work_off(self, connection: MariadbConnection) -> None:
+        """Its names are its own: the thread that waits for more keeps no topic."""
+        new, to_ring = self._next()
+        if new:
+            keys = Many(key_of(topic) for topic in new)
+            self._ears.know(new, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
+            to_ring.append(self._ears.own)  # they listen to these, too, from then on
+        if to_ring:
+            # what was rung just before the end, too: a leader that resigned
+            self._send_or_keep(connection, to_ring)
+
+    def _has_work(self) -> bool:
+        return bool(self._closed or self._to_ring or self._ears.new())
+
+    def _has_work_within(self, wait_s: float | None) -> bool:
+        with self._changed:
+            return self._changed.wait_for(self._has_work, wait_s)
+
+    def _next(self) -> tuple[list[str], list[str]]:
+        """Topics that are new here, and those that are to be rung."""
+        with self._changed:
+            to_ring, self._to_ring = sorted(self._to_ring), set()
+        return self._ears.new(), to_ring
+
+    def _send_or_keep(self, connection: MariadbConnection, topics: Sequence[str]) -> None:
+        """A connection that nobody used may have died meanwhile: what was to be rung then waits for the next one."""
+        try:
+            self._send(connection, topics)
+        except (MySQLError, OSError):
+            with self._changed:
+                self._to_ring.update(topics)
+            raise
+
+    def _send(self, connection: MariadbConnection, topics: Sequence[str]) -> None:
+        if time.monotonic() - self._tidy_s > _TIDY_S:
+            self._tidy_s = time.monotonic()
+            connection.run(self._statements["bells.drop_old"], (_KEEP_S,))
+        ringing = self.ringing(*topics)
+        try:
+            connection.send([ringing])
+        except MySQLError as error:
+            if code_of(error) != ER.RECORD_FILE_FULL:
+                raise
+            connection.run(self._statements["bells.drop_all"])  # a full one refuses topics that it has, too
+            connection.send([ringing])
+
+
+class _Handle:
+    """One listener; `callboard.core.ports.Bell`."""
+
+    def __init__(self, bells: MariadbBells, topic: str, here: BellHandle, near: Bell | None) -> None:
+        """Remember what to close."""
+        self._bells: MariadbBells | None = bells
+        self._topic = topic
+        self._here = here
+        self._near = near
+
+    def close(self) -> None:
+        """Stop calling back. Harmless when repeated."""
+        bells, self._bells = self._bells, None
+        if bells is not None:
+            self._here.close()
+            if self._near is not None:
+                self._near.close()
+            bells.forget(self._topic)

@@ -1,0 +1,233 @@
+"""The connection on which a process hears and rings bells: one for each database, however many bells use it.
+
+A node has bells of its store and of its cluster. Each idle connection counts against the server's limit.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Final, Protocol
+from weakref import WeakValueDictionary
+
+import psycopg
+
+from callboard.backends.forks import renew_in_children
+from callboard.backends.store.sql.poll_interval import Pace
+from callboard.backends.system import readable
+from callboard.backends.threads import started
+from callboard.backends.waker import Waker
+
+from .connection import PostgresqlConnection
+from .errors import said
+from .text import ours
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from .address import PostgresqlAddress
+
+_LOG: Final = logging.getLogger(__name__)
+_PAUSE_MIN_S: Final = 0.1
+_PAUSE_MAX_S: Final = 5.0
+_LOOK_S: Final = 10.0  # a connection that was silent for so long is asked whether it lives
+_RING: Final = "SELECT pg_notify($1::text, t.topic) FROM unnest($2::text[]) AS t (topic)"
+
+
+class Subscriber(Protocol):
+    """Bells on a line, which calls them from its thread.
+
+    Attributes:
+        channel: on which their notifications come.
+        closed: they are to be let go.
+    """
+
+    channel: str
+    closed: bool
+
+    def take_rings(self) -> list[str]:
+        """What notifications are to say now."""
+        ...
+
+    def hear(self, payload: str) -> None:
+        """A notification came."""
+        ...
+
+    def connected(self, *, polls: bool) -> None:
+        """From now on the server tells of rings; or, if it `polls`, `look` is called again and again."""
+        ...
+
+    def look(self, connection: PostgresqlConnection) -> bool | None:
+        """Look for rings; whether there were some, or None where nobody listens."""
+        ...
+
+    def silent(self) -> None:
+        """Nobody tells of rings now."""
+        ...
+
+    def left(self) -> None:
+        """They are let go; what they had to ring is rung, if the server can be reached."""
+        ...
+
+
+class Line:
+    """Its thread starts with the first subscriber, and ends after the last."""
+
+    def __init__(self, connect: Callable[[], PostgresqlConnection]) -> None:
+        """Connect to nothing yet."""
+        self._connect = connect
+        self._begin()
+        renew_in_children(self)
+
+    def _begin(self) -> None:
+        self._lock = threading.Lock()
+        self._subscribers: tuple[Subscriber, ...] = ()
+        self._waker: Waker | None = None
+
+    def after_fork(self) -> None:
+        """In a child: the parent's thread is not here."""
+        if self._waker is not None:
+            self._waker.after_fork()
+        self._begin()
+
+    def join(self, subscriber: Subscriber) -> None:
+        """Serve it until it is closed. Harmless when repeated."""
+        with self._lock:
+            if subscriber in self._subscribers:
+                return
+            if self._waker is None:
+                self._start()
+            self._subscribers += (subscriber,)
+        self.nudge()
+
+    def _start(self) -> None:
+        """The thread first looks who has joined, for which it waits until that is done."""
+        waker = Waker()
+        try:
+            started(partial(self._run, waker), "callboard-listen")
+        except RuntimeError:  # the next one who joins tries again
+            waker.close()
+            raise
+        self._waker = waker
+
+    def nudge(self) -> None:
+        """A subscriber has something to ring, or to listen to, or is closed."""
+        with self._lock:
+            if self._waker is not None:
+                self._waker.ring()
+
+    # The thread
+
+    def _run(self, waker: Waker) -> None:
+        pause_s = _PAUSE_MIN_S
+        while not self._has_ended():
+            begun_s = time.monotonic()
+            try:
+                self._serve(waker)
+            except (psycopg.Error, OSError) as error:
+                text = said(error) if isinstance(error, psycopg.Error) else str(error)
+                _LOG.warning("bells between nodes are silent until the store can be reached again, polling goes on: %s",
+                             text)
+            except Exception:  # noqa: BLE001 - the thread lives as long as its bells; a bug is logged
+                _LOG.exception("the thread that listens for bells had a bug; it begins anew")
+            for one in self._subscribers:
+                one.silent()
+            pause_s = _PAUSE_MIN_S if time.monotonic() - begun_s > _PAUSE_MAX_S else min(pause_s * 2, _PAUSE_MAX_S)
+            end_s = time.monotonic() + pause_s
+            while self._let_go(self._closed()) and time.monotonic() < end_s:
+                _wait(end_s - time.monotonic(), waker)
+        waker.close()
+
+    def _has_ended(self) -> bool:
+        with self._lock:
+            if self._subscribers:
+                return False
+            self._waker = None
+            return True
+
+    def _closed(self) -> list[Subscriber]:
+        return [one for one in self._subscribers if one.closed]
+
+    def _let_go(self, closed: list[Subscriber]) -> bool:
+        """Return True if others are left."""
+        if closed:
+            with self._lock:
+                self._subscribers = tuple(one for one in self._subscribers if one not in closed)
+            for one in closed:
+                one.left()
+        return bool(self._subscribers)
+
+    def _serve(self, waker: Waker) -> None:
+        connection = self._connect()
+        try:
+            (self._look if connection.shared else self._listen)(connection, waker)
+        finally:
+            connection.close()
+
+    def _listen(self, connection: PostgresqlConnection, waker: Waker) -> None:
+        raw = connection.raw
+        raw.add_notify_handler(lambda notify: self._hear(notify.channel, notify.payload))
+        told: list[Subscriber] = []
+        ready = {waker.fileno()}
+        while True:
+            closed = self._closed()
+            for one in self._subscribers:
+                if one not in told:
+                    raw.execute(ours(f'LISTEN "{one.channel}"'))
+                    told.append(one)
+                    one.connected(polls=False)
+            self._send(connection, alive=not ready)
+            raw.pgconn.consume_input()
+            while (heard := raw.pgconn.notifies()) is not None:
+                self._hear(heard.relname.decode(), heard.extra.decode())
+            if not self._let_go(closed):
+                return
+            ready = _wait(_LOOK_S, waker, raw.pgconn.socket)
+
+    def _look(self, connection: PostgresqlConnection, waker: Waker) -> None:
+        """In place of listening."""
+        pace = Pace()
+        while True:
+            closed = self._closed()
+            self._send(connection, alive=False)
+            found: list[bool | None] = []
+            for one in self._subscribers:
+                found.append(one.look(connection))
+                one.connected(polls=True)
+            if not self._let_go(closed):
+                return
+            _wait(_LOOK_S if set(found) == {None} else pace.next_s(lively=True in found), waker)
+
+    def _send(self, connection: PostgresqlConnection, *, alive: bool) -> None:
+        for one in self._subscribers:
+            rings = one.take_rings()
+            if rings or alive:
+                connection.run(_RING, (one.channel, rings))
+                alive = False
+
+    def _hear(self, channel: str, payload: str) -> None:
+        for one in self._subscribers:
+            if one.channel == channel:
+                one.hear(payload)
+
+
+def _wait(within_s: float, waker: Waker, *others: int) -> set[int]:
+    """Which of these can be read; what woke us is read."""
+    ready = readable(within_s, waker.fileno(), *others)
+    if waker.fileno() in ready:
+        waker.hear()
+    return ready
+
+
+_lines: Final[WeakValueDictionary[tuple[str, str], Line]] = WeakValueDictionary()
+
+
+def line_to(address: PostgresqlAddress, busy_s: float) -> Line:
+    """The one of this process. `busy_s`: see `PostgresqlConnection`, for a new one."""
+    key = address.conninfo, address.schema
+    line = _lines.get(key)
+    if line is None:
+        line = _lines[key] = Line(lambda: PostgresqlConnection(address, busy_s))
+    return line

@@ -1,0 +1,142 @@
+"""Node settings derived from a Celery app: its queues and, with Django, the project's store.
+
+They are needed before the node imports the app, so a subprocess reads them. That costs an extra import, and is done
+only for apps whose source mentions Celery.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+import sys
+import traceback
+from contextlib import suppress
+from importlib import import_module
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn
+
+from callboard.backends.executors.app import import_app
+from callboard.config.addresses import canonical_url, mask_url
+from callboard.config.sources import SETTINGS, Config
+from callboard.core.errors import AppImportFailed
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+    from callboard.core.definitions.job_spec import JobSpec
+
+_ASK: Final = ("import json, sys; sys.path[:], *asked = json.loads(sys.argv[1]); "
+               "from callboard.cli.celery_apps import answer; answer(*asked)")
+_OF_EACH_APP: Final = "celery.starmap"
+_STORE: Final = SETTINGS["store"]
+
+
+class Wishes(NamedTuple):
+    """The node settings that a project provides.
+
+    Attributes:
+        app: Settings derived from Celery's, by name. All other sources override them.
+        django: Variables from settings.py. They override a settings file, as with `manage.py callboard node`.
+    """
+
+    app: dict[str, str]
+    django: dict[str, str]
+
+
+def config_of(flags: Mapping[str, Any], warn: Callable[[str], None]) -> tuple[Config, bool]:
+    """Return a node's settings, and whether its app was consulted. Django's are put into this process's environment.
+
+    Raises:
+        UsageError: A setting is invalid, or the app can't be imported.
+    """
+    config = Config(flags)
+    app = config.get("app") or ()
+    if not app or not speaks_of_celery([*app, *filter(None, [os.environ.get("DJANGO_SETTINGS_MODULE")])]):
+        return config, False
+    wishes = _ask(config, make_tables=not flags.get("store"))
+    if note := disagreement(config, wishes.django.get(_STORE.variable)):
+        warn(note)
+    os.environ.update({name: value for name, value in wishes.django.items()
+                       if name != _STORE.variable or not flags.get("store")})
+    config = Config(flags)
+    return Config({**flags, **{name: value for name, value in wishes.app.items() if config.get(name) is None}}), True
+
+
+def disagreement(config: Config, of_django: str | None) -> str:
+    """Return a warning if the node's configured store differs from the Django project's, else ""."""
+    if of_django is None or config.get("store") is None or canonical_url(config.store) == of_django:
+        return ""
+    source, told = config.source("store"), mask_url(config.store)
+    begin = f"{source} names the store {told}, but by settings.py the Django project pushes to {mask_url(of_django)}"
+    if source == _STORE.flag:
+        return f"{begin}: this node does not run those tasks; leave {source} out, or set {_STORE.variable} for both"
+    return f"{begin}: this node works on the project's; take the store out of {source}"
+
+
+def tell_if_overlooked(config: Config, specs: Iterable[JobSpec], warn: Callable[[str], None]) -> None:
+    """Warn if a started node has Celery tasks although its app was not consulted for settings."""
+    if any(spec.name == _OF_EACH_APP for spec in specs) and None in (config.get("queues"), config.get("store")):
+        warn("none of the modules of --app has the Celery app, so this node does not go by its task_default_queue and "
+             "task_queues, nor by Django's store: name that module too, as in --app proj.celery")
+
+
+def speaks_of_celery(modules: Iterable[str]) -> bool:
+    """Return True if "celery" occurs in these modules or scripts, or in a parent package. Imports nothing."""
+    for file in (file for name in modules for file in _files(name)):
+        with suppress(OSError, ValueError):  # it is in another folder, or the import will say what is wrong
+            if b"celery" in file.read_bytes().lower():
+                return True
+    return False
+
+
+def _files(name: str) -> Iterator[Path]:
+    if name.endswith(".py"):
+        yield Path(name)
+        return
+    parts = name.split(".")
+    if parts[0] == "callboard":
+        return
+    for folder in ("", *sys.path, *_installed_in(parts[0])):
+        yield Path(folder, *parts[:-1], f"{parts[-1]}.py")
+        yield from (Path(folder, *parts[:size + 1], "__init__.py") for size in range(len(parts)))
+
+
+def _installed_in(package: str) -> list[str]:
+    """Return the parent folders of a package that may not be on sys.path, such as an editable install."""
+    with suppress(ImportError, ValueError):
+        if (spec := find_spec(package)) is not None:
+            return [str(Path(folder).parent) for folder in spec.submodule_search_locations or ()]
+    return []
+
+
+def _ask(config: Config, *, make_tables: bool) -> Wishes:
+    app: Sequence[str] = config.get("app")
+    command = [sys.executable, "-P", "-c", _ASK, json.dumps([sys.path, app, make_tables])]
+    with subprocess.Popen(  # noqa: S603 - this interpreter, and the node's own app
+            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        try:
+            line = process.stdout.readline() if process.stdout else b""  # the app's subprocesses may hold the pipe
+        finally:
+            process.kill()
+    found: dict[str, Any] = json.loads(line) if line else {"error": f"its process ended with {process.returncode}"}
+    if "error" in found:
+        raise AppImportFailed(f"{', '.join(app)} can't be imported: {found['error']}")
+    return Wishes(**found)
+
+
+def answer(app: Sequence[str], make_tables: bool) -> NoReturn:  # noqa: FBT001 - from a command line
+    """Print the app's settings as one JSON line, in the subprocess. Then exit at once, despite the app's threads."""
+    out = os.fdopen(os.dup(1), "w", encoding="utf-8")
+    os.dup2(2, 1)  # the node's own import shows what the app prints
+    found: Mapping[str, object] = {"app": {}, "django": {}}
+    try:
+        import_app(app, ())
+        if "callboard.celery" in sys.modules:
+            found = import_module("callboard.celery.node_settings").wishes(make_tables=make_tables)
+    except BaseException as error:  # noqa: BLE001 - from user code; the node reports it
+        found = {"error": f"{type(error).__name__}: {error}\n{traceback.format_exc()}"}
+    out.write(f"{json.dumps(found)}\n")
+    out.flush()
+    os._exit(0)

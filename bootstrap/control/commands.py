@@ -1,0 +1,142 @@
+"""The single path of all admin commands. See docs/internals/orders.md."""
+
+from __future__ import annotations
+
+import getpass
+import logging
+import socket
+import time
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from msgspec import structs
+
+from callboard.actors.commands import obey
+from callboard.backends.system import user_id
+from callboard.config.environment_keys import CLUSTER_KEY, secret_of_environment
+from callboard.control.discovery import live_nodes
+from callboard.control.socket_client import ask
+from callboard.core.cluster.command_check import TOLD_MAX, order_event
+from callboard.core.cluster.envelope import ClusterKeys
+from callboard.core.errors import InvalidArgument, QueueError
+from callboard.core.messages import (
+    ORDERS,
+    Done,
+    ForgetFailed,
+    Message,
+    OrderGiven,
+    PurgeQueue,
+    PurgeTenant,
+    RetryJobs,
+    StopKey,
+    encode_message,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.control.broadcast_client import BroadcastClient
+    from callboard.core.kv.recalls import Sleep
+    from callboard.core.ports import JobStore
+    from callboard.core.ports.operators import Told
+    from callboard.core.records import ScheduleRow
+
+TELL_S: Final = 1.0
+"""Timeout for notifying a node of an applied command."""
+_LOG: Final = logging.getLogger("callboard.orders")
+
+
+class Orders:
+    """A runner that applies admin commands to a store, and has a node log each with its author.
+
+    Args:
+        store: Opens the store. Not called before the first command.
+        broadcasts: Returns the channel to nodes whose sockets are unreachable.
+    """
+
+    def __init__(self, store: Callable[[], JobStore], broadcasts: Callable[[], BroadcastClient]) -> None:
+        """Keep the factories without calling them."""
+        self._store = store
+        self._broadcasts = broadcasts
+
+    def give(self, order: Message, by: str = "", told: Told | None = None) -> Done:
+        """Apply a command durably, then notify the nodes. Raises UsageError and the store's errors.
+
+        Args:
+            order: One of `core.messages.ORDERS`.
+            by: The author, for the event and the list of changes. Defaults to this process's `user@host`.
+            told: A progress callback for long commands.
+        """
+        store = self._store()
+        by = by or this_user()
+        answer = carry_out(store, order, told, by=by, sleep=time.sleep)
+        heard = False
+        with suppress(QueueError):  # it is in force, and nodes find it in the store
+            heard = self._tell(store, _told(order, by, answer.count))
+        if not heard:
+            _LOG.info("order given: %s", order_event(order, by, answer.count))
+        return answer
+
+    def _tell(self, store: JobStore, given: OrderGiven) -> bool:
+        """Ask one node, preferably the leader, to log the command and wake the others. Return False if none can."""
+        live, near = live_nodes(store, self._broadcasts())
+        hearing = [view for view in live if view.info.boot_id not in near.silent]
+        for view in hearing:
+            if view.info.boot_id in near.ours:
+                with suppress(QueueError):
+                    ask(view.info.socket, given, TELL_S)
+                    return True
+        if live:
+            self._broadcasts().nudge(given, hearing[0].info.boot_id if hearing else "")
+        return bool(hearing)
+
+
+def carry_out(store: JobStore, order: Message, told: Told | None = None, *, by: str = "",
+              sleep: Sleep | None = None) -> Done:
+    """Apply a command and add it to the list of changes. Arguments as for `Orders.give`; `sleep` as for `act_on`."""
+    answer = obey(store, order, by or this_user(), _lost, told, sleep=sleep) if isinstance(order, ORDERS) else None
+    if not isinstance(answer, Done):
+        raise InvalidArgument(f"{type(order).__name__} is no order; those are "
+                              f"{', '.join(kind.__name__ for kind in ORDERS)}")
+    if answer.text and (isinstance(order, (PurgeQueue, PurgeTenant)) or (isinstance(order, StopKey) and order.stopped)):
+        _LOG.warning("%s", answer.text)  # their callers get only a number, or nothing
+    return answer
+
+
+def entry_saved(store: JobStore, row: ScheduleRow, was: Sequence[ScheduleRow], by: str) -> None:
+    """Add a cron entry saved through a form to the list of changes. `was` holds its previous version, if any."""
+    from callboard.actors.audit import note_entry  # noqa: PLC0415 - keeps a producer's import fast
+
+    try:
+        note_entry(store, row, next(iter(was), None), by)
+    except QueueError as error:
+        _lost(error)
+
+
+def _lost(error: QueueError) -> None:
+    _LOG.warning("the order holds, but is missing in the list of changes: %s", error)
+
+
+def broadcasts_to(cluster: str, store: str) -> BroadcastClient:
+    """Return a broadcast channel to a store's nodes, using the environment's cluster key."""
+    from callboard.control.broadcast_client import BroadcastClient  # noqa: PLC0415 - mostly a node's socket is in reach
+
+    return BroadcastClient(cluster, ClusterKeys.of(secret_of_environment(CLUSTER_KEY)), store)
+
+
+def _told(order: Message, by: str, count: int) -> OrderGiven:
+    """Build the notification for nodes, with long lists of job ids truncated."""
+    if isinstance(order, ForgetFailed) and order.job_ids:
+        order = structs.replace(order, job_ids=order.job_ids[:TOLD_MAX])
+    if isinstance(order, RetryJobs):
+        order = RetryJobs(order.job_ids[:TOLD_MAX])
+    return OrderGiven(encode_message(order), by, count)
+
+
+def this_user() -> str:
+    """Return this process's user and host, such as `ada@web-1`."""
+    try:
+        user = getpass.getuser()
+    except (KeyError, OSError):  # a container's user may have no name
+        user = str(user_id())
+    return f"{user}@{socket.gethostname()}"[:200]

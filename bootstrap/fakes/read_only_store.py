@@ -1,0 +1,209 @@
+"""A store wrapper for replays: reads are real, and writes are reported and skipped."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, NoReturn, cast
+
+from callboard.core.errors import NotFound, QueueError
+from callboard.core.execution.steps import ADDED, OURS, steps_of
+from callboard.core.kv.large_results import files_of
+from callboard.core.kv.runs import DATA, STATE, STEP, undone_id
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Noted, Put, Sweep
+from callboard.core.lifecycle import Event
+from callboard.core.records import JobState, PushReceipt
+from callboard.fakes.kv_overlay import HeldFiles, HeldNotes, events_in, is_of_a_run
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.core.kv.values import Ask, Found, Note
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Epoch, JobRecord, NewJob, ScheduleRow, SessionView, Token
+
+READS: Final = frozenset({
+    "await_end", "body_to_run", "characteristics", "close", "counts", "desired", "due_times", "fence", "first_in_line",
+    "flow", "flows", "holders", "in_line", "in_order", "job", "jobs", "key_limits", "lines", "listen",
+    "minutes", "opens", "records", "remembered", "rings_surely", "schedules", "sealing", "shelves", "step_results",
+    "store_now_ms", "waiting", "workflows",
+})
+"""The attributes that are passed through to the store."""
+
+
+@dataclass(slots=True)
+class Left:
+    """The writes that a replayed job would have made, across all stores it used.
+
+    Attributes:
+        tell: Called with a message for each skipped write.
+        pushed: Jobs in push order, except those whose id the store already had.
+        steps: The names of the steps that the replay ran.
+        sent: Events, each as its recipient's id and its name.
+    """
+
+    tell: Callable[[str], None]
+    pushed: list[NewJob] = field(default_factory=list["NewJob"])
+    steps: list[str] = field(default_factory=list[str])
+    sent: list[tuple[str, str]] = field(default_factory=list[tuple[str, str]])
+
+
+class _Unwritten:
+    """A wrapper for any store. It refuses every operation that is neither a read nor emulated here."""
+
+    is_stand_in = True
+
+    def __init__(self, inner: JobStore, left: Left) -> None:
+        self._inner = inner
+        self._left = left
+        self._steps: set[tuple[str, str]] = set()
+        self._notes = HeldNotes(inner)
+        self.result_files = None if (files := files_of(inner)) is None else HeldFiles(files)
+
+    def __getattr__(self, name: str) -> Any:
+        if name == "push_in_turn":  # optional for stores: callers fall back to `push`
+            raise AttributeError(name)
+        found = getattr(self._inner, name)
+        if name in READS:
+            return found
+        return lambda *_args, **_kwargs: _refuse(name)
+
+    # Pushes
+
+    def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
+        known = {record.id for record in self._inner.records([job.id for job in jobs])}
+        known.update(job.id for job in self._left.pushed)
+        new = [job for job in jobs if job.id not in known]
+        self._left.pushed += new
+        for job in jobs:
+            why = "" if job.id not in known else ": the store has a job of this id already"
+            self._left.tell(f"not pushed: {job.name} to {job.queue} ({job.id}){why}")
+        return PushReceipt(tuple(job.id for job in jobs), len(new), rang=False)
+
+    def add_steps(self, job_id: str, token: Token, jobs: Sequence[NewJob], data: bytes, *,
+                  fresh: bool = False) -> bool:
+        del job_id, token, data, fresh
+        self.push(jobs)
+        return True
+
+    def ring(self, topic: str) -> None:
+        """Send no notification, since nothing was written."""
+
+    def throttle(self, job_id: str, after_s: float) -> None:
+        del job_id
+        self._left.tell(f"not held up: what else is under this job's keys, for {after_s:g} s")
+
+    def _refuse_pushed(self, job_ids: Sequence[str]) -> None:
+        for job in self._left.pushed:
+            if job.id in job_ids:
+                raise NotFound(f"job {job.id} ({job.name}) was pushed by a replay, which pushes nothing: it never runs",
+                               job.id)
+
+    def job(self, job_id: str) -> JobRecord | None:
+        self._refuse_pushed([job_id])
+        return self._inner.job(job_id)
+
+    def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
+        self._refuse_pushed(job_ids)
+        return self._inner.records(job_ids)
+
+    def await_end(self, job_id: str) -> JobRecord | None:
+        self._refuse_pushed([job_id])
+        return self._inner.await_end(job_id)
+
+    def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
+        """Report jobs pushed by the replay as waiting, so that they accept events and their parent goes to sleep."""
+        pushed = {job.id for job in self._left.pushed}.intersection(job_ids)
+        return {**self._inner.job_states(job_ids), **dict.fromkeys(pushed, JobState.WAITING)}
+
+    # Sleeps, events and large results
+
+    def notes(self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0,
+              lengths_of: str = "") -> Found:
+        found = self._inner.notes(asks, epoch, news_max=news_max, lengths_of=lengths_of)
+        for page in (note for ask, notes in zip(asks, found.notes, strict=True) if ask.kind == STEP for note in notes):
+            self._tell_stored(page)
+            self._notes.hold(Change([Drop(DATA, undone_id(page.line))]), 0)  # a compensated job can be replayed
+        return self._notes.over(asks, found)
+
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        del epoch, durable
+        if not all(map(is_of_a_run, changes)):
+            _refuse("note")
+        now_ms = self._inner.store_now_ms()
+        return Noted(tuple(self._hold(change, now_ms) for change in changes), 1, now_ms)
+
+    def _hold(self, change: Change, now_ms: int) -> bool:
+        if not self._notes.hold(change, now_ms):
+            return False
+        for write in change.writes:
+            if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
+                self._tell_done(write.line, write.data)
+            elif not isinstance(write, Sweep) and write.kind == STATE:
+                self._left.tell(f"not saved: the state of {write.id!r}")
+        for move in change.moves:
+            self._left.tell(f"not {'cancelled' if move.event is Event.CANCEL else 'retried'}: {move.job_id}")
+        for box, answer in events_in(change):
+            if answer.result is None:
+                self._left.tell(f"not written: that the event {answer.name!r} of {box} has not come in time")
+            else:
+                self._left.sent.append((box, answer.name))
+                self._left.tell(f"not sent: the event {answer.name!r} to {box}")
+        return True
+
+    # Steps
+
+    def _tell_stored(self, page: Note) -> None:
+        for name in self._unseen(page.line, page.data):
+            if name.startswith(ADDED):
+                self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
+                                "workflow")
+            elif not name.startswith(OURS):
+                self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
+
+    def _tell_done(self, job_id: str, page: bytes) -> None:
+        for name in self._unseen(job_id, page):
+            if not name.startswith(OURS):  # an internal step's jobs are reported as pushes
+                self._left.steps.append(name)
+                self._left.tell(f"step {name!r} was done here, and is not remembered")
+
+    def _unseen(self, job_id: str, page: bytes) -> list[str]:
+        names = [name for name in steps_of(page) if (job_id, name) not in self._steps]
+        self._steps.update((job_id, name) for name in names)
+        return names
+
+    # Ignore the cron entries that programs declare at import. Hide nodes, which could be asked to write.
+
+    def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
+        del program, rows
+        return ()
+
+    def put_schedule(self, row: ScheduleRow) -> None:
+        del row
+
+    def sessions(self) -> tuple[SessionView, ...]:
+        return ()
+
+
+class _Joining(_Unwritten):
+    """A wrapper for a store that can push in a caller's transaction."""
+
+    def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
+        del connection
+        return self.push(jobs)
+
+    def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
+        del connection, rings
+        return self.note([Change(puts, [Expect(puts[0].kind, puts[0].id, ABSENT)])]).done[0]
+
+    def state_within(self, job_id: str, connection: object) -> JobState | None:
+        del connection  # nothing was pushed within it
+        return self.job_states([job_id]).get(job_id)
+
+
+def _refuse(name: str) -> NoReturn:
+    raise QueueError(f"this is a replay, which changes nothing in the store: `{name}` is refused")
+
+
+def unwritten(store: JobStore, left: Left) -> JobStore:
+    """Wrap a store so that all writes are skipped and recorded in `left`."""
+    return cast("JobStore", (_Joining if hasattr(store, "push_within") else _Unwritten)(store, left))

@@ -1,0 +1,62 @@
+"""The write path of an event for a job or workflow."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from callboard.core.codec import SEALED
+from callboard.core.errors import NotFound, UsageError
+from callboard.core.kv import debounce, events
+from callboard.core.kv.children import ask_links
+from callboard.core.kv.runs import AWAITS
+from callboard.core.kv.values import These
+from callboard.core.records import JobState
+from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.text.printable import span
+from callboard.core.workflows.plan import At
+from callboard.core.workflows.progress import plan_of
+
+if TYPE_CHECKING:
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+
+def send(store: JobStore, job_id: str, name: str, value: object, connection: object) -> bool:
+    """See `Queue.send`."""
+    job = _one_of(store, flow_of(job_id))
+    if job is not None and job.line == debounce.LINE:  # leaders drop the events of a job that has no row
+        left_ms = job.due_ms - store.store_now_ms()
+        due = f"in {span(left_ms)}" if left_ms > 0 else "now, and waits for a leader to enqueue it"
+        raise NotFound(f"the event {name!r} was not sent: job {job.id} is still being debounced, and takes events once "
+                       f"it is enqueued. It is due {due}; send the event after that", job.id)
+    if job is not None and job.body.startswith(SEALED):  # the first event wins: a later one could not repair it
+        raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
+                         "has not the payload key that the job was pushed with, or has one and the job has none "
+                         "(CALLBOARD_PAYLOAD_KEY)")
+    if job is not None and job.id == job_id and connection is None and _woke(store, job, name, value):
+        return True
+    return events.send(store, job_id, name, value, connection)
+
+
+def _woke(store: JobStore, job: JobRecord, name: str, value: object) -> bool:
+    """Send the event and make a sleeping job ready in one write, which saves the leader a round. False: not sent."""
+    if job.state is not JobState.DELAYED or job.gate is not None or getattr(store, "is_stand_in", False):
+        return False
+    found = store.notes([These(AWAITS, [job.id]), ask_links(job.id, 1)])
+    awaits, children = found.notes
+    change = events.send_and_wake(awaits[0], name, value, found.now_ms) if awaits and not children else None
+    return change is not None and store.note([change], durable=True).done[0]
+
+
+def _one_of(store: JobStore, box: str) -> JobRecord | None:
+    """Return the job or, for a workflow, one of its unfinished jobs: the root job is never encrypted."""
+    try:
+        job = debounce.find_job(store, box)
+    except NotFound:  # raised in a replay for jobs that it pushed itself
+        return None
+    row = store.flow(box) if job is not None and job.name == FLOW_NAME else None
+    if row is None:
+        return job
+    ids = (step.job_id(box, place) for step in plan_of(row).steps for place in step.places(At.OPEN, At.AGAIN, At.WAITS))
+    first = next(ids, None)
+    return None if first is None else store.job(first)

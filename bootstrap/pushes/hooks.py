@@ -1,0 +1,39 @@
+"""A push within the program's `around_push` hooks."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+from callboard.core.definitions.hooks import Push, hooks
+from callboard.core.definitions.options import headers_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.definitions.job_spec import JobSpec
+
+
+def within_hooks(definitions: Callable[[], Sequence[JobDefinition | JobSpec]], queue: str, options: Mapping[str, Any],
+                 write: Callable[[Mapping[str, Any]], Sequence[str]]) -> Sequence[str]:
+    """Run a push inside the `around_push` hooks, and return the job ids.
+
+    Args:
+        definitions: Returns each job's definition. Called only if there is a hook.
+        queue: The queue, unless the definitions or options name one.
+        options: The push's options.
+        write: Writes the jobs with the given options, to which hooks may have added headers.
+    """
+    if not hooks.around_push:
+        return write(options)
+    jobs = definitions()
+    named = options.get("queue") or next((job.options.queue for job in jobs), None) or queue
+    given = options.get("headers")
+    push = Push(tuple(dict.fromkeys(job.name for job in jobs)), str(named), len(jobs),
+                {} if given is None else dict(headers_of(given) or {}))
+    with ExitStack() as stack:
+        for hook in hooks.around_push:
+            stack.enter_context(hook(push))
+        push.ids = tuple(write({**options, "headers": push.headers} if push.headers else options))
+    return push.ids

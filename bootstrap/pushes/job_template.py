@@ -1,0 +1,226 @@
+"""Building job records for a push, from a local definition or from the spec that a live node reports."""
+
+from __future__ import annotations
+
+from dataclasses import fields
+from functools import cached_property
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, Protocol, runtime_checkable
+
+from callboard.core.body import Body, body_packer, carried, encode_alike, encode_body, encode_instance, read_body
+from callboard.core.checks import name_of
+from callboard.core.definitions.annotations import AS_ANNOTATED
+from callboard.core.definitions.named_arguments import named_arguments
+from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
+from callboard.core.definitions.signature_compat import AS
+from callboard.core.errors import InvalidArgument
+from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
+from callboard.core.storage.batches import SHARES_MAX_BYTES, packable
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.pushes.ids import new_job_id
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from msgpack import Packer
+
+    from callboard.core.definitions.annotations import Annotations
+    from callboard.core.definitions.definition import BoundJob, JobDefinition
+    from callboard.core.definitions.job_spec import JobSpec
+    from callboard.core.definitions.options import JobOptions
+    from callboard.core.ports import JobStore
+
+
+def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],
+                texts: Mapping[str, str] = MappingProxyType({}), definition: JobDefinition | None = None,
+                *, original: Body | None = None) -> NewJob:
+    """Validate a job against a node's spec and build its record, as `Queue.prepare` does with a definition.
+
+    Args:
+        spec: The job's spec, as reported by a node.
+        arguments: Keyword arguments, as plain data.
+        given: The push's options, after `due_in`.
+        texts: Further arguments, as typed into a shell.
+        definition: The local definition, if any. It lets type errors surface before the job reaches a node.
+        original: The body of a job that supplies the arguments that are not given.
+
+    Raises:
+        InvalidArgument: An argument is missing, unknown or not plain data, or an option is out of range. The spec's own
+            options are untrusted, and checked too.
+        UnknownOption: An option's name is not known.
+    """
+    original = original or Body({})
+    kept = original.arguments.keys() - {*arguments, *texts}
+    found, kinds = named_arguments(spec, {**original.arguments, **arguments}, texts)
+    for name, kind in original.types.items():
+        if name in kept and f"{name}{AS}{kind}" in spec.meets:
+            kinds[name] = kind
+        elif name in spec.types and isinstance(found.get(name), list | dict):  # a spec calls list[Model] just "list"
+            kinds[name] = AS_ANNOTATED
+    check_options(spec.options, (*STORED, *CARRIED))
+    said = parse_options(given)
+    options = said.over(spec.options)
+    if (patterns := patterns_in(spec.options, said)) is not None:
+        from callboard.core.definitions.argument_keys import filled, key_defaults  # noqa: PLC0415 - for such jobs alone
+
+        defaults = spec.key_defaults if definition is None else key_defaults(definition)
+        options = filled(spec.name, patterns, Body(found), defaults).over(options)
+    template = JobTemplate(spec.name, options, "default", has_failed_hook=spec.has_failed_hook)
+    how = {"y": kinds, "c": original.by_place,
+           "u": {name: tree for name, tree in original.unset.items() if name in kept}}
+    more = {**carried(options), **{key: value for key, value in how.items() if value}}
+    body = encode_body(spec.name, found, more)
+    if definition is not None:
+        definition.typed(read_body(body))
+    job = template.job(id_of(given.get("id")), body)
+    if isinstance(job, Debounced) and given.get("id") is not None:
+        raise refuse_id(spec.name)
+    return job
+
+
+@runtime_checkable
+class JobsTogether(Protocol):
+    """A set of jobs that is pushed atomically. See `callboard.Workflow`."""
+
+    @property
+    def definitions(self) -> list[JobDefinition]:
+        """The definition of each job."""
+        ...
+
+    def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
+        """Build the records that a push writes: the root job, then all others."""
+        ...
+
+
+class Debounced(NewJob):
+    """A job that must go through `push_debounced`, never directly to a store. Its key is in `unique`."""
+
+    __slots__ = ("debounce_s",)
+    debounce_s: float
+
+
+def push_debounced(store: JobStore, job: Debounced) -> str:
+    """Record the job as the latest push for its key, and return the id that these pushes share."""
+    from callboard.core.kv.debounce import push  # noqa: PLC0415 - for such jobs alone
+
+    plain = NewJob(**{one.name: getattr(job, one.name) for one in fields(NewJob) if one.name != "unique"})
+    return push(store, str(job.unique), plain, job.debounce_s)
+
+
+def refuse_debounced(job: str, where: str, remedy: str) -> InvalidArgument:
+    """Return the error for a debounced job in a context that does not support debouncing."""
+    return InvalidArgument(f"job {job!r} is debounced, which does not work {where}: {remedy}", job=job)
+
+
+def refuse_id(job: str) -> InvalidArgument:
+    """Return the error for a debounced job that is pushed with an id."""
+    return refuse_debounced(job, "with id=", "all its pushes get one id, and to push it again does no harm")
+
+
+_NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
+_spare_packers: Final[list[Packer]] = []
+"""Reusable packers: creating one takes longer than encoding a job."""
+
+
+class JobTemplate:
+    """The fields shared by all jobs with the same name and options, computed once for any number of pushes."""
+
+    def __init__(self, name: str, options: JobOptions, queue: str, *, has_failed_hook: bool,
+                 annotations: Annotations | None = None) -> None:
+        """Take merged, validated options, the fallback `queue`, and the `annotations` of the job's code."""
+        unique = options.unique
+        self._name = name
+        self._queue = options.queue or queue
+        self._carried = carried(options)
+        self._annotations = annotations
+        self.delay_s = options.delay_s or 0.0
+        self.debounce_s = None if unique is None or unique.debounce is None else _debounce_s(name, options)
+        self._rest = (  # in the order of NewJob's fields: keyword arguments take twice as long
+            options.priority or 0,
+            self.delay_s,
+            options.max_attempts,
+            options.timeout_s,
+            options.backoff,
+            None if unique is None else unique.key,
+            has_failed_hook,
+            UniqueUntil.DONE if unique is None else unique.holds,
+            None if unique is None else unique.period_s,
+            bool(options.at_most_once),
+            options.expires_s,
+            RESULT_TTL_S if options.result_ttl_s is None else options.result_ttl_s,
+            None if options.limit is None and options.tenant is None and options.serial is None else pack_about(
+                About(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
+                      options.serial or "")),
+        )
+
+    @property
+    def gated(self) -> bool:
+        """True if the jobs need admission, because they have a limit key or a tenant."""
+        return self._rest[-1] is not None
+
+    @cached_property
+    def packable(self) -> bool:
+        """True if the jobs may share a stored batch."""
+        return packable(self.job("", b""))
+
+    def bodies(self, jobs: Sequence[BoundJob], packer: Packer) -> list[bytes]:
+        """Encode each job's body. Raises InvalidArgument."""
+        bodies = [self.body(jobs[0], packer)]  # the first job shows how such arguments must be encoded
+        others = jobs[1:]
+        if others and len(bodies[0]) <= SHARES_MAX_BYTES:  # the quick way copies each body twice
+            plain = [job.arguments for job in others if not job.by_place and job.first is None]
+            if len(plain) == len(others) and (quickly := encode_alike(plain, self._carried, self._annotations, packer)):
+                return bodies + quickly
+        return bodies + [self.body(job, packer) for job in others]
+
+    def body(self, job: BoundJob, packer: Packer | None = None, also: Mapping[str, Any] = _NOTHING) -> bytes:
+        """Encode one job's body, with the extra fields `also`. See `encode_body`. Raises InvalidArgument."""
+        more = {**self._carried, "c": job.by_place, **also} if job.by_place or also else self._carried
+        if job.definition.positional and job.arguments.get("args"):
+            more = {**more, "p": list(job.definition.positional)}
+        if job.first is None or self._annotations is None:
+            return encode_body(self._name, job.arguments, more, self._annotations, packer)
+        return encode_instance(self._name, job.arguments, job.first, more, self._annotations, packer)
+
+    def lone(self, job: BoundJob, job_id: str) -> NewJob:
+        """Build the record for a single push. Raises InvalidArgument."""
+        try:
+            packer = _spare_packers.pop()
+        except IndexError:  # all are in use
+            packer = body_packer()
+        body = self.body(job, packer)
+        if len(body) <= SHARES_MAX_BYTES:  # a packer never shrinks its buffer
+            _spare_packers.append(packer)
+        if self.debounce_s is not None:
+            return self.job(job_id, body)
+        return NewJob(job_id, self._name, self._queue, body, *self._rest)
+
+    def job(self, job_id: str, body: bytes) -> NewJob:
+        """Build a job's record from its encoded body."""
+        if self.debounce_s is None:
+            return NewJob(job_id, self._name, self._queue, body, *self._rest)
+        job = Debounced(job_id, self._name, self._queue, body, *self._rest)
+        job.debounce_s = self.debounce_s
+        return job
+
+
+def _may_wait(options: JobOptions) -> bool:
+    """Return whether a job may be sent to a node ahead of its key. There it would count as started."""
+    if options.serial is not None:
+        frees_key = options.unique is not None and options.unique.holds is UniqueUntil.STARTED
+        return not (options.at_most_once or frees_key or options.expires_s)
+    return bool(options.limit) and not options.at_most_once
+
+
+def _debounce_s(name: str, options: JobOptions) -> float | None:
+    if name == FLOW_NAME:
+        raise InvalidArgument("a workflow can't be debounced: debounce a job that pushes or runs it")
+    if options.delay_s:
+        raise refuse_debounced(name, "with a delay or an eta", "both say when it may start, so leave one out")
+    return None if options.unique is None else options.unique.debounce_s
+
+
+def id_of(given: object) -> str:
+    """Validate a given job id, or generate one for None. Raises InvalidArgument."""
+    return new_job_id() if given is None else name_of(given, "id")

@@ -1,0 +1,290 @@
+"""Read-only views of jobs, and paged job search."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.body import Body, read_body
+from callboard.core.checks import did_you_mean, whole
+from callboard.core.codec import DEPTH_MAX, is_deep
+from callboard.core.definitions.argument_keys import stored_tag
+from callboard.core.error_record import decode_error
+from callboard.core.errors import CodecError, InvalidArgument, NotFound, Unsealed
+from callboard.core.execution.result import decode_result, is_lost, reference_in
+from callboard.core.kv import tags
+from callboard.core.kv.values import NUMBER_MAX
+from callboard.core.monitoring.asleep import due_ms_of
+from callboard.core.records import ErrorRecord, JobState
+from callboard.core.storage.store_clock import instant
+from callboard.reads.family import parent_ids
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from datetime import datetime
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+LIMIT_MAX: Final = 1_000
+"""Limit of jobs in one page."""
+LOOKED_AT_MAX: Final = 10_000
+"""The maximum number of jobs that one call scans for a name or a tag."""
+_IN_INDEX: Final = re.compile(r"tag=(-?\d{1,16})\.(\d{1,9})\.(\d{1,19})")
+"""A cursor into the tag index: a `Mark`, and an upper bound for refs. No job id contains `=`."""
+_REF_MAX: Final = (1 << 63) - 1
+_PART: Final = 200  # jobs in one read: each may carry a megabyte
+STATES: Final = {state.name.lower(): state for state in JobState if state is not JobState.FORGOTTEN}
+
+
+@dataclass(frozen=True, slots=True)
+class JobView:
+    """A snapshot of a job, as returned by `Queue.job` and `Queue.jobs`.
+
+    Attributes:
+        id: The job's id.
+        name: Its registered name.
+        queue: Its queue.
+        state: "waiting" (for other jobs or a limit), "delayed", "ready", "assigned", "running", "completed",
+            "cancelled" or "failed".
+        arguments: Its arguments as plain data. Empty if they can't be read.
+        headers: The headers it was pushed with.
+        tags: Its tags.
+        priority: From -100 to 100. Higher runs first.
+        attempts: The number of attempts so far.
+        losses: The number of runs lost because their node died.
+        max_attempts: Its own limit on attempts, or None for the node's default.
+        progress: Its last progress report, if any: a fraction from 0.0 to 1.0 or None, and a message.
+        error_kind: The kind of error of its last failed attempt. Empty if none failed.
+        error: That error's message.
+        traceback: That error's traceback.
+        result: Its return value as plain data. None if that is not retained, unreadable or large.
+        pushed_at: The time of the push.
+        due_at: The earliest time it may start. None if it waits for something other than time.
+        started_at: The start of its last run, or None.
+        finished_at: The end of its last run, or None.
+        node: The node that holds it, or held it last.
+        large_result_bytes: The size of a result over 64 KiB, else None. `Queue.result` reads such results.
+        parent: The id of the job that started it, or its workflow, with `job.run` or `job.wait_first`, else None.
+    """
+
+    id: str
+    name: str
+    queue: str
+    state: str
+    arguments: dict[str, Any]
+    headers: dict[str, str]
+    tags: tuple[str, ...]
+    priority: int
+    attempts: int
+    losses: int
+    max_attempts: int | None
+    progress: tuple[float | None, str] | None
+    error_kind: str
+    error: str
+    traceback: str
+    result: Any
+    pushed_at: datetime
+    due_at: datetime | None
+    started_at: datetime | None
+    finished_at: datetime | None
+    node: str | None
+    large_result_bytes: int | None = None
+    parent: str | None = None
+
+
+class JobPage(list[JobView]):
+    """A list of `JobView`, the most recently pushed first.
+
+    Attributes:
+        next: The cursor to pass as `before` for the next page, or None if there is none.
+    """
+
+    next: str | None = None
+
+
+def page_of(store: JobStore, *, state: str | None, queue: str | None, name: str | None, tag: str | None, limit: int,
+            before: str | None, scan: bool = False) -> JobPage:
+    """See `Queue.jobs`."""
+    page = JobPage()
+    records, page.next = find(store, state=state, queue=queue, name=name, tag=tag, limit=limit, before=before,
+                              scan=scan)
+    page.extend(views_of(store, records))
+    return page
+
+
+def find(store: JobStore, *, state: str | None, queue: str | None, name: str | None, tag: str | None, limit: int,
+         before: str | None, scan: bool = False) -> tuple[list[JobRecord], str | None]:
+    """Return the records of a page and the cursor for the next."""
+    tag = tag and stored_tag(tag)
+    wanted = _Wanted(_states(state), queue, name, tag)
+    number = whole(limit, "limit", 1, LIMIT_MAX)
+    if tag is not None and not scan and (_IN_INDEX.fullmatch(before or "") or _index_helps(store, wanted)):
+        return _by_index(store, wanted, tag, number, before)
+    return _by_scan(store, wanted, number, before)
+
+
+class _Wanted(NamedTuple):
+    states: list[JobState]
+    queue: str | None
+    name: str | None
+    tag: str | None
+
+    def fits(self, job: JobRecord) -> bool:
+        return job.state in self.states and self.queue in (None, job.queue) and self.is_named(job)
+
+    def is_named(self, job: JobRecord) -> bool:
+        return self.name in (None, job.name) and (self.tag is None or self.tag in _body(job).options.get("tags", ()))
+
+
+def _index_helps(store: JobStore, wanted: _Wanted) -> bool:
+    """Return True if the tag index should be used.
+
+    A scan is preferred if one call covers all jobs: it also finds those pushed before the index existed.
+    """
+    counted = {"delayed" if state is JobState.WAITING else state.name.lower() for state in wanted.states}
+    counts = store.counts(None if wanted.queue is None else [wanted.queue])
+    return sum(getattr(queue, state) for queue in counts for state in counted) >= LOOKED_AT_MAX and tags.in_use(store)
+
+
+def _by_index(store: JobStore, wanted: _Wanted, tag: str, number: int, before: str | None,
+              ) -> tuple[list[JobRecord], str | None]:
+    mark: tags.Mark | None
+    mark, below = _start_in_index(store, before)
+    found: dict[str, JobRecord] = {}
+    looked_at = 0
+    while mark is not None and len(found) < number and looked_at < LOOKED_AT_MAX:
+        part = min(_PART, max(number - len(found), looked_at))  # read more at a time when few match
+        ids, after = tags.read(store, tag, mark, part)
+        records = {record.id: record for record in (store.records(ids) if ids else ())}
+        for at, job_id in enumerate(ids, start=1):
+            if (record := records.get(job_id)) is not None and record.ref < below and wanted.fits(record):
+                found[job_id] = record
+                if len(found) == number and at < len(ids):
+                    after = tags.read(store, tag, mark, at)[1]
+                    break
+        mark, looked_at = after, looked_at + max(len(ids), 1)
+    newest = sorted(found.values(), key=lambda record: record.ref, reverse=True)
+    return newest, None if mark is None else f"tag={mark.place}.{mark.passed}.{below}"
+
+
+def _start_in_index(store: JobStore, before: str | None) -> tuple[tags.Mark, int]:
+    if before is None:
+        return tags.Mark(), _REF_MAX
+    if said := _IN_INDEX.fullmatch(before):
+        return tags.Mark(max(-NUMBER_MAX, min(int(said[1]), NUMBER_MAX)), int(said[2])), int(said[3])
+    job = store.job(before)
+    if job is None:
+        raise NotFound(f"no page goes on from job {before[:200]!r}, which is gone: begin with the first page")
+    return tags.Mark(), job.ref
+
+
+def _by_scan(store: JobStore, wanted: _Wanted, number: int, before: str | None) -> tuple[list[JobRecord], str | None]:
+    found: list[JobRecord] = []
+    looked_at = 0
+    while True:
+        part = min(_PART, number - len(found)) if wanted.name is None and wanted.tag is None else _PART
+        seen = {record.id: record for one in wanted.states for record in store.jobs(one, wanted.queue, part, before)}
+        newest = sorted(seen.values(), key=lambda record: record.ref, reverse=True)[:part]
+        for record in newest:
+            before = record.id
+            if wanted.is_named(record):
+                found.append(record)
+                if len(found) == number:
+                    return found, before
+        looked_at += len(newest)
+        if len(newest) < part:
+            return found, None
+        if looked_at >= LOOKED_AT_MAX:
+            return found, before
+
+
+def _states(state: str | None) -> list[JobState]:
+    if state is None:
+        return list(STATES.values())
+    if state not in STATES:
+        raise InvalidArgument(f"there is no state {state!r}{did_you_mean(str(state), STATES)}; there are "
+                              f"{', '.join(STATES)}")
+    return [STATES[state]]
+
+
+def views_of(store: JobStore, records: Sequence[JobRecord]) -> list[JobView]:
+    """Return the views of jobs, with their parents."""
+    parents = parent_ids(store, [record.id for record in records])
+    return [view_of(record, parents.get(record.id)) for record in records]
+
+
+def view_of(record: JobRecord, parent: str | None = None) -> JobView:
+    """Convert a record, tolerating data written by another version or another program."""
+    body = _body(record)
+    error = _error(record)
+    progress, due_ms = record.progress, due_ms_of(record)
+    return JobView(
+        id=record.id, name=record.name, queue=record.queue, state=record.state.name.lower(), arguments=body.arguments,
+        headers=body.options.get("headers", {}), tags=tuple(body.options.get("tags", ())), priority=record.priority,
+        attempts=record.attempts, losses=record.losses, max_attempts=record.max_attempts,
+        progress=None if progress is None else (progress.fraction, progress.message),
+        error_kind=error.kind, error=error.message, traceback=error.traceback, result=_result(record),
+        pushed_at=instant(record.pushed_ms), due_at=None if due_ms is None else instant(due_ms),
+        started_at=None if record.started_ms is None else instant(record.started_ms),
+        finished_at=None if record.finished_ms is None else instant(record.finished_ms), node=record.node,
+        large_result_bytes=_large_bytes(record), parent=parent,
+    )
+
+
+def shown_body(record: JobRecord) -> tuple[dict[str, Any], dict[str, str]]:
+    """Return arguments and headers for display. An unreadable body shows as bytes, an encrypted one as a notice."""
+    if not record.body and record.finished_ms is not None:
+        return {"(not kept)": "the store needed the memory"}, {}
+    try:
+        body = read_body(record.body)
+        return {name: shown_value(value) for name, value in body.arguments.items()}, body.options.get("headers", {})
+    except Unsealed as error:
+        return {"(sealed)": error.message}, {}
+    except CodecError:
+        return {"(unreadable)": record.body[:200]}, {}
+
+
+def shown_result(view: JobView) -> Any:
+    """Return the result for display. A large result is not read: only its size is shown."""
+    size_bytes = view.large_result_bytes
+    return view.result if size_bytes is None else f"(a large result of {size_bytes:,} bytes: not shown)"
+
+
+def shown_value(value: Any) -> Any:
+    """Return the value, or a placeholder if it is nested too deeply to print."""
+    return f"(nested more than {DEPTH_MAX} deep: not shown)" if is_deep(value) else value
+
+
+def _body(record: JobRecord) -> Body:
+    try:
+        return read_body(record.body)
+    except CodecError:
+        return Body({})
+
+
+def _error(record: JobRecord) -> ErrorRecord:
+    if record.error is None:
+        return ErrorRecord("", "")
+    try:
+        return decode_error(record.error)
+    except CodecError:
+        return ErrorRecord("Unknown", "what it failed of can't be read")
+
+
+def _result(record: JobRecord) -> Any:
+    if record.result is None or is_lost(record.result):
+        return None
+    try:
+        return decode_result(record.result)
+    except CodecError:
+        return None
+
+
+def _large_bytes(record: JobRecord) -> int | None:
+    try:
+        reference = reference_in(record.result or b"")
+    except CodecError:
+        return None
+    return None if reference is None else reference.size_bytes

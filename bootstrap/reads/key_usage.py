@@ -1,0 +1,175 @@
+"""Usage of limit keys and key prefixes: their waiting jobs, running jobs and job names."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.checks import PAGE_MAX
+from callboard.core.kv.admission import HOLDS
+from callboard.core.kv.values import InLine
+from callboard.core.limits.admission import limit_of
+from callboard.core.limits.permits import uses_key
+from callboard.core.limits.wait_lists import about_of, key_of_line
+from callboard.core.limits.wait_reason import told_limit
+from callboard.core.limits.waiter_counts import Names
+from callboard.core.records import JobState, KeyStop
+from callboard.reads.key_waits import key_waits, read_keys
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from callboard.core.limits.held import Keys
+    from callboard.core.ports import JobStore
+    from callboard.core.records import KeyLimit
+    from callboard.reads.key_waits import KeyWaits
+
+VIEWS_MAX: Final = 50
+"""The maximum keys and prefixes listed."""
+_CALLERS_READ: Final = 200
+"""The number of jobs sampled for their names, over all keys. Each key gets at least a few."""
+_SOME: Final = 4
+_UNCOUNTED: Final = ("More jobs wait than is said here. So many are counted by the leader, and none of this version "
+                     "has done so yet.")
+
+
+class KeyView(NamedTuple):
+    """A key or a key prefix.
+
+    Attributes:
+        limit: The limit for it, or for each of its keys. None if none is set.
+        stop: Its own or a prefix's stop, whichever ends last. It may have expired.
+        keys: The number of its keys that jobs wait for.
+        worst: For a prefix, the keys with the most waiting jobs, and their counts.
+        holding: The number of admitted jobs. `running` of them are on a node.
+        callers: Job names from a sample of waiting and running jobs, the most common first.
+    """
+
+    name: str
+    limit: KeyLimit | None
+    stop: KeyStop | None
+    waiting: int = 0
+    since_ms: int | None = None
+    keys: int = 0
+    worst: tuple[tuple[str, int], ...] = ()
+    holding: int = 0
+    running: int = 0
+    callers: tuple[str, ...] = ()
+
+    @property
+    def family(self) -> bool:
+        """True for a key prefix."""
+        return self.name.endswith("*")
+
+    @property
+    def numbers(self) -> str:
+        """Its limit in words."""
+        return told_limit(self.limit)
+
+
+@dataclass(frozen=True, slots=True)
+class KeyUses:
+    """A snapshot of all keys.
+
+    Attributes:
+        keys: The listed keys, and all that have a limit or a stop.
+        views: Stopped keys first, then by the number of waiting and running jobs.
+        held: The ids of the jobs that hold each key.
+        states: The states of those jobs.
+        left_out: Sentences that explain what is missing.
+    """
+
+    waits: KeyWaits
+    keys: Keys
+    views: tuple[KeyView, ...]
+    held: Mapping[str, Sequence[str]]
+    states: Mapping[str, JobState]
+    left_out: tuple[str, ...]
+
+    def view(self, name: str) -> KeyView:
+        """Return a key's view. For an unlisted key, it has only the limit and the stop."""
+        return next((one for one in self.views if one.name == name), None) or bare_view(name, self.keys)
+
+    def behind(self, name: str) -> int:
+        """Count the jobs that wait for a key or for a prefix's keys, however those are listed."""
+        return sum(one.waiting for one in self.views if KeyStop(name).covers(one.name))
+
+
+def bare_view(name: str, keys: Keys) -> KeyView:
+    """Return a key's view without job counts."""
+    given = any(row.limit is not None and (row.key == name or (row.key.endswith("*") and name.startswith(row.key[:-1])))
+                for row in keys.rows.values())
+    return KeyView(name, limit_of(keys.rows, name) if given else None, keys.stops.last(name))
+
+
+def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str] = ()) -> KeyUses:
+    """Read key usage with up to four bounded store calls beyond those of `key_waits`. Raises StoreUnavailable.
+
+    Args:
+        store: The store.
+        waits: A fresh result of `key_waits`, which is called otherwise.
+        also: Names to list even if unused.
+    """
+    waits = waits or key_waits(store)
+    (notes,) = store.notes([InLine(HOLDS, limit=PAGE_MAX)]).notes
+    held: dict[str, list[str]] = {}
+    for note in notes:
+        for key in about_of(note.data).keys if uses_key(note.place) else ():
+            held.setdefault(key, []).append(note.id)
+    states = store.job_states([note.id for note in notes]) if held else {}
+    names = Names(waits.keys.rows.values(), waits.own)
+    holders: dict[str, set[str]] = {}
+    for key, job_ids in held.items():
+        holders.setdefault(names.of(key), set()).update(job_ids)
+    sizes = {one.name: one.jobs for one in waits.crowds}
+    stopped, lately = {stop.key for stop in waits.keys.stops.all}, set(also)
+    order = sorted({*sizes, *holders, *names.given, *lately} - {""}, key=lambda name: (
+        name != waits.own, name not in stopped,
+        -sizes.get(name, 0), -len(holders.get(name, ())), name not in lately, name))
+    listed = order[:VIEWS_MAX]
+    keys = read_keys(store, listed, list(waits.keys.rows.values())) if listed else waits.keys
+    callers = _callers(store, {name: [*sorted(holders.get(name, ()))[:_SOME], *_waiters(waits, name)]
+                               for name in listed})
+    views = tuple(_view(bare_view(name, keys), waits, holders.get(name, ()), states)._replace(callers=callers[name])
+                  for name in listed)
+    return KeyUses(waits, keys, views, held, states, _left_out(waits, len(order) - len(listed), len(notes)))
+
+
+def _waiters(waits: KeyWaits, name: str) -> list[str]:
+    return [one.id for crowd in waits.crowds if crowd.name == name
+            for line, _ in crowd.lines for one in waits.fronts[line]]
+
+
+def _view(bare: KeyView, waits: KeyWaits, holders: Iterable[str], states: Mapping[str, JobState]) -> KeyView:
+    crowd = next((one for one in waits.crowds if one.name == bare.name), None)
+    inside = [states.get(job_id) for job_id in holders]
+    view = bare._replace(holding=len(inside), running=inside.count(JobState.RUNNING))
+    if crowd is None:
+        return view
+    worst: Counter[str] = Counter()
+    for line, jobs in crowd.lines:
+        worst[key_of_line(line) or ""] += jobs
+    return view._replace(waiting=crowd.jobs, since_ms=waits.since_ms.get(bare.name), keys=crowd.keys,
+                         worst=tuple(worst.most_common()) if bare.family else ())
+
+
+def _callers(store: JobStore, seen: Mapping[str, Sequence[str]]) -> dict[str, tuple[str, ...]]:
+    """Return job names per key, sampled from its first few jobs and evenly from the rest."""
+    each = max(_SOME, _CALLERS_READ // max(1, sum(map(bool, seen.values()))) // 2)
+    picked = {name: [*ids[:_SOME // 2], *ids[_SOME // 2 :: len(ids) // each + 1]] for name, ids in seen.items()}
+    asked = list(dict.fromkeys(job_id for ids in picked.values() for job_id in ids))
+    named = {job.id: job.name for job in (store.records(asked) if asked else ())}
+    return {name: tuple(one for one, _ in Counter(named[job_id] for job_id in ids if job_id in named).most_common())
+            for name, ids in picked.items()}
+
+
+def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
+    others = next((one for one in waits.crowds if not one.name), None)
+    told = (
+        (waits.at_least, _UNCOUNTED),
+        (waits.tenants is None, "Tenants are not listed: the leader counts these jobs, and its version is older."),
+        (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),
+        (unlisted, f"{unlisted:,} more keys are used less, or not at all."),
+        (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were let in: only so many count as running here."))
+    return tuple(sentence for holds, sentence in told if holds)

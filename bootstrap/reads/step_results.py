@@ -1,0 +1,65 @@
+"""`queue.result(id, step=)`: the result of one step, while its job or workflow goes on."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from callboard.backends.executors.durable.step_values import decode_untyped
+from callboard.core.errors import NotFound
+from callboard.core.execution import memory
+from callboard.core.execution.result_types import child_result, winner_in
+from callboard.core.execution.steps import OURS, pack_steps, step_name
+from callboard.core.kv.large_results import whole
+from callboard.core.kv.runs import STEP, read_memory, watched_id
+from callboard.core.kv.values import Change, Put
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import JobState
+from callboard.core.storage.ids import FLOW_NAME
+from callboard.reads.results import returned_by
+from callboard.reads.workflows import steps_of
+
+if TYPE_CHECKING:
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+
+
+class StepResult:
+    """The wait for one step. `value` is there once `is_there` has returned True."""
+
+    def __init__(self, store: JobStore, name: str) -> None:
+        """Read nothing yet. Raises InvalidArgument."""
+        self._store, self.name = store, step_name(name)
+        self._is_watched = False
+        self.value: Any = None
+
+    def is_there(self, record: JobRecord) -> bool:
+        """Read the step. Raises JobFailed or NotFound if the job has ended without it."""
+        names = self._read_workflow(record) if record.name == FLOW_NAME else self._read_job(record)
+        if self.name in names or record.state in LIVE:
+            return self.name in names
+        if record.state is not JobState.COMPLETED:
+            returned_by(self._store, record)
+        raise NotFound(f"job {record.id} ({record.name}) has completed without a result of step {self.name!r}; its "
+                       f"steps: {', '.join(map(repr, names[:20])) or 'none'}", record.id)
+
+    def _read_workflow(self, record: JobRecord) -> list[str]:
+        if self._store.flow(record.id) is None:  # the leader has not begun it
+            return []
+        done = {name: step for name, step in steps_of(self._store, record.id).items() if step.state == "done"}
+        if self.name in done:
+            self.value = done[self.name].result()
+        return list(done)
+
+    def _read_job(self, record: JobRecord) -> list[str]:
+        store, job_id = self._store, record.id
+        if not self._is_watched and record.state in LIVE:
+            put = Put(STEP, watched_id(job_id), pack_steps({}, ""), job_id)
+            self._is_watched = store.note([Change([put], owner=job_id)]).done[0]
+        entries = read_memory(store, job_id)
+        if self.name in entries:
+            self.value = decode_untyped(whole(store, entries[self.name]))
+            if memory.CHILD + self.name in entries:
+                self.value = child_result(self.value)
+            elif memory.FIRST + self.name in entries:
+                self.value = winner_in(self.value)
+        return [name for name in entries if not name.startswith(OURS)]

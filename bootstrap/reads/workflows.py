@@ -1,0 +1,127 @@
+"""Read-only views of a workflow's steps, with their progress and results."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.errors import CodecError, NotFound
+from callboard.core.kv.workflow_results import results_of
+from callboard.core.records import JobState
+from callboard.core.storage.ids import FLOW_NAME, MEMBER
+from callboard.core.workflows.additions import more_of
+from callboard.core.workflows.inputs import Source, value_of
+from callboard.core.workflows.plan import MORE, At
+from callboard.core.workflows.progress import Stage, first_plan, plan_of, stages
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
+
+
+_TELLING: Final = (Stage.OPEN, Stage.BEGINS, Stage.WAITS, Stage.FAILED, Stage.BLOCKED)
+"""Stages by precedence: if a step's parts differ, the first match is the stage of the whole."""
+
+
+@dataclass(frozen=True, slots=True)
+class StepView:
+    """A snapshot of a workflow step, as returned by `Queue.steps`.
+
+    Attributes:
+        name: The step's name.
+        state: "waits" (for earlier steps), "begins", "open", "done", "failed", or "blocked" (an earlier step failed).
+        after: The steps that it depends on.
+        always: True if it starts however those ended.
+        jobs: The number of its jobs.
+        done: The number that completed.
+        failed: The number that will not complete unless retried.
+    """
+
+    name: str
+    state: str
+    after: tuple[str, ...]
+    always: bool
+    jobs: int
+    done: int
+    failed: int
+    _read: Callable[[], Any] = field(repr=False, compare=False)
+
+    def result(self) -> Any:
+        """Read the step's result, or a list of results for a list of jobs. A job that did not complete gives None.
+
+        Raises:
+            ResultLost: A result could not be stored.
+        """
+        return self._read()
+
+
+def steps_of(store: JobStore, flow_id: str) -> dict[str, StepView]:
+    """See `Queue.steps`."""
+    row = store.flow(flow_id)
+    if row is None:
+        raise NotFound(f"no workflow has the id {flow_id!r}: it was never pushed here, or was pruned, purged or "
+                       "forgotten", flow_id)
+    plan = plan_of(row)
+    found = stages(plan)
+    views: dict[str, StepView] = {}
+    for step in plan.steps:
+        if (name := step.name.partition(MORE)[0]) not in views or name == step.name:
+            parts = [one for one in (plan.step(name), *more_of(plan, name)) if one is not None]
+            views[name] = _view(store, flow_id, plan, name, parts, {found[one.name] for one in parts})
+    return views
+
+
+def _view(store: JobStore, flow_id: str, plan: FlowPlan, name: str, parts: Sequence[StepPlan],
+          stages_of_parts: set[Stage]) -> StepView:
+    """Build the view of a step, including the jobs that running jobs added to it."""
+    stage = next((one for one in _TELLING if one in stages_of_parts), Stage.DONE)
+    after = dict.fromkeys(one.partition(MORE)[0] for one in parts[0].after)
+    return StepView(name, stage.value, tuple(one for one in after if one != name), parts[0].always,
+                    sum(len(one.jobs) for one in parts), sum(one.count(At.DONE) for one in parts),
+                    sum(one.count(At.FAILED, At.NEVER) for one in parts),
+                    lambda: step_result(store, flow_id, plan, name))
+
+
+def flow_result(store: JobStore, record: JobRecord, read: Callable[[bytes], Any] | None = None) -> Any:
+    """Return a completed workflow's result: that of its last step without `always`. `read` decodes each result."""
+    try:
+        last = first_plan(record.body).last
+    except CodecError:
+        last = None
+    row = None if last is None else store.flow(record.id)
+    return None if last is None or row is None else step_result(store, record.id, plan_of(row), last.name, read)
+
+
+def step_result(store: JobStore, flow_id: str, plan: FlowPlan, name: str,
+                read: Callable[[bytes], Any] | None = None) -> Any:
+    """Return what the jobs of a step returned. `read` decodes each result."""
+    from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
+
+    step, step_id = plan.step(name), f"{flow_id}{MEMBER}{name}"
+    source = Source(step_id, step is None or step.many, 0 if step is None else len(step.jobs))
+    return value_of(source, results_of(store, step_id), read or partial(returned_in, store))
+
+
+def cause_of(store: JobStore, record: JobRecord) -> JobRecord | None:
+    """Return the first job of a failed workflow that did not complete, if it is still stored.
+
+    The leader does not copy that job's message into the workflow's error, which is not encrypted.
+    """
+    row = store.flow(record.id) if is_flow(record) and record.state is JobState.FAILED else None
+    if row is None:
+        return None
+    plan = plan_of(row)
+    found = stages(plan)
+    ids = (step.job_id(record.id, place) for step in plan.steps if found[step.name] is Stage.FAILED
+           for at in (At.FAILED, At.NEVER) for place in step.places(at))
+    first = next(ids, None)
+    return None if first is None else store.job(first)
+
+
+def is_flow(record: JobRecord) -> bool:
+    """Return True if the job is a workflow's root job."""
+    return record.name == FLOW_NAME

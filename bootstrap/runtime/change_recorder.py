@@ -1,0 +1,61 @@
+"""A node's entries in the list of changes: its app's version, and its leadership."""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import QueueError
+from callboard.core.kv.changes import record_leader
+from callboard.core.kv.versions import Started, note_start
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import NodeInfo
+
+_CLOSE_S: Final = 2.0
+
+
+class Chronicle:
+    """A best-effort recorder. No decision depends on it: a failed write is logged, and the node goes on."""
+
+    def __init__(self, store: JobStore, info: NodeInfo, emit: Callable[..., None]) -> None:
+        """Keep the store without writing to it."""
+        self._store = store
+        self._info = info
+        self._emit = emit
+        self._threads: list[threading.Thread] = []
+
+    def started(self, program: str, version: str) -> None:
+        """Record the app's version. Called after its import, before any job runs."""
+        try:
+            live = {view.info.boot_id for view in self._store.sessions()}
+            note_start(self._store, Started(self._info.boot_id, self._info.node, program, version), live)
+        except QueueError as error:
+            self._lost("deploy", error)
+
+    def leads(self, epoch: int) -> None:
+        """Record a new term, on a separate thread so that the leader's first round does not wait."""
+        thread = threading.Thread(target=self._note_leader, args=(epoch,), name="callboard-chronicle", daemon=True)
+        try:
+            thread.start()
+        except RuntimeError as error:  # the system is out of threads
+            self._lost("leader", error)
+        else:
+            self._threads = [*(one for one in self._threads if one.is_alive()), thread]
+
+    def _note_leader(self, epoch: int) -> None:
+        try:
+            record_leader(self._store, self._info.node, epoch)
+        except QueueError as error:
+            self._lost("leader", error)
+
+    def _lost(self, change: str, error: Exception) -> None:
+        self._emit("node", "node.change_lost", change=change, error=str(error))
+
+    def close(self) -> None:
+        """Wait briefly for a pending write. Call before the store is closed."""
+        for thread in self._threads[-1:]:
+            thread.join(_CLOSE_S)

@@ -1,0 +1,123 @@
+"""What is promised of limits by key and fair shares, looked at after each act of the store that changed such a job."""
+
+# pyright: reportPrivateUsage=false
+# Its checks look into the rows of the memory store.
+from __future__ import annotations
+
+from collections import Counter, defaultdict, deque
+from typing import TYPE_CHECKING
+
+from callboard.core.kv.admission import HOLDS
+from callboard.core.limits.key_spec import unpack_about
+from callboard.core.limits.permits import USED
+from callboard.core.records import JobState
+from callboard.core.storage.ids import is_member
+
+from . import limited_jobs
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping
+
+    from callboard.backends.store.memory import MemoryStore
+    from callboard.core.limits.key_spec import About
+    from callboard.core.records import Token
+
+    from .snapshots import Seen
+
+S = JobState
+HELD = frozenset({S.ASSIGNED, S.RUNNING})
+OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
+TURNS = 25
+"""Jobs of others that may begin while a tenant waits: those that a new leader lets in at once, and a few."""
+
+
+class GateChecks:
+    """Watches the keys and tenants of one store."""
+
+    def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
+        """As for workflows."""
+        self._store, self._rows, self._need = store, rows, need
+        self.relieved = False
+        self.about: dict[str, About] = {}
+        self._held: dict[str, set[str]] = defaultdict(set)
+        self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
+        self._began_ms: deque[int] = deque()
+        self._turn: Counter[str] = Counter()  # by tenant: jobs that this act lets in
+        self._turns: dict[str, int] = {}  # by tenant that waits: others' jobs that were let in since its own
+
+    def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
+        """An act has changed a job."""
+        if not new.gated:
+            return
+        if old is None:
+            self.about[job_id] = unpack_about(self._store._table.by_id[job_id].job.gate or b"")
+        about = self.about[job_id]
+        for key in about.keys:
+            self._held[key].discard(job_id)
+            if new.state in HELD and not about.may_wait:  # of those that may, `started` tells
+                self._held[key].add(job_id)
+                most = limited_jobs.MOST.get(key, 1_000)
+                self._need(len(self._held[key]) <= most, "{} run at once under {}", self._held[key], key)
+        if old is not None and (old.state, new.state) == (S.WAITING, S.READY):
+            self._let_in(about)
+
+    def _let_in(self, about: About) -> None:
+        if not about.keys and about.queue == "b" and about.tenant is not None:
+            self._turn[about.tenant.name] += 1
+
+    def after_act(self) -> None:
+        """The act is over: whom it let in, and who still waits."""
+        self._leaves_hold()
+        if not self._turn:
+            return
+        waiting = {tenant.name for job_id, about in self.about.items() if not about.keys and (tenant := about.tenant)
+                   and self._rows[job_id].state is S.WAITING}
+        began, self._turn = self._turn, Counter()
+        self._turns = {one: self._turns.get(one, 0) + began.total() for one in waiting - began.keys()}
+        self._need(max(self._turns.values(), default=0) <= TURNS, "{} begin, and others wait: {}", began, self._turns)
+
+    def started(self, job_id: str) -> None:
+        """A child starts a job: under a rate each start counts, whatever has failed, and with no slack."""
+        if job_id not in self.about:
+            return
+        self._runs[job_id] = self._rows[job_id].token
+        for key in self.about[job_id].keys:
+            runs = [one for one, token in self._runs.items() if key in self.about[one].keys
+                    and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)]
+            self._need(len(runs) <= limited_jobs.MOST.get(key, 1_000), "{} have started under {}, and not ended", runs, key)
+        if "rate" not in self.about[job_id].keys:
+            return
+        limit, now_ms = limited_jobs.ORDERED["rate"], self._store.store_now_ms()
+        self._began_ms.append(now_ms)
+        if len(self._began_ms) > (limit.rate or 0):
+            within_ms = now_ms - self._began_ms.popleft()
+            self._need(within_ms >= limit.per_s * 1000, "{} starts {} ms after those before it", job_id, within_ms)
+
+    def ended(self, job_id: str, token: Token) -> None:
+        """A child has ended a job."""
+        if self._runs.get(job_id) == token:
+            del self._runs[job_id]
+
+    def _leaves_hold(self) -> None:
+        """No more jobs could start under a key than it lets run, whichever nodes die now."""
+        notes = self._store._table.notes.of_kind(HOLDS)
+        may = Counter(key for job_id, note in notes.items() if not note.place & USED
+                      and self._rows[job_id].state not in OVER for key in self.about[job_id].keys)
+        over = {key: jobs for key, jobs in may.items() if jobs > limited_jobs.MOST.get(key, 1_000)}
+        self._need(not over, "too many have leave to start: {}", over)
+
+    # At the end
+
+    def besieged(self) -> list[str]:
+        """Jobs of a siege that goes on, and those behind them: only these may still wait when all others have ended."""
+        return [] if self.relieved else [job_id for job_id, about in self.about.items() if "besieged" in about.keys]
+
+    def unsettled(self) -> Iterator[str]:
+        """Who still waits, and keys that are held by what is over."""
+        besieged = self.besieged()
+        for job_id in self.about:
+            if self._rows[job_id].state is S.WAITING and not is_member(job_id) and job_id not in besieged:
+                yield f"{job_id} waits in {self._store._table.by_id[job_id].line!r}"
+        for job_id in self._store._table.notes.of_kind(HOLDS):
+            if (state := self._rows[job_id].state) in OVER:
+                yield f"{job_id} is {state.name}, and holds its keys"

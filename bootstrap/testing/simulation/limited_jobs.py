@@ -1,0 +1,63 @@
+"""Jobs with keys and tenants, of a simulation."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.records import KeyLimit, NewJob
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Iterator
+
+ORDERED: Final = {"two": KeyLimit(running=2), "each:*": KeyLimit(running=2), "rate": KeyLimit(rate=3, per_s=2.0)}
+"""What an operator has ordered; of a key without numbers one job runs."""
+MOST: Final = {"one": 1, "two": 2, "each:a": 2, "each:b": 2, "besieged": 1}
+"""What follows from it: so many run at once."""
+KEYS: Final = (("one",), ("two",), ("one", "two"), ("each:a",), ("each:b", "one"), ("rate",), ("rate", "two"))
+SIEGE: Final = "siege"
+"""The name of jobs that run until all others have ended, unless a node dies under them."""
+THROTTLED: Final = "throttled"
+"""The name of jobs that are told to come later, now and then."""
+BRIEF: Final = "brief"
+"""The name of jobs that take some tens of milliseconds."""
+FLOOD: Final = 50
+"""Jobs that one tenant pushes at once."""
+_KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLED)
+
+
+def gate(rng: random.Random, queue: str) -> bytes:
+    """What a job says of its keys."""
+    return pack_about(About(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
+
+
+def batches(rng: random.Random) -> Iterator[list[NewJob]]:
+    """What is pushed, one after the other."""
+    if rng.random() < 0.3:  # nobody but those behind them waits for these
+        yield [_job(f"siege{number}", SIEGE, "a", About("a", ("besieged",), None, 5)) for number in range(4)]
+    for number in range(rng.choice((0, 20, 40))):
+        queue = rng.choice("aab")
+        about = About(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
+        yield [_job(f"k{number}", rng.choice(_KINDS), queue, about, rng.choice((0.0, 0.0, 0.0, 1.5)))]
+    if rng.random() < 0.3:
+        yield [_job(f"big{number}", "ok", "b", About("b", (), Tenant("big"))) for number in range(FLOOD)]
+        for number in range(3):
+            yield [_job(f"small{number}", "ok", "b", About("b", (), Tenant("small", rng.choice((1.0, 3.0)))))]
+
+
+def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
+    """In place of `batches`: many jobs of one key at a time, so that it gets successors; and some that can be none."""
+    for burst in range(4):
+        jobs: list[NewJob] = []
+        key, queues = rng.choice(("two", "two", "each:a")), rng.choice(("a", "a", "ab"))
+        for number in range(rng.choice((15, 30))):
+            kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
+            keys = ("one", key) if rng.random() < 0.05 else (key,)
+            about = About(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
+            jobs.append(_job(f"b{burst}-{number}", kind, about.queue, about))
+        yield jobs
+
+
+def _job(job_id: str, kind: str, queue: str, about: About, delay_s: float = 0.0) -> NewJob:
+    return NewJob(job_id, kind, queue, b"", delay_s=delay_s, at_most_once=kind == "once", gate=pack_about(about))

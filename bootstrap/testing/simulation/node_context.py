@@ -1,0 +1,36 @@
+"""What the parts of a node see of it: its world, its processes and its clock."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from callboard.actors.heartbeat import Heartbeat
+    from callboard.backends.store.memory import MemoryStore
+    from callboard.core.records import NodeInfo
+
+    from .checks import Checks
+    from .lease import Lease
+    from .notifier import SimulatedBells
+    from .world import Process, Server, World
+
+
+class Home(Protocol):
+    """A node in its present life: `children` runs on while `main` is paused."""
+
+    name: str
+    info: NodeInfo
+    skew_s: float
+    world: World
+    store: MemoryStore
+    store_server: Server
+    lease: Lease
+    bells: SimulatedBells
+    checks: Checks
+    main: Process
+    children: Process
+    heartbeat: Heartbeat
+
+    def boot_s(self) -> float: ...
+
+    def crash(self, why: str) -> None: ...

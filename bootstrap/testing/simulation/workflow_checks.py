@@ -1,0 +1,199 @@
+"""What is promised of workflows, looked at after each act of the store that changed one of their jobs.
+
+Written from the promises: it knows what was pushed and added, and the states of the jobs, but no plan of the leader's.
+"""
+
+# pyright: reportPrivateUsage=false
+# Its checks look into the rows of the memory store.
+from __future__ import annotations
+
+from collections import defaultdict
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.kv.workflows import RESULT
+from callboard.core.records import JobState
+from callboard.core.storage.ids import flow_of, is_member, step_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Mapping, Sequence
+
+    from callboard.backends.store.memory import MemoryStore
+    from callboard.core.workflows.plan import StepPlan
+
+    from .snapshots import Seen
+
+S = JobState
+OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
+
+
+class Made(NamedTuple):
+    """A step as its user wrote it."""
+
+    after: set[str]
+    always: bool
+    ids: tuple[str, ...]
+
+
+class FlowChecks:
+    """Watches the workflows of one store."""
+
+    def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
+        """`rows`: all jobs as they are; `need`: told what must hold, and what is wrong if it does not."""
+        self._store, self._rows, self._need = store, rows, need
+        self.offered: dict[str, dict[str, Made]] = {}
+        self.flows: dict[str, dict[str, Made]] = {}
+        self._changed: list[tuple[str, Seen | None, Seen]] = []
+        self._begun: set[str] = set()
+        self._off: dict[str, int] = {}  # workflows that were cancelled, and the number of the news of it
+
+    # What is told
+
+    def offer(self, flow: str, steps: Sequence[StepPlan]) -> None:
+        """A producer is about to push this."""
+        self.offered[flow] = {step.name: _made(flow, step) for step in steps}
+
+    def added(self, by: str, steps: Sequence[StepPlan]) -> None:
+        """A running job has added steps: who waits for its step waits for them, too. A name that exists stays."""
+        flow = flow_of(by)
+        mine = self.flows[flow]
+        new = {step.name: _made(flow, step) for step in steps if step.name not in mine}
+        name = step_of(by)[0].partition("~")[2]
+        for step in mine.values():
+            if name in step.after:
+                step.after.update(new)
+        mine.update(new)
+
+    def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
+        """An act has changed a job."""
+        if is_member(job_id) or job_id in self.offered:
+            self._changed.append((job_id, old, new))
+
+    # What must hold
+
+    def after_act(self) -> None:
+        """The act is over, and all that it changed is known."""
+        if not self._changed:
+            return
+        changed, self._changed = self._changed, []
+        for job_id, old, _ in changed:
+            if old is None and not is_member(job_id):
+                self._pushed(job_id)
+        begun: dict[tuple[str, str], list[str]] = defaultdict(list)
+        for job_id, old, new in changed:
+            flow = flow_of(job_id)
+            self._need(flow in self.flows, "{} exists, and its workflow was never pushed", job_id)
+            if not is_member(job_id):
+                self._ended(flow, new.state)
+            elif old is not None and old.state in OVER and new.state is S.WAITING:
+                self._anew(flow, job_id, old.state, gated=new.gated)
+            elif old is not None and old.state is S.WAITING and new.state is not S.CANCELLED:
+                begun[flow, step_of(job_id)[0].partition("~")[2]].append(job_id)
+        for (flow, name), ids in begun.items():
+            self._begins(flow, name, ids)
+
+    def _pushed(self, flow: str) -> None:
+        self.flows[flow] = steps = self.offered[flow]
+        missing = [job_id for step in steps.values() for job_id in step.ids if job_id not in self._rows]
+        self._need(not missing, "{} was pushed without {}", flow, missing)
+
+    def _anew(self, flow: str, job_id: str, was: JobState, *, gated: bool) -> None:
+        """A job that was over waits again: it asks for its keys after a retry, or has told of a failure."""
+        steps = self.flows[flow]
+        names = {step_of(job_id)[0].partition("~")[2]}
+        while more := {one for name in names for one in steps[name].after} - names:
+            names |= more
+        told = any(steps[name].always for name in names)
+        self._need(told or (gated and was is S.FAILED), "{} is done once more, behind no always step", job_id)
+        self._begun.discard(job_id)
+
+    def _begins(self, flow: str, name: str, ids: list[str]) -> None:
+        """Jobs that waited do so no more."""
+        steps = self.flows[flow]
+        need, step = self._need, steps[name]
+        for job_id in ids:  # what has keys is let in for each attempt
+            need(job_id not in self._begun or self._rows[job_id].gated, "{} begins twice", job_id)
+        first = self._begun.isdisjoint(step.ids) and not self._rows[ids[0]].gated  # which may have waited for its keys
+        self._begun.update(ids)
+        known = flow in self._off and self._off[flow] not in self._store._table.news
+        need(step.always or not known, "{} begins, and {} is cancelled", ids, flow)
+        if step.always:
+            open_ = [one for before in self._all_before(steps, name) for one in self._open(steps, before)]
+            need(not first or not open_, "{} begins while {} may still run", ids, open_)
+        else:
+            early = [one for before in step.after for one in self._undone(steps, before)]
+            need(not early, "{} begins before {} are done", ids, early)
+        kept = self._store._table.notes.of_kind(RESULT)
+        lost = [one for before in step.after for one in steps[before].ids if self._state(one) is S.COMPLETED
+                and (one not in kept or kept[one].data != one.encode())]
+        need(not lost, "{} begins without what {} returned", ids, lost)
+
+    def _ended(self, flow: str, state: JobState) -> None:
+        """The workflow's own job has another state."""
+        steps = self.flows[flow]
+        states = [self._state(one) for step in steps.values() for one in step.ids]
+        if state is S.CANCELLED:
+            told = (n for n, news in self._store._table.news.items() if (news.job_id, news.state) == (flow, state))
+            self._off.update((flow, n) for n in told)
+        elif state is S.COMPLETED:
+            self._need(set(states) <= {S.COMPLETED}, "{} is completed, but its jobs are {}", flow, states)
+        elif state is S.FAILED:
+            self._need(S.FAILED in states or S.CANCELLED in states, "{} failed, but none of its jobs", flow)
+            left = [one for name in steps for one in self._open(steps, name)]
+            self._need(not left, "{} failed while {} may still run", flow, left)
+
+    # At the end
+
+    def unsettled(self) -> Iterator[str]:
+        """What has not come to its end, and never will if it stays so."""
+        for flow, steps in self.flows.items():
+            states = {self._state(one) for step in steps.values() for one in step.ids}
+            root = self._state(flow)
+            left = [one for name in steps for one in self._open(steps, name)]
+            if left:
+                yield f"{flow} is {root.name}, and {left} never ended"
+            elif root is S.CANCELLED:
+                if S.WAITING in states:
+                    yield f"{flow} is cancelled, and some of it waits"
+            elif root is not (S.COMPLETED if states <= {S.COMPLETED} else S.FAILED):
+                yield f"{flow} is {root.name}, and its jobs are {sorted(states)}"
+
+    # States
+
+    def _state(self, job_id: str) -> JobState:
+        return self._rows[job_id].state
+
+    def _undone(self, steps: dict[str, Made], name: str) -> list[str]:
+        """Jobs that who waits for a step waits for; a step without jobs is done when those before it are."""
+        step = steps[name]
+        if not step.ids:
+            return [one for before in step.after for one in self._undone(steps, before)]
+        return [one for one in step.ids if self._state(one) is not S.COMPLETED]
+
+    def _open(self, steps: dict[str, Made], name: str) -> list[str]:
+        """Jobs of a step that run, may run, or will: but for those that wait for something that failed."""
+        step = steps[name]
+        if not step.ids:
+            return [one for before in step.after for one in self._open(steps, before)]
+        live = [one for one in step.ids if self._state(one) not in OVER]
+        if live and not step.always and any(self._failed(steps, before) for before in step.after):
+            live = [one for one in live if self._state(one) is not S.WAITING]
+        return live
+
+    def _all_before(self, steps: dict[str, Made], name: str) -> set[str]:
+        """The steps that one waits for, and where one of these was cancelled, those that it waited for."""
+        after = steps[name].after
+        cancelled = [one for one in after if S.CANCELLED in map(self._state, steps[one].ids)]
+        return after.union(*(self._all_before(steps, one) for one in cancelled))
+
+    def _failed(self, steps: dict[str, Made], name: str) -> bool:
+        """A step that will not be done, as things are."""
+        step = steps[name]
+        states = {self._state(one) for one in step.ids}
+        if not states.isdisjoint({S.FAILED, S.CANCELLED}):
+            return True
+        blocked = not step.always and any(self._failed(steps, before) for before in step.after)
+        return blocked and (not states or S.WAITING in states)
+
+
+def _made(flow: str, step: StepPlan) -> Made:
+    return Made(set(step.after), step.always, tuple(step.job_id(flow, place) for place in range(len(step.jobs))))

@@ -1,0 +1,45 @@
+"""The board's door, where callboard itself serves it: who of those that send requests is believed."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from starlette.concurrency import run_in_threadpool
+from starlette.datastructures import Headers
+
+from callboard.web.request_origin import ARRIVAL, Arrival, hosts_of, inside, prefix_of, scheme_of
+
+if TYPE_CHECKING:
+    from collections.abc import Collection
+
+    from starlette.types import ASGIApp, Receive, Scope, Send
+
+    from callboard.web.proxies import Proxies
+
+
+class Door:
+    """Believes the proxies that were named, and nobody else: neither a user's name, nor a scheme, a host or a path.
+
+    Pages lie side by side, so links need no path where none is known: `./jobs` is right below any.
+    """
+
+    def __init__(self, app: ASGIApp, proxies: Proxies, path: str, pages: Collection[str]) -> None:
+        """`path`: the one below which browsers find the board, by `path_of`; empty: as the proxy says, or any."""
+        self._app, self._proxies, self._path, self._pages = app, proxies, path, pages
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Pass a request on, with what is known of it."""
+        if scope["type"] != "http":
+            await self._app(scope, receive, send)
+            return
+        peer = str((scope.get("client") or ("",))[0])
+        believed = self._proxies.has_address(peer) or (
+            self._proxies.by_name and await run_in_threadpool(self._proxies.has_name, peer))
+        headers = Headers(scope=scope) if believed else Headers()
+        below = self._path or prefix_of(headers)
+        path, up = inside(scope["path"], below, self._pages)
+        given: dict[str, Any] = {
+            "path": path, "root_path": "", "scheme": scheme_of(headers) or scope["scheme"],
+            ARRIVAL: Arrival(below or up, peer, believed, hosts_of(headers)),
+        }
+        await self._app({**scope, **given}, receive, send)

@@ -1,0 +1,348 @@
+"""The buttons: what each asks, who may press it, and the order that it gives.
+
+A page draws a button from its `Ask`, and the server makes the same one again of what the button sent. So an order is
+asked about in the same words with and without the script.
+
+A page that has orders of its own hands them to `bring`, once, where its module is loaded.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.control.sending import send_event
+from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.messages import (
+    CancelJob,
+    DrainNode,
+    PauseSchedule,
+    PurgeQueue,
+    RemoveSchedule,
+    RetryFailed,
+    Scale,
+    SetLimits,
+    SetPaused,
+)
+from callboard.reads.sleepers import sleeper_of
+from callboard.web.access import Role
+from callboard.web.job_commands import cancel, forget, retry, retry_steps
+from callboard.web.therest import retry_the_rest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.messages import Message
+    from callboard.web.failed import Group
+    from callboard.web.page_context import Links, Look
+
+    Fields = Mapping[str, str]
+
+ANSWERS: Final = {"yes": True, "no": False}
+"""The buttons for an event, and the values that they send."""
+
+
+class Ask(NamedTuple):
+    """A button.
+
+    Attributes:
+        order: its key in ORDERS.
+        label: what it says.
+        question: what is asked before it is done; empty: nothing.
+        fields: what it sends beside that.
+        typed: a number that has to be typed first, as the order can't be taken back.
+        tone: `fail` for what destroys, `main` for what is most likely wanted.
+    """
+
+    order: str
+    label: str
+    question: str
+    fields: Mapping[str, str]
+    typed: str = ""
+    tone: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Order:
+    """An order that a page can give.
+
+    Attributes:
+        role: who may give it.
+        ask: the button, by its fields.
+        act: gives the order.
+        back: the page that is shown then.
+    """
+
+    role: Role
+    ask: Callable[[Fields], Ask]
+    act: Callable[[Look, Fields], None]
+    back: Callable[[Links, Fields], str]
+
+
+def field(fields: Fields, name: str) -> str:
+    """A field that must be there. Raises InvalidArgument."""
+    if not fields.get(name):
+        raise InvalidArgument(f"the order lacks its {name}")
+    return fields[name]
+
+
+def number_in(fields: Fields, name: str) -> int:
+    """A field that must be a whole number. Raises InvalidArgument."""
+    text = field(fields, name).replace(",", "").strip()
+    if not text.isascii() or not text.isdecimal():
+        raise InvalidArgument(f"{name.replace('_', ' ')} must be a whole number, not {text[:60]!r}")
+    return int(text[:20])
+
+
+def _jobs(fields: Fields) -> str:
+    """How many it is about, in words."""
+    number = number_in(fields, "jobs")
+    return f"{number:,} job{'s' * (number != 1)}"
+
+
+def gives(message: Callable[[Fields], Message]) -> Callable[[Look, Fields], None]:
+    """The act that gives one order, in the name of who pressed the button."""
+    return lambda look, fields: look.order(message(fields))
+
+
+# Queues
+
+
+def _pause(fields: Fields) -> Ask:
+    queue = field(fields, "queue")
+    return Ask("pause", "Pause", f"Pause {queue}? What runs goes on, pushes are taken; nothing new starts until "
+                                 "somebody resumes it.", {"queue": queue})
+
+
+def _purge(fields: Fields) -> Ask:
+    queue, jobs = field(fields, "queue"), number_in(fields, "jobs")
+    wait = f"wait{'s' * (jobs == 1)}"
+    return Ask("purge", "Forget what waits…", f"Forget the {_jobs(fields)} that {wait} in {queue}? They can't be "
+                                              "brought back.", {"queue": queue, "jobs": str(jobs)}, str(jobs), "fail")
+
+
+def _limits(fields: Fields) -> Message:
+    """The queue's aging stays as it was."""
+    depth = number_in(fields, "max_depth") if fields.get("max_depth", "").strip() else None
+    aging = fields.get("aging_s", "")
+    try:
+        aging_s = float(aging) if aging else None
+    except ValueError:
+        raise InvalidArgument(f"aging must be seconds, not {aging[:60]!r}") from None
+    return SetLimits(field(fields, "queue"), depth, aging_s)
+
+
+def _to_queue(to: Links, fields: Fields) -> str:
+    return to.queue(field(fields, "queue"))
+
+
+# Nodes and cron entries
+
+
+def _drain(fields: Fields) -> Ask:
+    node = field(fields, "node")
+    return Ask("drain", "Drain", f"Give {node} nothing new? What it runs goes on.", {"node": node})
+
+
+def _remove(fields: Fields) -> Ask:
+    name = field(fields, "entry")
+    return Ask("remove", "Remove", f"Remove {name}? A program that adds it again brings it back.", {"entry": name},
+               tone="fail")
+
+
+def _run(fields: Fields) -> Ask:
+    name = field(fields, "entry")
+    return Ask("run", "Run now", f"Run {name} now? Its next run stays as it is.", {"entry": name})
+
+
+def _pause_entry(fields: Fields) -> Ask:
+    name = field(fields, "entry")
+    return Ask("pause-entry", "Pause", f"Pause {name}? What comes due until somebody resumes it never runs.",
+               {"entry": name})
+
+
+def _run_now(look: Look, fields: Fields) -> None:
+    look.client.run_entry(field(fields, "entry"), by=look.person.name)
+
+
+# Failures by their cause
+
+
+def _group(look: Look, fields: Fields) -> Group:
+    for group in look.now.failed.groups:
+        if group.key == field(fields, "cause"):
+            return group
+    raise NotFound("no job is on the failed list for this reason any more")
+
+
+def _retry_one(fields: Fields) -> Ask:
+    again = "again" if fields.get("again") else "first"
+    what = f"one {fields['parent']}" if fields.get("parent") else "one"
+    return Ask("retry-one", f"Retry {what} {again}", "", {"cause": field(fields, "cause")})
+
+
+def _try(look: Look, fields: Fields) -> None:
+    """The newest one: its arguments are the likeliest to be of use still."""
+    group = _group(look, fields)
+    newest, now_ms = group.known.newest, look.client.store.store_now_ms()
+    job = group.remedy.retry
+    look.order(RetryFailed(job.id, job.token))
+    look.kept.failures.tries(group.cause, newest.id, now_ms, job.id)
+
+
+def _retry_cause(fields: Fields) -> Ask:
+    return Ask("retry-cause", f"Retry the other {number_in(fields, 'jobs'):,}", f"Retry {_jobs(fields)}?",
+               {name: field(fields, name) for name in ("cause", "jobs", "until")}, tone="main")
+
+
+def _retry_others(look: Look, fields: Fields) -> None:
+    """Those that had failed when the button was drawn."""
+    retry_the_rest(look, _group(look, fields).key, number_in(fields, "until"), number_in(fields, "jobs"))
+
+
+def to_page(page: str) -> Callable[[Links, Fields], str]:
+    """The way back to a page, by its path."""
+    return lambda to, _: to.page(page)
+
+
+# Workflows
+
+
+def step_label(name: str) -> str:
+    """Return a step's name for a sentence. Those that callboard gives would read as plain words."""
+    return f"step “{name}”" if name in {"job", "jobs"} else name
+
+
+def _retry_step(fields: Fields) -> Ask:
+    """Of one step, or of all that failed."""
+    step, steps = fields.get("step", ""), number_in(fields, "steps")
+    what = step_label(step) or f"{steps:,} steps"
+    question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
+    return Ask("retry-step", f"Retry {what} and go on", question,
+               {"flow": field(fields, "flow"), "step": step, "steps": str(steps)}, tone="main")
+
+
+def _cancel_flow(fields: Fields) -> Ask:
+    question = "Cancel every step that is not done? Those that run however it went still run."
+    return Ask("cancel-flow", "Cancel the rest", question, {"flow": field(fields, "flow")}, tone="fail")
+
+
+def _to_flow(to: Links, fields: Fields) -> str:
+    return to.flow(field(fields, "flow"))
+
+
+# Events
+
+
+def _answer(fields: Fields) -> Ask:
+    name, word = field(fields, "event"), field(fields, "answer")
+    if word not in ANSWERS:
+        raise InvalidArgument(f"an answer is {' or '.join(ANSWERS)}, not {word[:60]!r}")
+    sent = {"job": field(fields, "job"), "event": name, "answer": word, "flow": fields.get("flow", "")}
+    return Ask("send", f"{name}: {word}", f"Answer {name} with {word}? The first answer holds.", sent,
+               tone="main" if ANSWERS[word] else "")
+
+
+def _send(look: Look, fields: Fields) -> None:
+    """Only what the job waits for now: a page may be days old."""
+    job_id, name, store = field(fields, "job"), field(fields, "event"), look.client.store
+    job = store.job(job_id)
+    if job is None:
+        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+    one = sleeper_of(store, job)
+    asks = one is not None and name in one.asks(store.store_now_ms())
+    if not asks or not send_event(look.client.queue, job_id, name, ANSWERS[fields["answer"]], look.person.name):
+        raise QueueError(f"nothing was sent: job {job_id} does not wait for the event {name[:200]!r} now. It had its "
+                         "answer already, its time is over, or it was cancelled; its page says which")
+
+
+def _to_asker(to: Links, fields: Fields) -> str:
+    return _to_flow(to, fields) if fields.get("flow") else to.job(field(fields, "job"))
+
+
+# Jobs: one, those that are ticked, or all that match
+
+
+def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = False) -> Callable[[Fields], Ask]:
+    """A button for jobs; `question` has a place for what they are."""
+
+    def ask(fields: Fields) -> Ask:
+        ids = field(fields, "id").split() if fields.get("id") else []
+        number = len(ids) if ids else number_in(fields, "jobs")
+        one = "job" in fields
+        what = "this job" if one else f"{number:,} job{'s' * (number != 1)}"
+        sent = {name: fields[name] for name in ("id", "q", "job", "looked", "until") if fields.get(name)}
+        told = label if one else f"{label} {'' if ids else 'all '}{number:,}{'…' if typed else ''}"
+        return Ask(order, told, question.format(what), {**sent, **({} if ids else {"jobs": str(number)})},
+                   str(number) if typed and not one else "", tone)
+
+    return ask
+
+
+def _retry(fields: Fields) -> Ask:
+    ask = _of_jobs("retry", "Retry", "Retry {}?", "main")(fields)
+    if not (parent := fields.get("parent")):
+        return ask
+    return ask._replace(label=f"Retry parent {parent}", fields={**ask.fields, "parent": parent},
+                        question=f"Retry job {field(fields, 'id')}? Its failed children are retried with it.")
+
+
+def _to_jobs(to: Links, fields: Fields) -> str:
+    return to.job(fields["job"]) if fields.get("job") else to.page("jobs", q=fields.get("q", ""))
+
+
+ORDERS: Final[dict[str, Order]] = {
+    "pause": Order(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
+    "resume": Order(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
+                    gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
+    "scale": Order(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
+                   gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
+    "unscale": Order(Role.OPERATE, lambda f: Ask("unscale", "Lift this order", "", {"queue": field(f, "queue")}),
+                     gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
+    "limit": Order(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
+                   _to_queue),
+    "purge": Order(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
+    "drain": Order(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
+    "undrain": Order(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
+                     gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
+    "run": Order(Role.OPERATE, _run, _run_now, to_page("schedule")),
+    "pause-entry": Order(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
+                         to_page("schedule")),
+    "resume-entry": Order(
+        Role.OPERATE, lambda f: Ask("resume-entry", "Resume", "", {"entry": field(f, "entry")}, tone="main"),
+        gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
+    "remove": Order(Role.DELETE, _remove, gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
+    "retry-one": Order(Role.OPERATE, _retry_one, _try, to_page("failures")),
+    "retry-cause": Order(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
+    "retry-step": Order(Role.OPERATE, _retry_step, retry_steps, _to_flow),
+    "cancel-flow": Order(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+    "send": Order(Role.OPERATE, _answer, _send, _to_asker),
+    "retry": Order(Role.OPERATE, _retry, retry, _to_jobs),
+    "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
+                                                               "stopped.", "fail", typed=True), cancel, _to_jobs),
+    "forget": Order(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
+                                          typed=True), forget, _to_jobs),
+}
+
+
+def bring(orders: Mapping[str, Order]) -> None:
+    """Add a module's orders to ORDERS, by the names that their buttons send. No name is given twice."""
+    if taken := sorted(ORDERS.keys() & orders.keys()):
+        raise ValueError(f"there are orders named {', '.join(taken)} already: choose other names")
+    ORDERS.update(orders)
+
+
+def order_of(fields: Fields) -> Order:
+    """The order that a button sent. Raises NotFound."""
+    name = fields.get("order", "")
+    if name not in ORDERS:
+        raise NotFound(f"there is no order {name[:60]!r}")
+    return ORDERS[name]
+
+
+def is_sure(ask: Ask, fields: Fields) -> bool:
+    """Whether somebody said yes, and typed the number where that is asked."""
+    if not ask.question:
+        return True
+    typed = "".join(filter(str.isdecimal, fields.get("typed", "")))
+    return fields.get("sure") == "yes" and (not ask.typed or typed == ask.typed)

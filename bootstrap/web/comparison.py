@@ -1,0 +1,150 @@
+"""The lines of the page Changes: what a job type, a queue or all did, with the day before as a dotted line."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.monitoring.change_text import some
+from callboard.core.monitoring.minutes import OTHERS
+from callboard.core.monitoring.rollups import joined
+from callboard.core.monitoring.runs import all_runs
+from callboard.core.text.printable import span
+from callboard.web import charts
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from markupsafe import Markup
+
+    from callboard.core.monitoring.anomalies import Trouble
+    from callboard.core.monitoring.periods import Period, Scale
+    from callboard.core.monitoring.rollups import Stretch
+    from callboard.core.monitoring.runs import JobKey, Runs
+
+SAME_SHARE: Final = 0.2
+"""A smaller difference is none."""
+SLOWER: Final = 2
+_UNKNOWN: Final = "?"
+
+
+def last_steps(scale: Scale) -> int:
+    """The numbers beside a line are of so many steps at its end."""
+    return 5 if scale.step_minutes == 1 else 2
+
+
+class Row(NamedTuple):
+    """One line; `tone` is the class of what is `said` beside it."""
+
+    name: str
+    note: str
+    value: str
+    past: Markup
+    said: str = ""
+    tone: str = "same"
+
+
+class Focus:
+    """What a trouble is about; without one, everything."""
+
+    def __init__(self, period: Period, trouble: Trouble | None) -> None:
+        """Of this period."""
+        self._period = period
+        self._trouble = trouble
+        self._last = last_steps(period.scale)
+        self.name = "" if trouble is None else trouble.name or trouble.queues[0]
+
+    def _has(self, key: JobKey) -> bool:
+        one = self._trouble
+        return one is None or (key[1] == one.name if one.name else key[0] in one.queues)
+
+    def runs(self, step: Stretch, *, others: bool = False) -> Runs:
+        """Its runs, or all but those."""
+        return all_runs(runs for key, runs in step.jobs.items() if self._has(key) is not others)
+
+    def waiting(self, step: Stretch) -> int | None:
+        """Jobs that waited in its queues; None: no leader was there to count them."""
+        one = self._trouble
+        return sum(seen.ready for queue, seen in step.waiting.items()
+                   if one is None or queue in one.queues) if step.led else None
+
+    def growth(self, first: int, last: int) -> float:
+        """How many more waited with each minute, between two steps; 0 for long steps, which have only their most."""
+        if self._period.scale.step_minutes > 1:
+            return 0.0
+        known = [(at, jobs) for at in range(max(0, first), last + 1)
+                 if (jobs := self.waiting(self._period.steps[at])) is not None]
+        minutes = known[-1][0] - known[0][0] if known else 0
+        return (known[-1][1] - known[0][1]) / minutes if minutes else 0.0
+
+    def rows(self) -> list[Row]:
+        """Its lines, and one for all the rest."""
+        found = [self._finished("Finished", f"{self.name}, a minute" if self.name else "a minute", others=False),
+                 self._takes(), self._waiting()]
+        rest = {key: runs.ended for key, runs in self._period.total.jobs.items() if not self._has(key)}
+        names = list(dict.fromkeys(name for _, name in sorted(rest, key=lambda key: -rest[key]) if name != OTHERS))
+        if rest:
+            found.append(self._finished(some(names, len(names)) or "All others", "finished a minute", others=True))
+        return found
+
+    def _lines(self, value: Callable[[Stretch], float | None]) -> tuple[list[float | None], list[float | None]]:
+        """Of each step, and of the one that it is compared with; None where nothing is known."""
+        now, before = ([value(step) if step.minutes else None for step in steps]
+                       for steps in (self._period.steps, self._period.before))
+        return now, before
+
+    def _ends(self) -> tuple[Stretch, Stretch]:
+        return joined(self._period.steps[-self._last:]), joined(self._period.before[-self._last:])
+
+    def _finished(self, name: str, note: str, *, others: bool) -> Row:
+        def rate(step: Stretch) -> float:
+            return step.a_minute(self.runs(step, others=others).completed)
+
+        (now, before), (end, end_before), word = self._lines(rate), self._ends(), self._period.scale.before
+        raised = [step.a_minute(self.runs(step, others=others).raised) for step in self._period.steps]
+        label = f"{name}: completed, failed below; dotted: {word}"
+        past = charts.bars([one or 0 for one in now], raised, label, before)
+        row = Row(name, note, charts.figure(rate(end)) if end.minutes else _UNKNOWN, past)
+        if not end.minutes or not end_before.minutes:
+            return row._replace(said="" if end_before.minutes else f"nothing is known of {word}")
+        more = rate(end) - rate(end_before)
+        if abs(more) <= SAME_SHARE * rate(end_before):
+            return row._replace(said=f"as {word}")
+        if not rate(end_before):
+            return row._replace(said=f"none {word}")
+        percent = f"{more / rate(end_before) * 100:+,.0f}".replace("-", "\N{MINUS SIGN}")
+        return row._replace(said=f"{percent} % against {word}", tone="worse" if more < 0 else "same")
+
+    def _takes(self) -> Row:
+        now, before = self._lines(lambda step: self.runs(step).p95_s)
+        took_s, before_s = (self.runs(one).p95_s for one in self._ends())
+        past = _area(now, before, "The time within which 95 of 100 runs ended", _seconds)
+        worse = took_s is not None and before_s is not None and took_s >= SLOWER * before_s
+        return Row("A job takes", "95 of 100 are quicker", _seconds(took_s), past,
+                   "" if before_s is None else f"{_seconds(before_s)} {self._period.scale.before}",
+                   "worse" if worse else "same")
+
+    def _waiting(self) -> Row:
+        now, before = self._lines(self.waiting)
+        where = self._trouble.queues if self._trouble else ()
+        last = next((one for one in reversed(now[-self._last:]) if one is not None), None)
+        row = Row("Waiting", f"in {some(where, len(where))}" if where else "", _count(last),
+                  _area(now, before, "Jobs that waited", _count))
+        growth = round(self.growth(len(now) - self._last, len(now) - 1))
+        if growth and abs(growth) * self._last > SAME_SHARE / 2 * (last or 0):
+            return row._replace(said=f"{'grows' if growth > 0 else 'shrinks'} by {abs(growth):,} a minute",
+                                tone="worse" if growth > 0 else "same")
+        return row if before[-1] is None else row._replace(said=f"{_count(before[-1])} {self._period.scale.before}")
+
+
+def _area(now: Sequence[float | None], before: Sequence[float | None], label: str,
+          said: Callable[[float | None], str]) -> Markup:
+    top = max(one or 0 for one in (*now, *before)) or 1
+    return charts.area([one or 0 for one in now], top, label, before, list(map(said, now)))
+
+
+def _seconds(took_s: float | None) -> str:
+    return _UNKNOWN if took_s is None else span(took_s * 1000)
+
+
+def _count(jobs: float | None) -> str:
+    return _UNKNOWN if jobs is None else f"{jobs:,.0f}"

@@ -1,0 +1,178 @@
+"""A job that has ended, edited and run again: a new job with other arguments. The old one stays as it is."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import logging
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.body import read_body
+from callboard.core.codec import is_deep
+from callboard.core.definitions.argument_keys import filled
+from callboard.core.definitions.options import HEADERS_MAX, JobOptions, patterns_in
+from callboard.core.definitions.unset import without_unset
+from callboard.core.errors import CodecError, Conflict, InvalidArgument, NotFound, QueueError
+from callboard.core.kv.changes import Changed, record
+from callboard.core.kv.debounce import find_job
+from callboard.core.lifecycle import FINISHED
+from callboard.core.registry import registry
+from callboard.core.storage.ids import is_member
+from callboard.core.text.printable import json_text
+from callboard.reads.workflows import is_flow
+from callboard.web.access import Role
+from callboard.web.commands import Ask, Order, bring, field
+from callboard.web.job_texts import CALL_MAX, value_text
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.body import Body
+    from callboard.core.records import JobRecord
+    from callboard.web.page_context import Links, Look
+
+ORDER: Final = "run-edited"
+ROLE: Final = Role.DELETE
+"""The highest one: who may give any arguments can have a job do what no program meant."""
+TEXTS_MAX_BYTES: Final = 16 << 10
+"""All arguments that can be edited: a form sends up to three bytes for each, and has a limit."""
+FROM: Final = "edited-from"
+"""The header of the new job that names the old one."""
+_FIELD: Final = "argument."
+_LOG: Final = logging.getLogger("callboard.orders")
+
+
+class Argument(NamedTuple):
+    """An argument in the form.
+
+    Attributes:
+        field: what the form calls it; empty: it can't be edited, and stays as it is.
+        kind: `text`, `JSON`, or why it can't be edited.
+    """
+
+    name: str
+    text: str
+    field: str
+    kind: str
+
+
+def refusal(look: Look, job: JobRecord) -> str:
+    """Why he can't edit this job; empty: he can."""
+    if not (look.may(ROLE) and look.person.sees):
+        return f"to edit a job needs the role {ROLE.name.lower()}"
+    if is_member(job.id) or is_flow(job):
+        return "a workflow and its jobs can't be edited: retry a step, or have it done once more by `callboard rerun`"
+    if job.state not in FINISHED:
+        return "a job is edited when it has ended, or it would run twice: cancel it first"
+    try:
+        read_body(job.body)
+    except CodecError:
+        return "the job's arguments are sealed, or not kept any more"
+    return ""
+
+
+def arguments_of(look: Look, job: JobRecord) -> list[Argument]:
+    """The form's fields, of a job that he can edit."""
+    room_bytes, found = TEXTS_MAX_BYTES, list[Argument]()
+    body = _made_of(read_body(job.body))
+    secret = look.masks.mask_arguments(job, body.arguments)
+    for name, value in body.arguments.items():
+        text, kind = ("", "masked") if name in secret else _typed(value, body.unset.get(name))
+        size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # a browser ends lines with two
+        if kind in {"text", "JSON"} and size_bytes > room_bytes:
+            kind = "too long"
+        if kind in {"text", "JSON"} and name.isprintable():
+            room_bytes -= size_bytes
+            found.append(Argument(name, text, _FIELD + name, kind))
+        else:
+            text = value_text(value, CALL_MAX + 1)
+            found.append(Argument(name, text if len(text) <= CALL_MAX else f"{text[:CALL_MAX]}…", "", kind))
+    return found
+
+
+def _made_of(body: Body) -> Body:
+    """Of a class that changes its fields when it is made: what it was made with, or it would change them twice."""
+    return body.first or body
+
+
+def _typed(value: Any, unset: object) -> tuple[str, str]:
+    """As it is edited, if it would come back as it is."""
+    if isinstance(value, str) and value.replace("\n", "").isprintable():
+        return value, "text"
+    if not is_deep(value):
+        value = without_unset(value, unset)  # each field in the text of an edited argument counts as set
+        text = json_text(value, indent=2)
+        if json.loads(text) == value:
+            return text, "JSON"
+    return "", "no JSON"
+
+
+def _read(one: Argument, typed: str) -> Any:
+    text = typed.replace("\r\n", "\n")
+    if one.kind == "text":
+        return text
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise InvalidArgument(f'nothing was pushed: {one.name} must be JSON, such as 5, true, "a text" or [1, 2] '
+                              f"({error})") from None
+
+
+def ask(fields: Mapping[str, str]) -> Ask:
+    """The form's button: to fill in the form is question enough."""
+    return Ask(ORDER, "Run as a new job", "", {name: field(fields, name) for name in ("job", "drawn")}, tone="main")
+
+
+def _new_id(fields: Mapping[str, str]) -> str:
+    """The same for a form that is sent twice."""
+    said = sorted((name, text) for name, text in fields.items() if name in {"job", "drawn"} or name.startswith(_FIELD))
+    return f"edited-{hashlib.sha256(json.dumps(said).encode()).hexdigest()[:24]}"
+
+
+def _run(look: Look, fields: Mapping[str, str]) -> None:
+    job_id, new_id = field(fields, "job"), _new_id(fields)
+    job = find_job(look.client.store, job_id)
+    if job is None:
+        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+    if why := refusal(look, job):
+        raise InvalidArgument(why)
+    body = read_body(job.body)
+    changed = {one.name: _read(one, fields[one.field]) for one in arguments_of(look, job)
+               if one.field and fields.get(one.field, one.text).replace("\r\n", "\n") != one.text}
+    pushed = look.client.push_named(job.name, changed, original=_made_of(body), id=new_id, **_options(look, job, body))
+    if pushed != new_id:
+        raise Conflict(f"nothing was pushed: job {pushed} holds the unique key of these arguments", job=pushed)
+    _LOG.info("job %s was edited, and pushed as %s, by %s", job.id, new_id, look.person.name)
+    try:
+        record(look.client.store, Changed("RunEdited", job.queue, look.person.name, number=1))
+    except QueueError as error:  # the job is pushed all the same
+        _LOG.warning("that %s was pushed is not kept among the changes: %s", new_id, error.message)
+
+
+def _options(look: Look, job: JobRecord, body: Body) -> dict[str, Any]:
+    """What the store knows of the old push. Keys and tags that were made of its arguments are made anew."""
+    headers = {**body.options.get("headers", {}), FROM: job.id}
+    if len(headers) > HEADERS_MAX:
+        del headers[FROM]
+    made = _made_of_arguments(look, job.name, body)
+    own = {name: value for name in ("tags", "limit", "tenant", "serial")
+           if (value := body.options.get(name)) != getattr(made, name)}
+    return {"queue": job.queue, "priority": job.priority, "at_most_once": job.at_most_once, "delay": 0,
+            "max_attempts": job.max_attempts, "headers": headers, **own}
+
+
+def _made_of_arguments(look: Look, name: str, body: Body) -> JobOptions:
+    """Raises UnknownJob."""
+    spec = look.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
+    if (patterns := patterns_in(spec.options, JobOptions())) is not None:
+        with suppress(InvalidArgument):  # then the old push gave its own
+            return filled(name, patterns, body, spec.key_defaults)
+    return JobOptions()
+
+
+def _to_new(to: Links, fields: Mapping[str, str]) -> str:
+    return to.job(_new_id(fields))
+
+
+bring({ORDER: Order(ROLE, ask, _run, _to_new)})

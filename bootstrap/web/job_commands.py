@@ -1,0 +1,99 @@
+"""Orders about jobs: one, those that were ticked, or all that match what was typed."""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.cluster.command_check import FORGET_MAX
+from callboard.core.errors import NotFound
+from callboard.core.messages import CancelJob, ForgetFailed, RetryAllFailed, RetryFailed, RetryJobs
+from callboard.core.workflows.plan import At, FlowPlan
+from callboard.core.workflows.progress import Stage, plan_of, stages
+from callboard.web.matching import Query
+from callboard.web.search import LOOKED_AT_MAX, Target, find
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.monitoring.causes import Failure
+    from callboard.web.page_context import Look
+
+TICKED_MAX: Final = 1_000
+
+
+def _targets(look: Look, fields: Mapping[str, str]) -> Sequence[Target]:
+    """Those that match now, and no more than the button said."""
+    if ids := fields.get("id", "").split()[:TICKED_MAX]:
+        tokens = {record.id: record.token for record in look.client.store.records(ids)}
+        return [Target(job_id, tokens.get(job_id)) for job_id in ids]
+    looked_at = int(fields["looked"]) if fields.get("looked", "").isdecimal() else LOOKED_AT_MAX
+    found = find(look, fields.get("q", ""), min(looked_at, LOOKED_AT_MAX), looks_s=math.inf).targets
+    return found[: _given(fields, "jobs", len(found))]
+
+
+def _given(fields: Mapping[str, str], name: str, most: int) -> int:
+    """A number of the button's; `most` where it has none, or a larger one."""
+    text = fields.get(name, "")
+    return min(int(text[:20]), most) if text.isascii() and text.isdecimal() else most
+
+
+def _whole_list(fields: Mapping[str, str]) -> Query | None:
+    """The whole failed list, or that of a queue: stores have acts for these, however long they are."""
+    query = Query.of(fields.get("q", ""))
+    return query if query.state == "failed" and not query.terms and not fields.get("id") else None
+
+
+def _number(look: Look, query: Query) -> int:
+    return sum(queue.failed for queue in look.now.status.queues if query.queue in (None, queue.queue))
+
+
+def retry(look: Look, fields: Mapping[str, str]) -> None:
+    """Make failed jobs ready again, if they have not run since."""
+    if query := _whole_list(fields):
+        order = RetryAllFailed(query.queue, _given(fields, "until", look.now.now_ms))
+        look.many("Retry", [(order, _given(fields, "jobs", _number(look, query)))])
+        return
+    retry_these(look, _targets(look, fields))
+
+
+def retry_these(look: Look, jobs: Sequence[Target | Failure]) -> None:
+    """Make these ready again, many at a time; of a single one it is said why not."""
+    look.kept.failures.forget([one.id for one in jobs])
+    if len(jobs) == 1:
+        look.order(RetryFailed(jobs[0].id, jobs[0].token))
+        return
+    parts = [jobs[at : at + FORGET_MAX] for at in range(0, len(jobs), FORGET_MAX)]
+    look.many("Retry", [(RetryJobs(tuple(one.id for one in part), tuple(one.token for one in part)), len(part))
+                        for part in parts])
+
+
+def retry_steps(look: Look, fields: Mapping[str, str]) -> None:
+    """Begin anew what failed of a workflow's step, or of all of them. Raises NotFound."""
+    flow_id = fields.get("flow", "")
+    row = look.client.store.flow(flow_id)
+    plan = FlowPlan() if row is None else plan_of(row)
+    found = stages(plan)  # failures that are tolerated hold nothing up
+    steps = [step for step in plan.steps
+             if fields.get("step", "") in {"", step.name} and found[step.name] is not Stage.DONE]
+    ids = [step.job_id(flow_id, place) for step in steps for place in step.places(At.FAILED)]
+    if not ids:
+        raise NotFound("no job of it is on the failed list any more")
+    retry_these(look, [Target(job_id, None) for job_id in ids])
+
+
+def cancel(look: Look, fields: Mapping[str, str]) -> None:
+    """Cancel what waits, stop what runs."""
+    look.many("Cancel", [(CancelJob(one.id), 1) for one in _targets(look, fields)])
+
+
+def forget(look: Look, fields: Mapping[str, str]) -> None:
+    """Take failed jobs off the list."""
+    if query := _whole_list(fields):
+        order = ForgetFailed(None, query.queue, _given(fields, "until", look.now.now_ms))
+        look.many("Forget", [(order, _given(fields, "jobs", _number(look, query)))])
+        return
+    ids = [one.id for one in _targets(look, fields)]
+    look.kept.failures.forget(ids)
+    parts = [tuple(ids[at : at + FORGET_MAX]) for at in range(0, len(ids), FORGET_MAX)]
+    look.many("Forget", [(ForgetFailed(part), len(part)) for part in parts])

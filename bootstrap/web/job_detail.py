@@ -1,0 +1,308 @@
+"""One job: its runs on a line of time, why it is where it is, and what it said."""
+
+from __future__ import annotations
+
+import re
+from contextlib import suppress
+from copy import deepcopy
+from itertools import islice
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.error_record import decode_error
+from callboard.core.errors import CodecError, InvalidArgument, NotFound
+from callboard.core.kv.debounce import find_job
+from callboard.core.leader.retry_now import waits_to_retry
+from callboard.core.leader.unroutable import shelved
+from callboard.core.lifecycle import Event
+from callboard.core.limits.wait_lists import tenant_and_keys
+from callboard.core.messages import RetryFailed
+from callboard.core.monitoring.asleep import is_asleep, wakes_ms
+from callboard.core.monitoring.causes import error_of, own_lines
+from callboard.core.monitoring.forecast import ends_ms
+from callboard.core.monitoring.history import told_entry
+from callboard.core.monitoring.search import typed
+from callboard.core.records import JobState, Token
+from callboard.core.storage.history import has_slept
+from callboard.core.storage.ids import flow_of, is_member
+from callboard.core.text.printable import first_line, span
+from callboard.reads.histories import read_history
+from callboard.reads.jobs import shown_body, shown_result, shown_value, view_of
+from callboard.reads.reasons import reason_of
+from callboard.reads.sleepers import sleeper_of
+from callboard.reads.workflows import is_flow
+from callboard.web import charts, edit_job, family, waits
+from callboard.web.access import Role
+from callboard.web.axis import marks
+from callboard.web.commands import ORDERS, Ask, Order, bring, field, gives, number_in
+from callboard.web.job_texts import CALL_MAX, value_text
+from callboard.web.printedlines import said_of
+from callboard.web.redaction import HIDDEN
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from markupsafe import Markup
+
+    from callboard.core.monitoring.history import Entry
+    from callboard.core.records import JobRecord, RunRecord
+    from callboard.web.page_context import Look
+
+ARGUMENTS_MAX: Final = 20_000
+"""Characters of all arguments on the page, and of what it returned."""
+TITLE_MAX: Final = 160
+"""Of the arguments above the sentence, which must stay in sight."""
+ENTRIES_MAX: Final = 200
+"""Of its history, the last ones."""
+EDITING_S: Final = 3_600.0
+"""A page with a form stays as it is."""
+_HOURS: Final = "%H:%M:%S", 4
+_DAYS: Final = "%d %b, %H:%M", 2
+"""The form of the times on its axis, and how many of them fit."""
+_PARENT: Final = re.compile(r"\. Job \S+ started (?:it|this workflow)")  # a link below the heading says that
+_DAY_MS: Final = 86_400_000
+AHEAD: Final = 70.0
+"""Where the next thing stands that is known to come, in percent of what is right of now."""
+_DONE: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED})
+_ENDS: Final = {
+    Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed for good", "bad"),
+    Event.FAIL_TO_HOOK: ("failed for good", "bad"), Event.SNOOZE: ("asked to run later", "ran"),
+    Event.LOSE: ("its node was lost", "lost"), Event.DOUBT: ("its node was lost, perhaps before it began", "lost"),
+    Event.LOSE_ONCE: ("its node was lost, and it runs once at most", "lost"),
+    Event.QUARANTINE: ("its node was lost for the last time", "lost"), Event.CANCEL: ("cancelled", "ran"),
+    Event.HAND_BACK: ("given back before it began", "ran"), Event.WITHDRAW: ("taken back before it began", "ran"),
+    Event.SHELVE: ("not known there", "ran"), Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
+    Event.SLEEP: ("ran until it had to sleep or wait", "ran"),
+}
+
+
+class Run(NamedTuple):
+    """A run of the job, or the one that comes."""
+
+    name: str
+    note: str
+    took: str
+    past: Markup
+    next: str
+    guess: Markup
+
+
+class Deed(NamedTuple):
+    """A line of its history; `href` leads to what it runs."""
+
+    when: str
+    what: str
+    name: str
+    said: str
+    href: str
+
+
+class Scale(NamedTuple):
+    """A job's life as a line: from its push to now, or to its end."""
+
+    start_ms: int
+    end_ms: int
+
+    def at(self, ms: int) -> float:
+        """An instant, in percent."""
+        return max(0.0, min(100.0, (ms - self.start_ms) / max(1, self.end_ms - self.start_ms) * 100))
+
+
+def job_of(look: Look, job_id: str) -> JobRecord | None:
+    """A job by its id, also one that is debounced."""
+    store = look.client.store
+    return look.reads.get(("job", job_id), lambda: find_job(store, job_id))
+
+
+def page(look: Look) -> dict[str, Any]:
+    """What the template shows. Raises NotFound."""
+    job_id = look.query.get("id", "")
+    found = job_of(look, job_id)
+    if found is None:
+        raise NotFound(f"no job has the id {job_id[:200]!r}; it may have been purged, forgotten or pruned")
+    record = look.shown(found)
+    over = record.finished_ms is not None
+    scale = Scale(record.pushed_ms, record.finished_ms if record.finished_ms is not None else look.now.now_ms)
+    error = error_of(record)
+    form, ticks = _DAYS if scale.end_ms - scale.start_ms > _DAY_MS else _HOURS
+    step_ms = (scale.end_ms - scale.start_ms) / ticks
+    history = look.reads.get(("history", job_id), lambda: read_history(look.client.store, found))
+    earlier = len(history.entries) - ENTRIES_MAX
+    return {
+        "title": record.name, "job": look.line(record, limit=TITLE_MAX),
+        "queue": record.queue, "flow": flow_of(job_id) if is_member(job_id) or is_flow(record) else "",
+        "sentence": _sentence(look, record), "over": over, **_buttons(look, found),
+        "relatives": family.relatives(look, found), "children": family.child_rows(look, job_id),
+        "ticks": [look.times.at(scale.start_ms + step_ms * at, form) for at in range(ticks)],
+        "marks": marks(look, scale.start_ms, scale.end_ms),
+        "pinned": look.times.at(scale.end_ms, form), "runs": _runs(look, record, scale), "error": error,
+        "frames": own_lines(error.traceback), "facts": _facts(look, record),
+        "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
+        "left_out": [*([f"{earlier:,} earlier lines are left out"] if earlier > 0 else []), *history.left_out],
+        "arguments": _arguments(look, record), **said_of(look, job_id), **_editing(look, found),
+        "stream": look.reads.get(("stream", job_id), lambda: look.kept.streams.read(
+            look.client.store, job_id, look.masks)) if look.person.sees else None,
+        "job_keys": [(key, look.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
+        "tags": [(tag, look.to.page("jobs", q=typed("tag", tag))) for tag in view_of(record).tags],
+    }
+
+
+def _arguments(look: Look, record: JobRecord) -> list[tuple[str, str]]:
+    """Each by its name; the long ones share the room."""
+    arguments = shown_body(record)[0] if look.person.sees else {}
+    texts = [(name, value_text(value, ARGUMENTS_MAX + 1)) for name, value in islice(arguments.items(), ENTRIES_MAX)]
+    most = max(CALL_MAX, ARGUMENTS_MAX // max(1, sum(len(text) > CALL_MAX for _, text in texts)))
+    left_out = [("…", f"{len(arguments) - len(texts):,} more")] if len(arguments) > len(texts) else []
+    return [*((name, text if len(text) <= most else f"{text[:most]}…") for name, text in texts), *left_out]
+
+
+def _editing(look: Look, job: JobRecord) -> dict[str, Any]:
+    """The way to the form, or the form."""
+    why_not = edit_job.refusal(look, job)
+    if "edit" not in look.query:
+        return {"edit": "" if why_not else look.to.page("job", id=job.id, edit="yes"), "form": None}
+    if why_not:
+        raise InvalidArgument(why_not)
+    ask = edit_job.ask({"job": job.id, "drawn": str(look.now.now_ms)})
+    return {"edit": "", "form": (ask, edit_job.arguments_of(look, job)), "every": EDITING_S}
+
+
+def _sentence(look: Look, record: JobRecord) -> str:
+    """Why it is where it is. What to type is left out: there are buttons."""
+    if record.state in _DONE and record.finished_ms is not None:
+        ago = f"{span(max(0, look.now.now_ms - record.finished_ms))} ago"
+        error = error_of(record).kind
+        return {JobState.COMPLETED: f"It completed {ago}.", JobState.CANCELLED: f"It was cancelled {ago}."}.get(
+            record.state, f"It failed for good {ago}{f' with {error}' if error else ''}.")
+    reason = look.reads.get(("why", record.id, look.person.sees),
+                            lambda: reason_of(look.client, record, look.now.history))
+    said = _PARENT.sub("", waits.without_commands(reason.sentence)).removeprefix("it does not wait: ")
+    return f"{said[:1].upper()}{said[1:]}{'.' * (not said.endswith('?'))}"
+
+
+def _buttons(look: Look, record: JobRecord) -> dict[str, Any]:
+    """Return the buttons beside the heading; several events get a row each instead."""
+    asleep = look.reads.get(("asleep", record.id), lambda: sleeper_of(look.client.store, record))
+    rows = [] if asleep is None else [waits.question(look, asleep, name, "It")
+                                      for name in asleep.asks(look.now.now_ms)[:ENTRIES_MAX]]
+    single = rows.pop().acts if len(rows) == 1 else ()
+    return {"acts": [*single, *_acts(look, record)], "questions": rows}
+
+
+def _acts(look: Look, record: JobRecord) -> list[Ask]:
+    names: tuple[str, ...] = (("forget",) if record.state is JobState.FAILED else
+                              () if record.state in _DONE else ("cancel",))
+    fields = {"id": record.id, "job": record.id}
+    retry = family.retry_buttons(look, record) if record.state is JobState.FAILED else []
+    if record.token is not None and waits_to_retry(record):
+        names, fields = ("retry-now", *names), {**fields, "epoch": str(record.token[0]), "seq": str(record.token[1])}
+    return [*retry, *(ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role))]
+
+
+def _ask_now(fields: Mapping[str, str]) -> Ask:
+    return Ask("retry-now", "Retry now", "", {name: field(fields, name) for name in ("job", "epoch", "seq")},
+               tone="main")
+
+
+def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
+    """Only after the attempt that the page showed."""
+    return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
+
+
+bring({"retry-now": Order(Role.OPERATE, _ask_now, gives(_retry_now), lambda to, fields: to.job(field(fields, "job")))})
+
+
+def _deed(look: Look, record: JobRecord, entry: Entry) -> Deed:
+    said = told_entry(entry, record, "" if entry.until_ms is None else look.times.day(entry.until_ms, look.now.now_ms))
+    if entry.has_value:
+        said += f": {value_text(_step_value(look, record, entry), CALL_MAX) if look.person.sees else HIDDEN}"
+    if entry.error is not None:
+        said += f": {first_line(entry.error[1], CALL_MAX) if look.person.sees else HIDDEN}"
+    when = "" if entry.at_ms is None else look.times.at(entry.at_ms, "%d %b, %H:%M:%S")
+    return Deed(when, entry.what, entry.name, said, look.to.flow(entry.child) if entry.child else "")
+
+
+def _step_value(look: Look, record: JobRecord, entry: Entry) -> Any:
+    """Return a step's value, masked if it holds the arguments of a Celery retry."""
+    if not entry.name.startswith("celery:retry:") or not isinstance(shown_value(entry.value), dict):
+        return entry.value
+    call = deepcopy(entry.value)  # other viewers share the entry
+    look.masks.mask_call(record.name, call)
+    return call
+
+
+def _runs(look: Look, record: JobRecord, scale: Scale) -> list[Run]:
+    """Those that are over, the one that goes on, and the one that comes."""
+    found: list[Run] = []
+    before_ms, number = record.pushed_ms, 0
+    for run in record.history:
+        number += bool(run.assigned_ms)
+        found.append(_past(run, number, before_ms, scale))
+        before_ms = run.ended_ms
+    if record.token is not None and all(run.token != record.token for run in record.history):
+        found.append(_last(look, record, number + 1, before_ms, scale))
+    elif record.finished_ms is None:
+        found.append(_to_come(look, record, number + 1, before_ms, scale))
+    return found or [Run("None", "it waited until its end", "", charts.lane([charts.Stretch(0, 100, "waits")]), "",
+                         charts.lane([]))]
+
+
+def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
+    words, kind = next((said for event, said in _ENDS.items() if event.value == run.end), (run.end, "ran"))
+    if run.error is not None and run.end == Event.HAND_BACK.value:
+        words, kind = "its node stopped, which costs nothing", "lost"
+    elif run.error is not None:
+        with suppress(CodecError):
+            words = f"{words}: {decode_error(run.error).kind}"
+    begun_ms = run.started_ms or run.taken_ms or run.ended_ms
+    ran = [charts.Stretch(scale.at(begun_ms), scale.at(run.ended_ms), kind)] if run.assigned_ms else []
+    lane = charts.lane([charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"), *ran])
+    name = f"{number} on {run.node}" if run.assigned_ms else "Again"
+    return Run(name, words, span(run.ended_ms - begun_ms) if run.assigned_ms else "", lane, "", charts.lane([]))
+
+
+def _last(look: Look, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+    """The run that goes on, or that completed the job."""
+    begun_ms = record.started_ms or record.taken_ms or record.assigned_ms or scale.end_ms
+    runs = record.state is JobState.RUNNING
+    # After a sleep the fraction is the work of several runs, and says nothing about this one's pace.
+    fraction = record.progress.fraction if record.progress and not has_slept(record.history) else None
+    done_ms = ends_ms(begun_ms, scale.end_ms, fraction) if runs else None
+    note = record.progress.message if record.progress and record.progress.message else record.state.name.lower()
+    stretches = [charts.Stretch(scale.at(before_ms), scale.at(begun_ms), "waits"),
+                 charts.Stretch(scale.at(begun_ms), 100, "runs" if runs else "ran")]
+    return Run(
+        f"{number} on {record.node}", note, span(max(0, scale.end_ms - begun_ms)), charts.lane(stretches),
+        "" if done_ms is None else f"done about {look.times.day(done_ms, scale.end_ms)}",
+        charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []))
+
+
+def _to_come(look: Look, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+    past = charts.lane([charts.Stretch(scale.at(before_ms), 100, "waits")])
+    guess = charts.lane([charts.Stretch(0, AHEAD, "waits"), charts.Stretch(AHEAD, AHEAD, "due")])
+    if is_asleep(record):
+        if wakes_ms(record) is None:
+            return Run(f"{number}", "when it is woken", "", past, "", charts.lane([charts.Stretch(0, 100, "waits")]))
+        return Run(f"{number}", f"by {waits.until(look, record)}", "", past, "", guess)
+    if record.state is not JobState.DELAYED or shelved(record.line) or record.due_ms <= scale.end_ms:
+        return Run(f"{number}", "waits", "", past, "", charts.lane([]))
+    return Run(f"{number}", f"due at {look.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
+
+
+def _facts(look: Look, record: JobRecord) -> list[tuple[str, str]]:
+    view = view_of(record)
+    most = "" if record.max_attempts is None else f" of {record.max_attempts:,}"
+    facts = [("Pushed", f"{look.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
+             ("Attempts", f"{record.attempts:,}{most}"), ("Nodes lost under it", f"{record.losses:,}"),
+             ("Priority", f"{record.priority}")]
+    if (tenant := tenant_and_keys(record.gate)[0]) is not None:
+        facts.insert(0, ("Tenant", tenant))
+    if record.progress is not None:
+        share = "" if record.progress.fraction is None else f"{record.progress.fraction:.0%} "
+        facts.append(("Progress", f"{share}{record.progress.message}".strip()))
+    if record.unique is not None:
+        facts.append(("Unique key", record.unique))
+    if record.expires_ms is not None:
+        facts.append(("Expires", look.times.day(record.expires_ms, look.now.now_ms)))
+    if (result := shown_result(view)) is not None:
+        facts.append(("Returned", value_text(result, ARGUMENTS_MAX)))
+    return [*facts, *((f"Header {name}", value) for name, value in view.headers.items())]

@@ -1,0 +1,102 @@
+"""The job types' half of the page Work: which one eats the time."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.monitoring.job_types import (
+    WHAT_OTHERS_ARE,
+    figure,
+    headline_of,
+    job_types_of,
+    percent,
+    quicker_than,
+)
+from callboard.core.monitoring.minutes import OTHERS
+from callboard.core.monitoring.runs import Runs
+from callboard.web import charts
+from callboard.web.periods import period_of
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from markupsafe import Markup
+
+    from callboard.core.monitoring.job_types import JobType
+    from callboard.core.monitoring.periods import Period
+    from callboard.core.monitoring.rollups import Stretch
+    from callboard.web.page_context import Look
+
+SHOWN: Final = 20
+"""Job types that have a line at first; those that are worse than before have one anyway."""
+SHOWN_MAX: Final = 300
+_QUEUES_SHOWN: Final = 2
+_MINUTE_S: Final = 60
+
+
+class Line(NamedTuple):
+    """A job type as the page has it."""
+
+    type: JobType
+    queues: str
+    share: str
+    a_minute: str
+    p95: str
+    failed: str
+    past: Markup
+
+
+class JobTypes(NamedTuple):
+    """What `jobtypes.html` shows.
+
+    Attributes:
+        headline: a part of the page's sentence; empty where no time is known.
+        more: job types that have no line.
+        notes: what the numbers leave out.
+    """
+
+    period: Period
+    headline: str
+    lines: list[Line]
+    more: int
+    notes: list[str]
+
+
+def job_types(look: Look) -> JobTypes:
+    """Of the hour, day or week that the address names; with `types=all` each has a line. Raises StoreUnavailable."""
+    period, most = period_of(look), SHOWN_MAX if look.query.get("types") == "all" else SHOWN
+    return look.reads.get(("job types", period.scale.name, most), lambda: _of(period, most))
+
+
+def _of(period: Period, most: int) -> JobTypes:
+    types = job_types_of(period)
+    shown = [one for at, one in enumerate(types) if at < most or one.verdict.worse or one.name == OTHERS]
+    now, before = ([(step, step.by_name()) for step in steps] for steps in (period.steps, period.before))
+    lines = [Line(one, _queues(one.queues), percent(one.share) if one.share else "", figure(one.a_minute),
+                  quicker_than(one.runs), _failed(one.runs), _strip(one.name, now, before, period.scale.before))
+             for one in shown]
+    notes = [*period.left_out, *(WHAT_OTHERS_ARE for one in shown if one.name == OTHERS)]
+    if types and not period.total_before.minutes:
+        notes.append(f"Nothing is known of {period.scale.before}, so nothing is compared.")
+    return JobTypes(period, headline_of(types), lines, len(types) - len(shown), notes)
+
+
+def _queues(queues: Sequence[str]) -> str:
+    more = len(queues) - _QUEUES_SHOWN
+    return ", ".join(queues[:_QUEUES_SHOWN]) + (f" and {more:,} more" if more > 0 else "")
+
+
+def _failed(runs: Runs) -> str:
+    return percent(runs.failed_share) if runs.raised else ""
+
+
+def _strip(name: str, now: Sequence[tuple[Stretch, dict[str, Runs]]],
+           before: Sequence[tuple[Stretch, dict[str, Runs]]], word: str) -> Markup:
+    """The slots that it held, step by step. The ruler's number stands in the last column, which is Failed."""
+    none = Runs()
+    slots, usual = ([step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None
+                     for step, named in steps] for steps in (now, before))
+    held = [one or 0.0 for one in slots]
+    top = max(*held, *(one or 0.0 for one in usual)) or 1.0
+    label = f"Slots that {name or 'the others'} held, {figure(max(held))} at most; dotted: {word}"
+    return charts.area(held, top, label, usual, [_failed(named.get(name, none)) for _, named in now])

@@ -1,0 +1,112 @@
+"""The buttons of a key: stop, start, other numbers; and the button that takes each of them back.
+
+An order sends along how things were when its button was drawn. That goes into the address of the page that follows.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime, time, timedelta
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.errors import InvalidArgument
+from callboard.core.messages import SetKeyLimit, StopKey
+from callboard.core.scheduling.cron import zone
+from callboard.web.access import Role
+from callboard.web.commands import Ask, Order, bring, field, gives, number_in
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from callboard.core.records import KeyLimit, KeyStop
+    from callboard.web.commands import Fields
+    from callboard.web.page_context import Links, Look
+
+STOP, START, LIMIT = "stop-key", "start-key", "limit-key"
+NEVER: Final = "never"
+"""In place of a stop's end."""
+_WAS: Final = "was_"
+_SENT: Final = {STOP: ("until", "reason"), START: (), LIMIT: ("running", "rate", "per_s")}
+"""What each sends beside its key, where it has no form."""
+
+
+def stop_fields(stop: KeyStop | None) -> dict[str, str]:
+    """What orders this stop."""
+    return {} if stop is None else {"until": str(stop.until_ms or NEVER), "reason": stop.reason}
+
+
+def limit_fields(limit: KeyLimit | None) -> dict[str, str]:
+    """What orders these numbers."""
+    return {} if limit is None else {name: str(number) for name, number in limit._asdict().items()
+                                     if number is not None}
+
+
+def button(order: str, label: str, key: str, was: Fields, tone: str = "") -> Ask:
+    """`was`: the fields of the order that would take it back."""
+    return Ask(order, label, "", {"key": key, **{_WAS + name: value for name, value in was.items()}}, tone=tone)
+
+
+def undo(query: Fields) -> Ask:
+    """What takes back the order of which an address tells."""
+    was = {name.removeprefix(_WAS): value for name, value in query.items() if name.startswith(_WAS)}
+    order = LIMIT if query.get("did") == LIMIT else STOP if was.get("until") else START
+    return Ask(order, "Undo", "", {"key": query.get("of", ""), "undoes": "yes",
+                                   **{name: was[name] for name in _SENT[order] if name in was}})
+
+
+def _back(to: Links, fields: Fields) -> str:
+    told = {name: value for name, value in fields.items() if name.startswith(_WAS) or name == "undoes"}
+    return to.page("work", did=field(fields, "order"), of=field(fields, "key"), **told)
+
+
+def _stop(look: Look, fields: Fields) -> None:
+    """A stop is shortened only by someone whose page showed it."""
+    key, reason = field(fields, "key"), " ".join(fields.get("reason", "").split())
+    seen = fields.get(f"{_WAS}until") == stop_fields(look.client.stopped_keys().get(key)).get("until")
+    look.order(StopKey(key, until_ms=_until_ms(look, fields), reason=reason, replace=seen or "undoes" in fields))
+
+
+def _until_ms(look: Look, fields: Fields) -> int | None:
+    """A time of day that was typed goes before a choice. Minutes count from the end that the stop had, if to come."""
+    if fields.get("until"):
+        return None if fields["until"] == NEVER else number_in(fields, "until")
+    now_ms = look.client.store.store_now_ms()
+    if fields.get("at"):
+        return _next_ms(fields["at"], look.times.name, now_ms)
+    if field(fields, "minutes") == NEVER:
+        return None
+    had_ms = 0 if fields.get(f"{_WAS}until", NEVER) == NEVER else number_in(fields, f"{_WAS}until")
+    return max(now_ms, had_ms) + number_in(fields, "minutes") * 60_000
+
+
+def _next_ms(typed: str, zone_name: str, now_ms: int) -> int:
+    """When his clock shows this next."""
+    try:
+        at = time.fromisoformat(typed.strip().zfill(5))
+    except ValueError:
+        raise InvalidArgument(f"{typed[:60]!r} is no time of day: write it as 14:30") from None
+    now = datetime.fromtimestamp(now_ms / 1000, zone(zone_name))
+    today = datetime.combine(now.date(), at, now.tzinfo)
+    return round((today if today.timestamp() * 1000 > now_ms else today + timedelta(days=1)).timestamp() * 1000)
+
+
+def limit_order(fields: Fields) -> SetKeyLimit:
+    """The numbers that were sent; one that is left empty is none. Raises InvalidArgument."""
+    running, rate = (number_in(fields, name) if fields.get(name, "").strip() else None for name in ("running", "rate"))
+    try:
+        per_s = float(fields.get("per_s", "").strip() or 1)
+    except ValueError:
+        raise InvalidArgument(f"the time of a rate must be seconds, not {fields['per_s'][:60]!r}") from None
+    return SetKeyLimit(field(fields, "key"), running, rate, per_s)
+
+
+def _plain(order: str, label: str) -> Callable[[Fields], Ask]:
+    """Nothing is asked: each can be taken back."""
+    return lambda fields: Ask(order, label, "", {"key": field(fields, "key")})
+
+
+bring({
+    STOP: Order(Role.OPERATE, _plain(STOP, "Stop"), _stop, _back),
+    START: Order(Role.OPERATE, _plain(START, "Start now"), gives(lambda f: StopKey(field(f, "key"), stopped=False)),
+                 _back),
+    LIMIT: Order(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_order), _back),
+})

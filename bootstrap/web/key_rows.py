@@ -1,0 +1,120 @@
+"""Keys and families on the page Work: a line for each, and its words."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.limits.held import Why
+from callboard.core.monitoring.change_text import some
+from callboard.core.monitoring.forecast import growth, minutes_left
+from callboard.core.monitoring.key_rates import key_pace
+from callboard.core.monitoring.periods import HOUR
+from callboard.core.monitoring.rollups import KeyUse
+from callboard.core.text.printable import printable, span
+from callboard.web import charts, key_commands
+from callboard.web.periods import period_of
+
+if TYPE_CHECKING:
+    from markupsafe import Markup
+
+    from callboard.core.limits.held import Keys
+    from callboard.core.records import KeyStop
+    from callboard.reads.key_usage import KeyView
+    from callboard.web.commands import Ask
+    from callboard.web.page_context import Look
+
+
+class KeyLine(NamedTuple):
+    """A key as it is drawn.
+
+    Attributes:
+        about: who calls it, and of a family how it is made up.
+        stopper: who stopped it, and the rest of that sentence; None: nobody.
+        next: what comes; `tone` is its class.
+        start: the button that ends its own stop.
+        forms: its page's forms, each as its id and the words that lead there.
+    """
+
+    view: KeyView
+    about: str
+    stopper: tuple[str, str] | None
+    waited: str
+    running: str
+    past: Markup
+    next: str
+    tone: str
+    start: Ask | None
+    forms: tuple[tuple[str, str], ...]
+
+
+def line_of(look: Look, view: KeyView, keys: Keys) -> KeyLine:
+    """`keys`: those that the view was made of."""
+    now_ms, own = keys.now_ms, own_stop(view.name, keys)
+    period = period_of(look)
+    began = [step.keys.get(view.name, KeyUse()).began for step in period.steps]
+    before = [step.keys.get(view.name, KeyUse()).began if step.keys else None for step in period.before]
+    most = None if view.family else view.limit.running if view.limit else 1
+    forms: tuple[tuple[str, str], ...]
+    if own is None:
+        forms = (("stop", "Stop…"), ("numbers", "Allow more…"))
+    else:
+        forms = (("stop", "Later…" if own.until_ms else "Set an end…"),)
+    start = own and key_commands.button(key_commands.START, "Start now", view.name, key_commands.stop_fields(own), "main")
+    return KeyLine(
+        view, _about(view), view.stop and _stopper(look, view.name, view.stop, now_ms),
+        "" if view.since_ms is None else f"for {span(max(0, now_ms - view.since_ms))}",
+        f"{view.running:,}" if most is None else f"{view.running:,} of {most:,}",
+        charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were let in", before), *_next(look, view, keys),
+        start, forms)
+
+
+def own_stop(name: str, keys: Keys) -> KeyStop | None:
+    """The stop of this very name."""
+    return keys.rows[name].stop if name in keys.rows else None
+
+
+def _about(view: KeyView) -> str:
+    parts = [f"called by {some(view.callers, len(view.callers))}"] if view.callers else []
+    if view.family:
+        parts.append(f"{view.numbers} for each" + (f" of {view.keys:,} keys" if view.keys > 1 else " key"))
+        parts += [f"{key} holds {jobs:,} up" for key, jobs in view.worst[:1] if jobs > 1 or view.keys == 1]
+    elif view.limit is not None and view.limit.rate is not None:
+        parts.append(f"{view.limit.rate:,} begin in {view.limit.per_s:g} s")
+    if view.holding > view.running and view.stop is None:
+        parts.append(f"{view.holding - view.running:,} let in, and not on a node yet")
+    return printable("; ".join(parts))
+
+
+def _stopper(look: Look, name: str, stop: KeyStop, now_ms: int) -> tuple[str, str]:
+    when = f" at {look.times.day(stop.since_ms, now_ms)}" if stop.since_ms else ""
+    what = "it" if stop.key == name else f"all of {stop.key}"
+    return printable(stop.by) or "somebody", printable(f"stopped {what}{when}{': ' * bool(stop.reason)}{stop.reason}")
+
+
+def until(look: Look, stop: KeyStop, now_ms: int) -> str:
+    """What follows "is stopped"."""
+    return "until further notice" if stop.until_ms is None else f"until {look.times.day(stop.until_ms, now_ms)}"
+
+
+def _next(look: Look, view: KeyView, keys: Keys) -> tuple[str, str]:
+    now_ms, stop = keys.now_ms, view.stop
+    if stop is not None and stop.until_ms is None:
+        return "stopped until further notice", ""
+    if stop is not None:
+        at = look.times.day(stop.until_ms or 0, now_ms)
+        return (f"starts again at {at} by itself", "") if stop.holds(now_ms) else (
+            f"was to start at {at}: no leader of this version has done so", "worse")
+    if keys.why(view.name) is Why.SHUT:
+        return "none starts: its limit is 0", "worse" if view.waiting else "same"
+    if keys.why(view.name) is Why.THROTTLED:
+        return f"told to come later: at {look.times.day(keys.throttled_until_ms(view.name), now_ms)}", ""
+    return _forecast(look, view, now_ms) if view.waiting else ("nobody waits", "same")
+
+
+def _forecast(look: Look, view: KeyView, now_ms: int) -> tuple[str, str]:
+    fast = key_pace(view.name, period_of(look, HOUR).steps)
+    if (left := minutes_left(view.waiting, fast)) is not None:
+        return f"empty at {look.times.day(now_ms + round(left * 60_000), now_ms)}", "same"
+    if more := growth(fast):
+        return f"grows by {more:,} a minute", "worse"
+    return "too early to say when it is empty" if fast is None else "no end in sight", "same"

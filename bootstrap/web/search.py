@@ -1,0 +1,262 @@
+"""Jobs that match what an operator typed, with a bound on what is looked at, and a way to go on behind it."""
+
+from __future__ import annotations
+
+import re
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+from urllib.parse import parse_qsl, urlencode
+
+from callboard.core.errors import InvalidArgument
+from callboard.core.kv import tags
+from callboard.core.kv.values import LINE_MAX, NUMBER_MAX
+from callboard.core.records import JobState, PageMark
+from callboard.reads.jobs import STATES
+from callboard.web.matching import Query
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord, Token
+    from callboard.web.page_context import Look
+
+LOOKED_AT_MAX: Final = 10_000
+LOOKS_S: Final = 1.0
+"""A search ends after so many jobs, or at this time: then one can go on."""
+BESIDE_INDEX: Final = 1_000
+"""Where the index has answered, so many jobs are looked at besides: the same words may be an argument of others."""
+SHOWN_MAX: Final = 50
+_SLICE: Final = 250
+_READS_MAX: Final = 100
+"""Of the index in one search: it may name many jobs that are gone."""
+_ORDERED: Final = frozenset({JobState.WAITING, JobState.DELAYED, JobState.READY, JobState.COMPLETED, JobState.FAILED,
+                             JobState.CANCELLED})
+_INDEX: Final = "tag"
+"""Is gone through as the states are, and first. Its mark is the number of one of `Query.tags`, and a `tags.Mark`."""
+_IN_INDEX: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
+_SEVERAL: Final = "*"
+"""Begins the text of where to go on, if that has a mark for each state."""
+
+
+class Target(NamedTuple):
+    """A job that an order would be about."""
+
+    id: str
+    token: Token | None
+
+
+class Found(NamedTuple):
+    """What matches, of the jobs that were looked at.
+
+    Attributes:
+        shown: the first ones.
+        targets: all of them.
+        next: where to go on, if there are others to look at.
+        whole: there are no others.
+        tag: the one that was looked up in the index; empty: none was.
+        tag_whole: all that the index has of it was looked at.
+    """
+
+    shown: tuple[JobRecord, ...]
+    targets: tuple[Target, ...]
+    looked_at: int
+    next: str
+    whole: bool
+    tag: str = ""
+    tag_whole: bool = False
+
+
+def find(look: Look, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str = "",
+         looks_s: float | None = None, skip: int = 0) -> Found:
+    """Look for jobs; the same for all who type the same and see the same, and one search at a time.
+
+    Args:
+        look: who asks.
+        text: what was typed.
+        looked_at_max: jobs of all states together.
+        after: of an earlier answer, to go on from there.
+        looks_s: how long it may take; LOOKS_S unless given.
+        skip: so many of those that match are not among the shown ones.
+    """
+
+    def search() -> Found:
+        with look.kept.searching:
+            until_s = time.monotonic() + (LOOKS_S if looks_s is None else looks_s)
+            return _Search(look, Query.of(text), looked_at_max, until_s, skip).run(after)
+
+    return look.reads.get(("found", text, looked_at_max, after, looks_s, skip, look.person.sees), search)
+
+
+@dataclass(slots=True)
+class _Search:
+    """One search, while it goes on."""
+
+    look: Look
+    query: Query
+    left: int
+    until_s: float
+    skip: int
+    looked_at: int = 0
+    shown: list[JobRecord] = field(default_factory=list["JobRecord"])
+    targets: dict[str, Target] = field(default_factory=dict[str, Target])
+
+    def run(self, after: str) -> Found:
+        store, tag = self.look.client.store, ""
+        marks = _marks_in(after, self.query) if after else _first_marks(store, self.query)
+        if _INDEX in marks:
+            tag, mark = _in_index(marks[_INDEX], self.query)
+            self._go(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
+            self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
+        for _ in range(2):  # what a state does not need is left to the others, also to those before it
+            self._share(marks)
+        lone = marks.get(self.query.state) if len(marks) == 1 else None
+        return Found(tuple(map(self.look.shown, self.shown)), tuple(self.targets.values()), self.looked_at,
+                     lone or (_SEVERAL + urlencode(marks) if marks else ""), not marks, tag,
+                     bool(tag) and _INDEX not in marks)
+
+    def _share(self, marks: dict[str, str]) -> None:
+        """Look at jobs of each state that has more."""
+        states = [name for name in marks if name != _INDEX]
+        for number, name in enumerate(states):
+            most = -(-self.left // (len(states) - number))
+            if most <= 0 or (self.looked_at and time.monotonic() > self.until_s):
+                return
+            self._go(marks, name, _slices(self.look, STATES[name], self.query.queue, most, marks[name]), most)
+
+    def _go(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
+            most: int) -> None:
+        """Look at so many; its mark is where to go on then, or gone."""
+        query, looked_at, marks[name] = self.query, 0, ""
+        for jobs, goes_on in slices:
+            looked_at += len(jobs)
+            self._keep([job for job in jobs if (name != _INDEX or _is_where(job, query))
+                        and query.matches(self.look, job)])
+            marks[name] = goes_on
+            if not goes_on or looked_at >= most or time.monotonic() > self.until_s:
+                break
+        if not marks[name]:
+            del marks[name]
+        self.left, self.looked_at = self.left - looked_at, self.looked_at + looked_at
+
+    def _keep(self, jobs: Sequence[JobRecord]) -> None:
+        for job in jobs:
+            if job.id not in self.targets:
+                if self.skip <= len(self.targets) < self.skip + SHOWN_MAX:
+                    self.shown.append(job)
+                self.targets[job.id] = Target(job.id, job.token)
+
+
+def _is_where(job: JobRecord, query: Query) -> bool:
+    return query.state in {"", job.state.name.lower()} and query.queue in (None, job.queue)
+
+
+def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
+    """The index is for the first term that it has jobs of; and for one that is said to be a tag, if it has any."""
+    states = {name: "" for name in STATES if query.state in {"", name}}
+    said = {query.as_tags[term] for term in query.terms if term.key == "tag"}
+    for number, tag in enumerate(query.tags):
+        if tags.in_use(store) if tag in said else tags.read(store, tag, tags.Mark(), 1)[0]:
+            return {_INDEX: _index_text(number, tags.Mark()), **states}
+    return states
+
+
+def _marks_in(after: str, query: Query) -> dict[str, str]:
+    """From a page's address. Raises InvalidArgument."""
+    marks = dict(parse_qsl(after[1:], keep_blank_values=True)) if after.startswith(_SEVERAL) else {query.state: after}
+    if not all(name == _INDEX or (name in STATES and query.state in {"", name}) for name in marks):
+        raise InvalidArgument(f"no page of jobs goes on from {after[:60]!r}")
+    return marks
+
+
+def _index_text(number: int, mark: tags.Mark) -> str:
+    return f"{number}.{mark.place}.{mark.passed}"
+
+
+def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
+    """Raises InvalidArgument."""
+    said = _IN_INDEX.fullmatch(text)
+    if said is None or int(said[1]) >= len(query.tags) or abs(int(said[2])) > NUMBER_MAX:
+        raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
+    return query.tags[int(said[1])], tags.Mark(int(said[2]), int(said[3]))
+
+
+def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, most: int,
+             ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    """Jobs that the index has for a tag, the newest first; and where to go on after them."""
+    for _ in range(_READS_MAX):
+        if mark is None or most <= 0:
+            return
+        ids, mark = tags.read(store, tag, mark, min(_SLICE, most))
+        records = {record.id: record for record in (store.records(ids) if ids else ())}
+        most -= len(records)
+        yield ([records[job_id] for job_id in ids if job_id in records],
+               "" if mark is None else _index_text(query.tags.index(tag), mark))
+
+
+def _slices(look: Look, state: JobState, queue: str | None, most: int, after: str,
+            ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    """Jobs in the state's own order where it has one, else the newest push first; and where to go on after them."""
+    size, store = min(_SLICE, most), look.client.store
+    if state is JobState.READY and queue is None:
+        return _by_queue(store, [one.queue for one in look.now.status.queues if one.ready], most, after)
+    if state in _ORDERED:
+        return _in_order(store, state, queue, size, mark_of(after))
+    return _newest(store, state, queue, size, after)
+
+
+def _by_queue(store: JobStore, queues: Sequence[str], most: int, after: str,
+              ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    """Ready jobs of one queue after the other: all together they have no index, and may be millions."""
+    place, _, first = after.partition("@")
+    mark, left = mark_of(place), most
+    for number, queue in enumerate(queues):
+        if queue < first or left <= 0:
+            continue
+        following = f"@{queues[number + 1]}" if number + 1 < len(queues) else ""
+        mark = mark if queue == first else None
+        while left > 0:
+            page = store.in_order(JobState.READY, queue, min(_SLICE, left), mark)
+            mark, left = page.next, left - len(page.jobs)
+            yield page.jobs, following if mark is None else f"{mark_text(mark)}@{queue}"
+            if mark is None:
+                break
+
+
+def _in_order(store: JobStore, state: JobState, queue: str | None, size: int, mark: PageMark | None,
+              ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    while True:
+        page = store.in_order(state, queue, size, mark)
+        mark = page.next
+        yield page.jobs, "" if mark is None else mark_text(mark)
+        if mark is None:
+            return
+
+
+def _newest(store: JobStore, state: JobState, queue: str | None, size: int, before: str,
+            ) -> Iterator[tuple[Sequence[JobRecord], str]]:
+    while jobs := store.jobs(state, queue, size, before or None):
+        before = jobs[-1].id if len(jobs) == size else ""
+        yield jobs, before
+        if not before:
+            return
+
+
+def mark_text(mark: PageMark) -> str:
+    """For a page's address. The line is in hex: a key or a tenant may have any separator in it."""
+    return f"{mark.place}.{mark.ref}.{mark.line.encode().hex()}".rstrip(".")
+
+
+def mark_of(text: str) -> PageMark | None:
+    """From a page's address. Raises InvalidArgument."""
+    if not text:
+        return None
+    place, _, rest = text.partition(".")
+    ref, _, line = rest.partition(".")
+    with suppress(ValueError):
+        mark = PageMark(int(place), int(ref), bytes.fromhex(line).decode())
+        if len(mark.line) <= LINE_MAX and "\0" not in mark.line:
+            return mark
+    raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")

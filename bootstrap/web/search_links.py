@@ -1,0 +1,111 @@
+"""Where a search leads beside its jobs: queues and keys of that name, narrower searches, and wider ones."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.limits.wait_lists import key_of_line
+from callboard.core.monitoring.search import SEARCH_MAX, Term, fits, terms_of, typed, words_of
+from callboard.reads.jobs import view_of
+from callboard.reads.key_waits import key_waits
+from callboard.web.matching import Query
+from callboard.web.redaction import MASK
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.records import JobRecord
+    from callboard.web.page_context import Look
+
+HINTS_MAX: Final = 6
+HINT_MAX: Final = 40
+"""Of what could be added to a search: how many, and the longest value."""
+NAMED_MAX: Final = 12
+"""Queues, and keys, that are shown."""
+
+
+class Lead(NamedTuple):
+    """A link."""
+
+    text: str
+    href: str
+
+
+class Named(NamedTuple):
+    """Queues or keys whose names fit.
+
+    Attributes:
+        more: how many are left out.
+    """
+
+    title: str
+    leads: Sequence[Lead]
+    more: int
+
+
+def named(look: Look, query: Query) -> list[Named]:
+    """The queues and keys that one word is a part of; `queue:` or `key:` before it leaves out the others."""
+    words = words_of(query.text)
+    if len(words) != 1 or query.state:
+        return []
+    key, _, rest = words[0].partition(":")
+    part = (rest if key in {"queue", "key"} else words[0]).strip('"').lower()
+    queues = [] if key == "key" and rest else [one.queue for one in look.now.status.queues]
+    keys = [] if key == "queue" and rest else look.reads.get("key names", lambda: _keys(look))
+    found: list[Named] = []
+    for title, names, page, field in (("Queue", queues, "queue", "name"), ("Key", keys, "work", "key")):
+        some = sorted((name for name in names if _is_named(name, part)), key=lambda name: (len(name), name))
+        if some:
+            leads = [Lead(name, look.to.page(page, **{field: name})) for name in some[:NAMED_MAX]]
+            found.append(Named(title + "s" * (len(some) > 1), leads, len(some) - len(leads)))
+    return found
+
+
+def _is_named(name: str, part: str) -> bool:
+    """A family of keys is found by the name of one of its keys, too."""
+    return fits(Term("", part), (name,)) or (name.endswith("*") and part.startswith(name[:-1].lower()))
+
+
+def _keys(look: Look) -> list[str]:
+    """Those that have numbers or a stop, and those that many wait for."""
+    waits = key_waits(look.client.store)
+    return list({*waits.keys.rows, *filter(None, map(key_of_line, waits.fronts))})
+
+
+def narrower(look: Look, query: Query, jobs: Sequence[JobRecord]) -> list[Lead]:
+    """What could be added, by the first jobs. Each finds the job that it is made of."""
+    used = {term.key for term in query.terms} | {"state", "queue" if query.queue else ""}
+    found: dict[str, str] = {}
+    for job in jobs[:5]:
+        view = view_of(job)
+        more = {name: str(value) for name, value in view.arguments.items() if isinstance(value, (str, int))}
+        tag = next((one for one in view.tags if one.lower() not in query.tags), "")
+        ours = {"queue": job.queue, "name": job.name, "error": view.error_kind, "tag": tag}
+        for key, value in (*ours.items(), *more.items()):
+            if key not in used and key not in found and 0 < len(value) <= HINT_MAX and value != MASK:
+                hint = typed(key, value)
+                if _finds(look, f"{query.text} {hint}", job):
+                    found[key] = hint
+    return [Lead(hint, look.to.page("jobs", q=f"{query.text} {hint}")) for hint in list(found.values())[:HINTS_MAX]]
+
+
+def _finds(look: Look, text: str, job: JobRecord) -> bool:
+    """Not each name or value can be typed."""
+    query = Query.of(text)
+    return (len(text) <= SEARCH_MAX and query.state in {"", job.state.name.lower()}
+            and query.queue in (None, job.queue) and query.matches(look, job))
+
+
+def wider(look: Look, query: Query) -> list[Lead]:
+    """What could be tried where nothing matches."""
+    words = words_of(query.text)
+    found: dict[str, str] = {}
+    for at, word in enumerate(words):
+        others = [*words[:at], *words[at + 1 :]]
+        key, value = terms_of(word)[0].key, word.partition(":")[2]
+        if others:
+            found[" ".join(others)] = "in any state" if key == "state" else f"without {word}"
+        if key not in {"", "state"} and value.strip('"*'):
+            found[" ".join([*words[:at], value, *words[at + 1 :]])] = f"{value} anywhere"
+    leads = [Lead(said, look.to.page("jobs", q=text)) for text, said in found.items()]
+    return [*leads[:HINTS_MAX], Lead("all jobs", look.to.page("jobs", q="queue:*"))]

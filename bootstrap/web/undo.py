@@ -1,0 +1,166 @@
+"""The way back from a change, as a button: the order that sets what was before, or the drain of a version's nodes."""
+
+from __future__ import annotations
+
+import json
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+import msgspec
+
+from callboard.actors.audit import in_force
+from callboard.core.cluster.command_check import check_command
+from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.kv.changes import DEPLOY
+from callboard.core.kv.versions import versions_of
+from callboard.core.messages import ORDERS as MESSAGES
+from callboard.core.messages import DrainNode, StopKey
+from callboard.core.messages.base import message_from
+from callboard.core.monitoring.change_text import Words, did_of, some, value_of
+from callboard.web.access import Role
+from callboard.web.commands import Ask, Order, bring, field, number_in
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+
+    from callboard.core.kv.changes import Changed
+    from callboard.core.kv.versions import Started
+    from callboard.core.messages import Message
+    from callboard.core.ports import JobStore
+    from callboard.core.records import SessionView
+    from callboard.web.page_context import Links, Look
+
+    Fields = Mapping[str, str]
+
+_KINDS: Final = {kind.__name__: kind for kind in MESSAGES}
+_PLACE: Final = ("at", "span")
+"""Of the page's address: where who pressed the button comes back to."""
+_SWITCHES: Final = {
+    "SetPaused": ("paused", "Pause {} again…", "Resume {}…"),
+    "PauseSchedule": ("paused", "Pause {} again…", "Resume {}…"),
+    "DrainNode": ("draining", "Drain {} again…", "Give {} jobs again…"),
+    "StopKey": ("stopped", "Stop {} as before…", "Start {} again…")}
+"""The field, and the label where it was true before, and false."""
+
+
+class Serving(NamedTuple):
+    """A live node that gets jobs, and its app's version if it has said one."""
+
+    node: str
+    started: Started | None
+
+
+def way_back(look: Look, one: Changed) -> Ask | None:
+    """Of the newest change of its subject; None where there is none, or nothing is left to take back."""
+    place = {name: look.query[name] for name in _PLACE if name in look.query}
+    if one.what == DEPLOY:
+        version = str(one.fields.get("version"))
+        serving = look.reads.get("serving", lambda: _serving(look.client.store))
+        new = _with_version(serving, one.about, version)
+        return None if not new or one.before is None else _drain_new({
+            "app": one.about, "version": version, "nodes": some(new, len(new), 4),
+            "left": str(len(serving) - len(new)), **place})
+    if one.before is None or one.what not in _KINDS:
+        return None
+    ends = one.fields.get("until_ms"), one.before.get("until_ms")
+    if any(isinstance(until_ms, int) and until_ms <= look.now.now_ms for until_ms in ends):  # a stop that is over
+        return None
+    try:
+        return _set_back({"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **place})
+    except InvalidArgument:  # a version wrote it whose orders are others
+        return None
+
+
+def _place(fields: Fields) -> dict[str, str]:
+    return {name: fields[name] for name in _PLACE if fields.get(name)}
+
+
+def _to_changes(to: Links, fields: Fields) -> str:
+    return to.page("changes", **_place(fields))
+
+
+# Orders
+
+
+class _Undoing(NamedTuple):
+    about: str
+    given: Message
+    before: Message
+
+
+def _undoing(fields: Fields) -> _Undoing:
+    """What a button sent. Raises InvalidArgument."""
+    try:
+        match json.loads(field(fields, "change")):
+            case [str(what), str(about), dict() as given, dict() as before] if what in _KINDS:
+                found = _Undoing(about, message_from(_KINDS[what], cast("dict[str, Any]", given)),
+                                 message_from(_KINDS[what], cast("dict[str, Any]", before)))
+            case _:
+                raise InvalidArgument("that is no change that can be set back")
+    except (ValueError, RecursionError, msgspec.ValidationError) as error:
+        raise InvalidArgument(f"the change to set back can't be read: {error}"[:300], cause=error) from error
+    check_command(found.before)
+    return found
+
+
+def _set_back(fields: Fields) -> Ask:
+    about, given, before = _undoing(fields)
+    what, was = type(before).__name__, msgspec.structs.asdict(before)
+    done = Words("Somebody", did_of(what, msgspec.structs.asdict(given)), about).text
+    if what in _SWITCHES:
+        name, true, false = _SWITCHES[what]
+        label = (true if was.get(name) else false).format(about)
+        question = f"{label.removesuffix('…')}?"
+    else:
+        value = value_of(what, was)
+        label = f"Set it back to {value}…" if value else "Lift it again…"
+        question = f"{done}. {label.removesuffix('…')}?"
+    return Ask("set-back", label, question, {"change": fields["change"], **_place(fields)})
+
+
+def _undo(look: Look, fields: Fields) -> None:
+    """Only while the change holds: a page may be hours old."""
+    about, given, before = _undoing(fields)
+    if in_force(look.client.store, before) != given:
+        raise QueueError(f"nothing was set back: {about[:200]} is no longer as that change left it. Its page, or the "
+                         "newer lines of Changes, say how it is now")
+    look.order(msgspec.structs.replace(before, replace=True) if isinstance(before, StopKey) else before)
+
+
+# Deploys
+
+
+def _serving(store: JobStore) -> list[Serving]:
+    views: list[SessionView] = [view for view in store.sessions() if view.pools and not view.draining]
+    known = versions_of(store, [view.info.boot_id for view in views])
+    return [Serving(view.info.node, known.get(view.info.boot_id)) for view in views]
+
+
+def _with_version(serving: list[Serving], program: str, version: str) -> list[str]:
+    return sorted(node for node, one in serving if one and (one.program, one.version) == (program, version))
+
+
+def _drain_new(fields: Fields) -> Ask:
+    left = number_in(fields, "left")
+    others = f"{left:,} other node{'s' * (left != 1)} get{'s' * (left == 1)} jobs still." if left else (
+        "No other node is left: nothing starts until one comes under another name, or these get jobs again.")
+    return Ask("drain-new", "Drain the new nodes…",
+               f"Give the nodes with version {field(fields, 'version')} nothing new: {field(fields, 'nodes')}? What "
+               f"they run goes on. {others}",
+               {**{name: field(fields, name) for name in ("app", "version", "nodes", "left")}, **_place(fields)},
+               tone="" if left else "fail")
+
+
+def _drain(look: Look, fields: Fields) -> None:
+    """Those that have the version now, unless it has reached the last ones since the question was put."""
+    serving = _serving(look.client.store)
+    new = _with_version(serving, field(fields, "app"), field(fields, "version"))
+    if not new:
+        raise NotFound(f"no node that gets jobs has the version {fields['version'][:100]} any more")
+    if len(new) == len(serving) and number_in(fields, "left"):
+        raise QueueError("nothing was drained: by now no other node would be left. Go back to Changes, and decide anew")
+    for node in new:
+        look.order(DrainNode(node))
+
+
+bring({"set-back": Order(Role.OPERATE, _set_back, _undo, _to_changes),
+       "drain-new": Order(Role.OPERATE, _drain_new, _drain, _to_changes)})

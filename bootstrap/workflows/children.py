@@ -1,0 +1,122 @@
+"""What a job runs by `JobContext.run`: always a workflow, for only of their ends does the leader hear."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, NamedTuple, TypeGuard
+
+from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.core.definitions.definition import BoundJob
+from callboard.core.errors import InvalidArgument, JobFailed, PermanentError
+from callboard.core.job import Job
+from callboard.core.kv.children import parent_of
+from callboard.core.kv.events import CHILD
+from callboard.core.kv.sagas import undo_workflow_id
+from callboard.core.limits.wait_lists import serial_key
+from callboard.core.records import RESULT_TTL_S, JobState
+from callboard.core.workflows.plan import Root
+from callboard.core.workflows.progress import first_plan, plan_of
+from callboard.pushes.hooks import within_hooks
+from callboard.pushes.ids import new_job_id
+from callboard.pushes.job_template import JobsTogether
+from callboard.queue import Queue, bound_job
+from callboard.reads.results import returned_by
+from callboard.reads.workflows import flow_result, step_result
+from callboard.workflows import Workflow
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.context import JobContext
+    from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.records import JobRecord, NewJob
+
+
+def new_id() -> str:
+    """An id for it, by which the leader knows that a job waits."""
+    return CHILD + new_job_id()
+
+
+def check(what: object, called: str) -> None:
+    """Raise InvalidArgument for what can't be a child."""
+    if not _is_workflow(what) and (definition := bound_job(what).definition).options.unique is not None:
+        raise InvalidArgument(f"{called} can't start {definition.name!r}, which is unique: another job may hold its "
+                              "key; take `unique` off the job, and give it to the pushes that need it")
+
+
+def _is_workflow(what: object) -> TypeGuard[JobsTogether]:
+    return not isinstance(what, (Job, BoundJob)) and isinstance(what, JobsTogether)
+
+
+def _as_workflow(what: object, parent: JobContext, options: Mapping[str, Any],
+                 called: str) -> tuple[JobsTogether, dict[str, Any]]:
+    """Return the workflow to push, and the options of that push."""
+    for name in ("id", "unique", "connection"):
+        if options.get(name) is not None:
+            raise InvalidArgument(f"{called} takes no {name}=: it is pushed once for this job, under an id of its own")
+    check(what, called)
+    if _is_workflow(what):
+        flow, given = what, dict(options)
+    else:
+        job = bound_job(what)
+        own: dict[str, Any] = {"result_ttl": RESULT_TTL_S, **options}
+        flow, given = Workflow(job.definition.plain_name).add("job", job, **own), {}
+    if parent.tenant and "tenant" not in options and not all(one.options.tenant for one in flow.definitions):
+        given["tenant"] = parent.tenant
+    return flow, given
+
+
+class _Linked(NamedTuple):
+    """A workflow that is linked to its parent after its jobs are checked, and before they are written."""
+
+    flow: JobsTogether
+    link: Callable[[str], None]
+    serial: str | None
+
+    @property
+    def definitions(self) -> list[JobDefinition]:
+        return self.flow.definitions
+
+    def jobs(self, flow_id: str, queue: str, given: Mapping[str, Any]) -> list[NewJob]:
+        jobs = self.flow.jobs(flow_id, queue, given)
+        if self.serial is not None and any(serial_key(job.gate) == self.serial for job in jobs):
+            raise PermanentError(f"a job can't wait for a child with its own serial key {self.serial!r}, which would "
+                                 "never get the turn: call its code directly, or push it without waiting")
+        last = first_plan(jobs[0].body).last
+        self.link("" if last is None else last.name)
+        return jobs
+
+
+def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
+         link: Callable[[str], None]) -> None:
+    """Push a child, unless it is there. `link` gets the name of its last step first. Raises as `Queue.push`."""
+    flow, given = _as_workflow(what, parent, options, "job.run")
+    given["id"] = child_id
+    Queue(store_of_jobs(), "", parent.queue).push(_Linked(flow, link, parent.serial), **given)
+
+
+def compensation(what: object, parent: JobContext, options: Mapping[str, Any]) -> NewJob:
+    """Return a compensation as the leader is to push it. Raises as `Queue.push`."""
+    if _is_workflow(what):
+        raise InvalidArgument("job.compensate takes one job: to undo by a workflow, let that job run it with job.run")
+    flow, given = _as_workflow(what, parent, options, "job.compensate")
+    jobs: list[NewJob] = []
+
+    def prepare(hooked: Mapping[str, Any]) -> list[str]:
+        jobs.extend(flow.jobs("undo", parent.queue, hooked))
+        return [undo_workflow_id(parent.job_id)]
+
+    within_hooks(lambda: flow.definitions, parent.queue, given, prepare)
+    return replace(jobs[1], delay_s=first_plan(jobs[0].body).steps[0].delay_s)
+
+
+def result(name: str, child_id: str, record: JobRecord | None) -> Any:
+    """Return a child's result as a step can store it: the bytes of each part. Raises as `Queue.result`."""
+    store = store_of_jobs()
+    if record is not None:
+        return flow_result(store, record, bytes) if record.state is JobState.COMPLETED else returned_by(store, record)
+    link, row = parent_of(store, child_id), store.flow(child_id)
+    if link is None or row is None or (plan := plan_of(row)).root is not Root.DONE:
+        raise JobFailed(f"job {child_id}, which was pushed as {name!r}, is gone: it was pruned, purged or forgotten "
+                        "before this job came back to it", child_id)
+    return step_result(store, child_id, plan, link.last_step, bytes) if link.last_step else None

@@ -1,0 +1,141 @@
+"""The records that a workflow's push writes: the root job with the plan, and the jobs of its steps."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.body import body_packer, carried
+from callboard.core.definitions.options import parse_options
+from callboard.core.errors import InvalidArgument
+from callboard.core.execution.result import encode_result
+from callboard.core.limits.key_spec import keys_of, pack_about, unpack_about
+from callboard.core.records import RESULT_TTL_S
+from callboard.core.storage.ids import FLOW_NAME, LONE, MEMBER, id_in_step
+from callboard.core.workflows.inputs import INPUTS, Input, Source, StepResult, pack_inputs
+from callboard.core.workflows.plan import At, StepPlan
+from callboard.core.workflows.progress import pack_body
+from callboard.pushes.job_template import JobTemplate
+from callboard.queue import template_of
+from callboard.workflows.steps import results_in, with_results
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+
+    from callboard.core.definitions.definition import BoundJob
+    from callboard.core.records import NewJob
+    from callboard.workflows.steps import AddedStep
+
+OF_FLOW: Final = ("unique", "expires", "id", "queue", "priority", "headers", "tags", "result_ttl", "delay", "tenant",
+                  "limit")
+"""Options that a push of a workflow takes."""
+_OF_ALL: Final = ("queue", "priority", "headers", "tenant")
+"""Options that a workflow's jobs inherit, unless their steps set them."""
+
+
+class FlowPush:
+    """A builder of the records for one push of workflow steps."""
+
+    def __init__(self, steps: Collection[AddedStep], queue: str, given: Mapping[str, Any]) -> None:
+        """Validate the workflow's options. `queue` is for jobs that name none. Raises InvalidArgument."""
+        for name, value in given.items():
+            if value is not None and name not in OF_FLOW:
+                raise InvalidArgument(f"a workflow takes no {name}=; it takes {', '.join(OF_FLOW)}, and its steps "
+                                      "take the others: flow.add(..., timeout=...)")
+        self._steps = steps
+        self._queue = queue
+        self._options = options = parse_options({name: value for name, value in given.items() if name != "id"})
+        self._shared = {name: given[name] for name in _OF_ALL if given.get(name) is not None}
+        self._delay_s = options.delay_s or 0.0
+        if options.expires_s is not None and self._delay_s >= options.expires_s:
+            raise InvalidArgument(f"the workflow would expire ({options.expires_s:g} s) before it may start (delay "
+                                  f"{self._delay_s:g} s)")
+        self._first: set[str] = set()  # steps that no job precedes
+        empty: set[str] = set()
+        for step in steps:
+            if empty.issuperset(step.after):
+                (self._first if step.jobs else empty).add(step.name)
+
+    def plan(self, *, waits: bool = False) -> list[StepPlan]:
+        """Return the step plans for the leader. With `waits`, no step starts until the leader has seen them."""
+        return [self._plan(step, waits=waits) for step in self._steps]
+
+    def _plan(self, step: AddedStep, *, waits: bool) -> StepPlan:
+        definitions = {job.definition.name: job.definition for job in step.jobs}.values()
+        templates = [template_of(one, {**self._shared, **step.options}, "") for one in definitions]
+        gated = bool(self._options.limit) or any(one.gated for one in templates)  # admitted once its step begins
+        first = At.WAITS if waits or gated or step.after else At.OPEN
+        return StepPlan(step.name, step.after, step.always, step.many,
+                        max((one.delay_s for one in templates), default=0.0), bytearray([first]) * len(step.jobs),
+                        step.each, step.may_fail, self._start_s(step) if first is At.WAITS else 0.0)
+
+    def _start_s(self, step: AddedStep) -> float:
+        """Return the seconds by which the workflow's own delay postpones the step."""
+        return self._delay_s if step.name in self._first else 0.0
+
+    def root(self, flow_id: str, name: str) -> NewJob:
+        """Build the root job, which waits for all others. Its body carries tenant and limit for jobs added later."""
+        body = pack_body(self.plan(), name, carried(self._options))
+        own = replace(self._options, delay_s=None, limit=None, tenant=None)
+        template = JobTemplate(FLOW_NAME, own, self._queue, has_failed_hook=False)
+        return replace(template.job(flow_id, body), waits=True)
+
+    def jobs(self, flow_id: str, taken: Collection[str], source: Callable[[str], AddedStep]) -> Iterator[NewJob]:
+        """Yield the jobs of all steps. Raises InvalidArgument.
+
+        Args:
+            flow_id: The workflow's id.
+            taken: Steps whose results other steps use. These are stored even with `result_ttl=0`.
+            source: Resolves a name to the step that provides its result.
+        """
+        def source_of(of: StepResult) -> Source:
+            step = source(of.step)
+            return Source(f"{flow_id}{MEMBER}{step.name}", step.many, len(step.jobs), of.place)
+
+        for step in self._steps:
+            start_s = self._start_s(step)
+            for place, new in enumerate(self._jobs_of(step, source_of)):
+                waits = bool(step.after) or new.gate is not None
+                yield replace(new, id=id_in_step(f"{flow_id}{MEMBER}{step.name}", place if step.many else LONE),
+                              result_ttl_s=new.result_ttl_s or (RESULT_TTL_S if step.name in taken else 0.0),
+                              waits=waits, delay_s=0.0 if waits else new.delay_s + start_s,
+                              expires_s=None if new.expires_s is None else new.expires_s + start_s)
+
+    def _jobs_of(self, step: AddedStep, source_of: Callable[[StepResult], Source]) -> Iterator[NewJob]:
+        given, keys = {**self._shared, **step.options}, self._options.limit
+        templates: dict[int, JobTemplate] = {}  # by identity, as for push_many
+        packer = body_packer()
+        for job in step.jobs:
+            definition = job.definition
+            own_keys = given.get("limit") or definition.options.limit
+            template = templates.get(id(definition))
+            if template is None:
+                template = templates[id(definition)] = template_of(
+                    definition, given if own_keys or not keys else {**given, "limit": keys}, self._queue)
+            plain, inputs = _apart(job, source_of)
+            new = template.job("", template.body(plain, packer, {INPUTS: pack_inputs(inputs)} if inputs else {}))
+            if new.unique is not None:
+                raise InvalidArgument(f"job {definition.name!r} is unique by its own settings, and no job of a workflow"
+                                      " can be: it would leave a step without it; push the workflow with unique=")
+            yield _with_keys(new, keys) if own_keys and keys else new
+
+
+def _with_keys(job: NewJob, keys: Sequence[str]) -> NewJob:
+    """Return the job with the workflow's limit keys added to its own."""
+    about = unpack_about(job.gate or b"")
+    return replace(job, gate=pack_about(about._replace(keys=keys_of(sorted({*about.keys, *keys})) or ())))
+
+
+def _apart(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[BoundJob, dict[str, Input]]:
+    """Split a job into one with its plain arguments, and the inputs that come from other steps."""
+    inputs: dict[str, Input] = {}
+    for name, value in job.arguments.items():
+        if sources := tuple((path, source_of(one)) for path, one in results_in(value)):
+            inputs[name] = Input(sources, b"" if isinstance(value, StepResult) else encode_result(
+                with_results(value, lambda _: None), f"job {job.definition.name!r}: what {name} has beside result()"))
+    if not inputs:
+        return job, inputs
+    if not inputs.keys().isdisjoint(list(job.arguments)[: job.by_place]):
+        raise InvalidArgument(f"job {job.definition.name!r}: give result() by the argument's name")
+    plain = {name: value for name, value in job.arguments.items() if name not in inputs}
+    return replace(job, arguments=plain, first=None), inputs

@@ -1,0 +1,214 @@
+"""Validation of commands from outside a node: names, numbers and bodies must be within their limits."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from msgspec import structs
+
+from callboard.core.checks import DELAY_MAX_S, name_of, seconds, text, whole
+from callboard.core.codec import FRAME_MAX_BYTES
+from callboard.core.definitions.options import STORED, check_options
+from callboard.core.errors import CodecError, InvalidArgument, PayloadTooLarge
+from callboard.core.execution.runs import SLOTS_MAX
+from callboard.core.limits.key_spec import KEY_MAX
+from callboard.core.messages import (
+    ORDERS,
+    AskStatus,
+    CancelJob,
+    DrainNode,
+    ForgetFailed,
+    PauseSchedule,
+    PruneFinished,
+    PurgeQueue,
+    PurgeTenant,
+    PushJobs,
+    RemoveSchedule,
+    RetryAllFailed,
+    RetryFailed,
+    RetryJobs,
+    RunSchedule,
+    Scale,
+    SetHours,
+    SetKeyLimit,
+    SetLimits,
+    SetPaused,
+    StopKey,
+    decode_message,
+)
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from callboard.core.messages import Message, OrderGiven
+    from callboard.core.records import NewJob
+
+PUSH_MAX: Final = 1_000
+"""Limit of the jobs in one PushJobs."""
+FORGET_MAX: Final = 500
+"""Limit of the jobs in one ForgetFailed or RetryJobs, so that nobody else waits long for its transaction."""
+DEPTH_MAX: Final = 2**53
+RECONCILED: Final = (Scale, SetPaused, CancelJob, DrainNode)
+"""Commands that nodes must apply at once."""
+KEY_JOBS_MAX: Final = 1_000_000
+"""The largest concurrency limit or rate of a key."""
+ID_SAID_MAX: Final = 1_000
+"""The maximum length of an id in a command, in characters."""
+BY_MAX: Final = 200
+"""The maximum length of the name of a command's issuer, in characters."""
+REASON_MAX: Final = 200
+"""The maximum length of the reason for stopping a key, in characters."""
+TOLD_MAX: Final = 20
+"""The maximum number of job ids in an event. Its count covers all jobs."""
+_COUNTED: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs)
+_SILENT: Final = (AskStatus, PushJobs)
+_FIELD_NAMES: Final = {"job_id": "job", "job_ids": "jobs", "node": "of_node", "name": "schedule"}
+"""Field names for events, in which `node` is the logging node and `name` is a job's name."""
+
+
+def check_command(message: Message) -> None:
+    """Check what a client sent, or is about to send.
+
+    Raises:
+        InvalidArgument: Raised when a part of it is out of its limits.
+    """
+    match message:
+        case PushJobs(jobs):
+            whole(len(jobs), "the number of jobs", 1, PUSH_MAX)
+            for job in jobs:
+                check_job(job)
+        case Scale(queue, slots, node):
+            name_of(queue, "queue")
+            if slots is not None:
+                whole(slots, "slots", 0, SLOTS_MAX)
+            if node is not None:
+                name_of(node, "node")
+        case SetPaused(queue=queue) | PurgeQueue(queue=queue) | SetHours(queue=queue):
+            name_of(queue, "queue")  # hours are checked where they are read: `core.notes.hours.parse`
+        case PurgeTenant(queue, tenant):
+            name_of(queue, "queue")
+            text(tenant, "tenant", KEY_MAX)
+        case CancelJob(job_id):
+            _check_ids(job_id)
+        case DrainNode(node):
+            name_of(node, "node")
+        case _:
+            _check_lists(message)
+
+
+def _check_lists(message: Message) -> None:
+    match message:
+        case SetLimits():
+            _check_limits(message)
+        case SetKeyLimit() | StopKey():
+            _check_key(message)
+        case RetryFailed(job_id):
+            _check_ids(job_id)
+        case ForgetFailed(job_ids, queue):
+            whole(len(job_ids or ()), "the number of jobs", 0, FORGET_MAX)
+            _check_ids(*(job_ids or ()))
+            if queue is not None:
+                name_of(queue, "queue")
+        case RetryJobs():
+            _check_jobs(message)
+        case RetryAllFailed(queue):
+            if queue is not None:
+                name_of(queue, "queue")
+        case RemoveSchedule(name) | RunSchedule(name) | PauseSchedule(name):
+            _check_ids(name)
+        case _:
+            pass
+
+
+def _check_jobs(order: RetryJobs) -> None:
+    whole(len(order.job_ids), "the number of jobs", 1, FORGET_MAX)
+    _check_ids(*order.job_ids)
+    if len(order.tokens) not in {0, len(order.job_ids)}:
+        raise InvalidArgument(f"each of {len(order.job_ids):,} jobs must have its token, not {len(order.tokens):,} of "
+                              "them")
+
+
+def _check_limits(order: SetLimits) -> None:
+    name_of(order.queue, "queue")
+    if order.max_depth is not None:
+        whole(order.max_depth, "max_depth", 1, DEPTH_MAX)
+    if order.aging_s is not None:
+        seconds(min(order.aging_s, DELAY_MAX_S), "aging", above_zero=True)
+
+
+def check_key_name(key: str) -> None:
+    """Validate a key or key prefix. Raises InvalidArgument."""
+    if "*" in text(key, "a limit's key", KEY_MAX)[:-1]:
+        raise InvalidArgument(f"a family of keys has its * at the end, not as in {quoted(key)}")
+
+
+def _check_stop(order: StopKey) -> None:
+    if order.until_ms is not None:
+        whole(order.until_ms, "the end of a stop", 1, DEPTH_MAX)
+    for said, what, limit in ((order.reason, "the reason", REASON_MAX), (order.by, "by", BY_MAX)):
+        if said:
+            text(said, what, limit)
+
+
+def _check_key(order: SetKeyLimit | StopKey) -> None:
+    check_key_name(order.key)
+    if isinstance(order, StopKey):
+        _check_stop(order)
+        return
+    for number, what in ((order.running, "running"), (order.rate, "rate")):
+        if number is not None:
+            whole(number, what, 0, KEY_JOBS_MAX)
+    seconds(order.per_s, "per", above_zero=True)
+
+
+def _check_ids(*ids: str) -> None:
+    """Check only the length of ids. The store reports a malformed one as not found."""
+    for one in ids:
+        whole(len(one), "the length of an id", 0, ID_SAID_MAX)
+
+
+def check_job(job: NewJob) -> None:
+    """Validate a job built by another process. The node never reads its body; the worker process checks that.
+
+    Raises:
+        InvalidArgument: Raised when a part of it is out of its limits.
+    """
+    name_of(job.id, "id")
+    name_of(job.name, "job name")
+    if job.waits:
+        raise InvalidArgument(f"job {job.id!r} is of no workflow, and can't wait for other jobs", job=job.id)
+    check_options(job, STORED)
+    seconds(job.delay_s, "delay")
+    if job.unique_period_s is not None:
+        seconds(job.unique_period_s, "period", above_zero=True)
+    if len(job.body) > FRAME_MAX_BYTES:
+        raise PayloadTooLarge(f"the body of job {job.name!r} is {len(job.body):,} bytes, the limit is "
+                              f"{FRAME_MAX_BYTES:,}", job=job.id)
+
+
+def told_of(message: Message) -> dict[str, Any] | None:
+    """Return the event fields for a command, or None for status queries and pushes, which are not logged."""
+    if isinstance(message, _SILENT):
+        return None
+    about = {_FIELD_NAMES.get(name, name): value[:TOLD_MAX] if name == "job_ids" and value else value
+             for name, value in structs.asdict(message).items() if name not in {"tokens", "by"}}
+    return {"command": type(message).__name__, **about}
+
+
+def order_event(order: Message, by: str, count: int) -> dict[str, Any]:
+    """Return the fields of the event `order.given`."""
+    return {"by": by, **(told_of(order) or {}), **({"count": count} if isinstance(order, _COUNTED) else {})}
+
+
+def order_of(given: OrderGiven) -> Message:
+    """Decode and validate the admin command that a client reports having executed.
+
+    Raises:
+        CodecError: The message is not an admin command.
+        InvalidArgument: A field is out of range.
+    """
+    order = decode_message(given.order)
+    if not isinstance(order, ORDERS):
+        raise CodecError(f"{type(order).__name__} is no order")
+    check_command(order)
+    text(given.by, "by", BY_MAX)
+    return order

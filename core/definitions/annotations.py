@@ -1,0 +1,209 @@
+"""What a job's parameters and its result are annotated with, as far as callboard needs to know."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import types
+import typing
+from collections import abc
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.errors import InvalidArgument, Unserialisable
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from callboard.core.definitions.calls import Callee
+
+PLAIN: Final[Mapping[str, tuple[type, ...]]] = {
+    "int": (int,), "float": (float, int), "str": (str,), "bool": (bool,), "bytes": (bytes, bytearray, memoryview),
+    "None": (type(None),),
+}
+"""What is checked at the push: the name of a type, and what may stand for it."""
+KNOWN: Final[Mapping[str, tuple[type, ...]]] = {**PLAIN, "list": (list, tuple), "dict": (dict,)}
+"""And what else is plain data, though not checked."""
+AS_ANNOTATED: Final = "*"
+"""Instead of a type's name in a job's body: what came is read as whichever of the annotation's types it fits."""
+LISTS: Final = (list, abc.Sequence, abc.MutableSequence, abc.Collection, abc.Iterable)
+MAPS: Final = (dict, abc.Mapping, abc.MutableMapping)
+"""What a list is, and what a dict."""
+_ANYTHING: Final = (Any, object, inspect.Parameter.empty)
+_SCALARS: Final = (None, *(kinds[0] for kinds in PLAIN.values()), *_ANYTHING)
+
+
+class Annotations:
+    """The annotations of a function or class, read when they are first needed: user code may stand in them.
+
+    Attributes:
+        alike: names and types of arguments that were found to be right, and that need nothing done.
+    """
+
+    def __init__(self, callee: Callee) -> None:
+        """Nothing is read yet."""
+        self.alike: set[tuple[object, ...]] = set()
+        self._callee = callee
+
+    @cached_property
+    def types(self) -> dict[str, Any]:
+        """By parameter; those without an annotation are left out, as those that can't be read here."""
+        found: dict[str, Any] = {}
+        for one in self._callee.signature.parameters.values():
+            try:
+                read = _read(one.annotation, self._names(one.name))
+            except Exception:  # noqa: BLE001, S112 - a name that is imported for type checkers alone, or anything else
+                continue
+            if read in _ANYTHING or isinstance(read, typing.TypeVar):
+                continue
+            if one.kind is one.VAR_POSITIONAL:
+                read = list[read]  # type: ignore[valid-type]  # it is made here
+            elif one.kind is one.VAR_KEYWORD:
+                read = dict[str, read]  # type: ignore[valid-type]  # as above
+            found[one.name] = read
+        return found
+
+    @cached_property
+    def returned(self) -> Any:
+        """Of the result, which is that of `handle` in a class; see `returned_by`."""
+        target: Any = self._callee.target
+        return returned_by(getattr(target, "handle", target) if isinstance(target, type) else target)
+
+    @cached_property
+    def kinds(self) -> dict[str, str]:
+        """For who has no code: the names of each parameter's types, `int|None`; the default's own among them."""
+        found: dict[str, str] = {}
+        for name, annotation in self.types.items():
+            default = self._callee.signature.parameters[name].default
+            extra = () if default is inspect.Parameter.empty else (_name(type(default)),)
+            found[name] = "|".join(dict.fromkeys((*(_name(one) for one in members(annotation)), *extra)))
+        return found
+
+    @cached_property
+    def checked(self) -> dict[str, tuple[type, ...]]:
+        """What may be given for parameters with plain types. None below a decorator, which may take something else."""
+        if self._callee.outer is not None:
+            return {}
+        return {name: allowed for name, kind in self.kinds.items() if (allowed := plain_types(kind))}
+
+    def _names(self, parameter: str) -> dict[str, Any]:
+        """What the code around the annotation can name."""
+        target: Any = self._callee.target
+        if not isinstance(target, type):
+            target = inspect.unwrap(getattr(target, "func", target))
+            return dict(getattr(target, "__globals__", {}))
+        for base in target.__mro__:
+            if parameter in inspect.get_annotations(base):
+                return {**vars(inspect.getmodule(base)), base.__name__: base}
+        return {}
+
+
+def row_argument(callee: Callee, model: type) -> tuple[str, str] | None:
+    """The first argument that can only be a row, or several, and the name of its type.
+
+    Annotations are read anew: where a job is defined, what they name may not be there yet. A decorator may make a row
+    of a key, so nothing is said of what stands below one.
+    """
+    if callee.outer is not None:
+        return None
+    for name, annotation in Annotations(callee).types.items():
+        kinds = [one for one in members(annotation) if one is not type(None)]
+        if kinds and all(_has_rows(one, model) for one in kinds):
+            return name, label(kinds[0])
+    return None
+
+
+def _has_rows(kind: Any, model: type) -> bool:
+    if parts := typing.get_args(kind):
+        return any(_has_rows(part, model) for part in parts)
+    return isinstance(kind, type) and issubclass(kind, model)
+
+
+def plain_types(kind: str) -> tuple[type, ...]:
+    """What may be given where these types are named; nothing where one of them is not plain."""
+    names = kind.split("|")
+    return tuple(one for name in names for one in PLAIN[name]) if all(name in PLAIN for name in names) else ()
+
+
+def has_own_type(kind: str) -> bool:
+    """Whether one of the types named here is no plain data."""
+    return any(name not in KNOWN for name in kind.split("|"))
+
+
+def check_plain(job: str, arguments: Mapping[str, Any], checked: Mapping[str, tuple[type, ...]]) -> None:
+    """Refuse arguments of a wrong type, where that is plain. Raises InvalidArgument."""
+    for name, allowed in checked.items():
+        if name in arguments and not isinstance(arguments[name], allowed):
+            value = arguments[name]
+            wanted = " or ".join(dict.fromkeys(label for label, one in PLAIN.items() if set(one) <= set(allowed)))
+            known = tuple(one for kinds in KNOWN.values() for one in kinds)
+            kind = InvalidArgument if isinstance(value, known) else Unserialisable  # as ever, for what is no plain data
+            raise kind(f"job {job!r}: {name} must be {wanted}, not {type(value).__name__} ({quoted(value)})",
+                       job=job)
+
+
+def members(annotation: Any) -> Iterator[Any]:
+    """The types that an annotation allows, without what only a type checker looks at."""
+    while True:
+        if isinstance(annotation, typing.NewType):
+            annotation = annotation.__supertype__
+        elif typing.get_origin(annotation) is typing.Annotated:
+            annotation = annotation.__origin__
+        else:
+            break
+    if typing.get_origin(annotation) in (typing.Union, types.UnionType):
+        for one in typing.get_args(annotation):
+            yield from members(one)
+    elif typing.get_origin(annotation) is typing.Literal:
+        yield from dict.fromkeys(map(type, typing.get_args(annotation)))
+    else:
+        yield annotation
+
+
+def says_more(annotation: Any) -> bool:
+    """Whether it names a type that is no plain data, however deep."""
+    for member in members(annotation):
+        origin, args = typing.get_origin(member) or member, typing.get_args(member)
+        if origin not in LISTS and origin not in MAPS:
+            if member not in _SCALARS and not isinstance(member, typing.TypeVar):
+                return True
+        elif any(map(says_more, args)) or (origin in MAPS and args and args[0] not in (str, Any)):
+            return True
+    return False
+
+
+def label(member: Any) -> str:
+    """By what a type is named in a job's body."""
+    return member.__qualname__ if isinstance(member, type) and not typing.get_args(member) else str(member)
+
+
+def _name(member: Any) -> str:
+    """As a shell's text is read by it: the plain ones, `list` and `dict` of whatever, or a type of its own."""
+    if member is type(None) or member is None:
+        return "None"
+    origin = typing.get_origin(member) or member
+    return origin.__name__ if origin in (*(one[0] for one in PLAIN.values()), list, dict) else label(member)
+
+
+def _read(annotation: Any, names: dict[str, Any]) -> Any:
+    if annotation is inspect.Parameter.empty:
+        return annotation
+    holder = types.SimpleNamespace(__annotations__={"it": annotation})
+    return typing.get_type_hints(holder, names, include_extras=True)["it"]
+
+
+def returned_by(function: Any) -> Any:
+    """The annotation, or the class that is called; None: nothing that can be read here, or only plain data."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    if isinstance(function, type):
+        return function
+    plain = inspect.unwrap(function)
+    try:
+        if not hasattr(plain, "__globals__"):  # an object that can be called
+            plain = inspect.unwrap(type(plain).__call__)
+        found = _read(plain.__annotations__["return"], plain.__globals__)  # those of parameters need not be readable
+        return found if says_more(found) else None
+    except Exception:  # noqa: BLE001 - a name that is imported for type checkers alone, or anything else
+        return None

@@ -1,0 +1,158 @@
+"""Keys that are made of a job's arguments: `limit="account:{customer}"`, and so `unique`, `tenant`, `serial`, `tags`.
+
+Only what a class or a decorator says is such a pattern. What a push says is a key as it stands, braces and all.
+Keys are made of the arguments as they are sent, so a push by name gives the same ones as a push with the job's code.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import warnings
+from contextlib import suppress
+from dataclasses import replace
+from datetime import datetime
+from functools import lru_cache
+from string import Formatter
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.body import encode_body, read_body
+from callboard.core.checks import NAME_MAX, did_you_mean
+from callboard.core.definitions.options import TAG_MAX, keys_in, tags_of
+from callboard.core.errors import InvalidArgument, InvalidJob
+from callboard.core.limits.key_spec import KEY_MAX, keys_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.body import Body
+    from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.definitions.options import JobOptions
+
+_DIGEST_DIGITS: Final = 24
+_IN_BRACES: Final = re.compile(r"\{([^\W\d]\w*)")
+
+
+@lru_cache(maxsize=4_096)
+def _parts(pattern: str) -> tuple[tuple[str, str | None], ...]:
+    """Texts, each with the name that follows it. Raises InvalidArgument."""
+    remedy = "braces hold the name of an argument and nothing else; for a brace itself write two"
+    try:
+        found = list(Formatter().parse(pattern))
+    except ValueError as error:
+        raise InvalidArgument(f"the key {pattern!r} can't be read: {remedy}", cause=error) from error
+    if any(name is not None and (not name.isidentifier() or form or turn) for _, name, form, turn in found):
+        raise InvalidArgument(f"the key {pattern!r} can't be read: {remedy}")
+    return tuple((text, name) for text, name, _, _ in found)
+
+
+def _names(options: JobOptions) -> dict[str, str]:
+    """The arguments that keys name, each with such a key."""
+    return {name: key for key in keys_in(options) for _, name in _parts(key) if name is not None}
+
+
+def with_patterns(definition: JobDefinition) -> JobDefinition:
+    """The job with its keys as patterns. One that names no argument is a key as it stands, as it always was.
+
+    Raises:
+        InvalidJob: Raised when a key names an argument, and has something else in braces, too.
+    """
+    known = [one.name for one in definition.signature.parameters.values()
+             if one.kind not in (one.VAR_POSITIONAL, one.VAR_KEYWORD)]
+
+    def pattern(key: str, what: str = "key") -> str:
+        named = _IN_BRACES.findall(key)
+        if not set(named).isdisjoint(known):
+            return key
+        if named:
+            warnings.warn(f"job {definition.name!r}: {named[0]} is no argument of it{did_you_mean(named[0], known)}, "
+                          f"so all its jobs have the one {what} {key!r}", stacklevel=2)
+        return key.replace("{", "{{").replace("}", "}}")
+
+    definition = definition._replace(options=_each(definition.options, pattern, pattern, pattern,
+                                                   lambda tag: pattern(tag, "tag")))
+    _check(definition, known)
+    return definition
+
+
+def _each(options: JobOptions, of_limit: Callable[[str], str], of_unique: Callable[[str], str],
+          of_name: Callable[[str], str], of_tag: Callable[[str], str]) -> JobOptions:
+    """The options with another key for each."""
+    limit, unique, tenant = options.limit, options.unique, options.tenant
+    return replace(options, limit=None if limit is None else keys_of([of_limit(one) for one in limit]),
+                   unique=None if unique is None else replace(unique, key=of_unique(unique.key)),
+                   tenant=None if tenant is None else replace(tenant, name=of_name(tenant.name)),
+                   serial=None if options.serial is None else of_name(options.serial),
+                   tags=None if options.tags is None else tags_of([of_tag(one) for one in options.tags]))
+
+
+def _check(definition: JobDefinition, known: list[str]) -> None:
+    try:
+        names = _names(definition.options)
+    except InvalidArgument as error:
+        raise InvalidJob(f"job {definition.name!r}: {error.message}", cause=error) from error
+    for name, key in names.items():
+        if name not in known:
+            raise InvalidJob(f"job {definition.name!r}: the key {key!r} names {name}, which is no argument of it"
+                             f"{did_you_mean(name, known)}; it takes {', '.join(known) or 'none'}. For a brace itself "
+                             "write two")
+
+
+def key_defaults(definition: JobDefinition) -> dict[str, str]:
+    """What stands in keys for arguments that a push leaves out."""
+    found: dict[str, str] = {}
+    for name in _names(definition.options):
+        parameter = definition.signature.parameters[name]
+        if parameter.default is not parameter.empty:
+            with suppress(InvalidArgument):  # no key can be made of it: a push that leaves it out is told to give it
+                sent = read_body(encode_body(definition.name, {name: parameter.default}, {}, definition.annotations))
+                found[name] = _word(definition.name, name, sent.arguments[name])
+    return found
+
+
+def filled(job: str, patterns: JobOptions, body: Body, defaults: Mapping[str, str]) -> JobOptions:
+    """The keys of one job, from options that have nothing but patterns.
+
+    Raises:
+        InvalidArgument: Raised when an argument is not known at the push, or no key can be made of it.
+    """
+    words: dict[str, str] = {}
+    for name, key in _names(patterns).items():
+        what = "tag" if key in (patterns.tags or ()) else "key"
+        if name in body.inputs:
+            raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made at the push, and {name} is the result of a "
+                                  f"step, which comes later: give this step a {what} of its own", job=job)
+        if name not in body.arguments and name not in defaults:
+            raise InvalidArgument(f"job {job!r}: its {what} {key!r} is made of {name}: give that at the push", job=job)
+        words[name] = _word(job, name, body.arguments[name], what) if name in body.arguments else defaults[name]
+
+    def key_of(pattern: str, most: int, barred: str = "") -> str:
+        key = "".join(text if name is None else text + words[name] for text, name in _parts(pattern))
+        if not key:
+            raise InvalidArgument(f"job {job!r}: its key {pattern!r} would be empty with these arguments", job=job)
+        return _fitted(key, most, barred)
+
+    return _each(patterns, lambda one: key_of(one, KEY_MAX, "*"), lambda one: key_of(one, NAME_MAX),
+                 lambda one: key_of(one, KEY_MAX), lambda one: key_of(one, TAG_MAX))
+
+
+def _word(job: str, name: str, value: object, what: str = "key") -> str:
+    if isinstance(value, datetime):
+        return value.isoformat()
+    if value is None or isinstance(value, (str, int, float)):
+        return str(value)
+    raise InvalidArgument(f"job {job!r}: a {what} is made of {name}, which is sent as {type(value).__name__}: name "
+                          "an argument that is a text, a number or a time", job=job)
+
+
+def stored_tag(tag: str) -> str:
+    """Return a tag as a job stores it that makes it of its arguments: a long or unprintable one ends with a digest."""
+    return _fitted(tag, TAG_MAX, "")
+
+
+def _fitted(key: str, most: int, barred: str) -> str:
+    """Arguments are anybody's data: what no key may be keeps its beginning, for families, and ends with a digest."""
+    if len(key) <= most and key.isprintable() and not (barred and barred in key):
+        return key
+    head = "".join(one if one.isprintable() and one != barred else "_" for one in key[: most - _DIGEST_DIGITS - 1])
+    return f"{head}#{hashlib.sha256(key.encode('utf-8', 'surrogatepass')).hexdigest()[:_DIGEST_DIGITS]}"

@@ -1,0 +1,436 @@
+"""Options of a job: one row each in OPTIONS, from which what takes, merges, checks and explains them is made."""
+
+from __future__ import annotations
+
+import warnings
+from dataclasses import dataclass, fields, replace
+from datetime import datetime, timedelta
+from operator import attrgetter
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict, cast
+
+from callboard.core.checks import (
+    DELAY_MAX_S,
+    NAME_MAX,
+    did_you_mean,
+    flag,
+    from_now,
+    instant,
+    name_of,
+    seconds,
+    text,
+    whole,
+)
+from callboard.core.errors import InvalidArgument, UnknownOption
+from callboard.core.limits.key_spec import HOW_TO_LIMIT, KEY_MAX, Tenant, keys_of, looks_like_rate, tenant_of
+from callboard.core.records import Backoff, UniqueUntil
+from callboard.core.records.values import record
+from callboard.core.text.printable import quoted
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+PRIORITY_MAX: Final = 100
+"""Priorities go from -100 to 100; higher runs first."""
+ATTEMPTS_MAX: Final = 1_000
+FACTOR_MAX: Final = 100.0
+HEADERS_MAX: Final = 32
+HEADER_MAX: Final = 1_000
+"""Limit of a header's value, in characters."""
+TAGS_MAX: Final = 20
+TAG_MAX: Final = 100
+"""Limit of a tag, in characters."""
+
+
+@dataclass(frozen=True, slots=True)
+class Unique:
+    """A unique key, and how long a job holds it: a push that meets a held key makes no job, and gets the holder's id.
+
+    A job that was cancelled, has expired, or was purged or forgotten holds no key.
+
+    Args:
+        key: 1 to 200 printable characters; one for all queues of the store.
+        until: "done" (until the job has ended, however), or "started" (until a node has it: then the next may wait).
+        period: instead of both, seconds or timedelta from the push on, also when the job has ended.
+        debounce: instead of both, seconds or timedelta: of many pushes the last one runs, so long after it, and at most
+            ten times as long after the first. The key is held until then, against such pushes of the same job.
+
+    Raises:
+        InvalidArgument: Raised when a value is of the wrong type or out of range.
+    """
+
+    key: str
+    until: Literal["done", "started"] = "done"
+    period: float | timedelta | None = None
+    debounce: float | timedelta | None = None
+
+    def __post_init__(self) -> None:
+        """Check the values."""
+        text(self.key, "the key of Unique")
+        if self.until not in ("done", "started"):
+            raise InvalidArgument(f"Unique(until=...) must be 'done' or 'started', not {quoted(self.until)}; for a "
+                                  "time use period=")
+        if self.period is not None:
+            seconds(self.period, "Unique(period=...)", above_zero=True)
+            if self.until != "done":
+                raise InvalidArgument("Unique takes until= or period=, not both")
+        if self.debounce is not None:
+            seconds(self.debounce, "Unique(debounce=...)", above_zero=True)
+            if self.until != "done" or self.period is not None:
+                raise InvalidArgument("Unique takes debounce= without until= and period=: the key is held until the "
+                                      "job is due")
+
+    @property
+    def debounce_s(self) -> float | None:
+        """Seconds after the last push; None: the first push is the one that counts."""
+        return None if self.debounce is None else seconds(self.debounce, "debounce", above_zero=True)
+
+    @property
+    def holds(self) -> UniqueUntil:
+        """How long the key is held."""
+        if self.period is not None:
+            return UniqueUntil.PERIOD
+        return UniqueUntil.STARTED if self.until == "started" else UniqueUntil.DONE
+
+    @property
+    def period_s(self) -> float | None:
+        """Seconds from the push on; None: until what `holds` says."""
+        return None if self.period is None else seconds(self.period, "period", above_zero=True)
+
+
+@record
+class JobOptions:
+    """Options of one job; None leaves the choice to the next in line (push, class, queue's WorkerConfig, default)."""
+
+    queue: str | None = None
+    delay_s: float | None = None
+    max_attempts: int | None = None
+    timeout_s: float | None = None
+    backoff: Backoff | None = None
+    priority: int | None = None
+    unique: Unique | None = None
+    headers: dict[str, str] | None = None
+    at_most_once: bool | None = None
+    expires_s: float | None = None
+    result_ttl_s: float | None = None
+    tags: tuple[str, ...] | None = None
+    limit: tuple[str, ...] | None = None
+    tenant: Tenant | None = None
+    serial: str | None = None
+
+    def over(self, below: JobOptions) -> JobOptions:
+        """These options, and those of `below` where these say nothing.
+
+        Raises:
+            InvalidArgument: Raised when these and those contradict each other.
+        """
+        merged = JobOptions(*[lower if upper is None else upper
+                              for upper, lower in zip(_values(self), _values(below), strict=True)])
+        if merged.at_most_once:
+            once_or_more(self.max_attempts)
+            merged = replace(merged, max_attempts=1)
+        delay_s, expires_s = merged.delay_s, merged.expires_s
+        if expires_s is not None and delay_s is not None and delay_s >= expires_s:
+            raise InvalidArgument(f"the job would expire ({expires_s:g} s) before it may start (delay {delay_s:g} s)")
+        return merged
+
+
+_values: Final[Callable[[JobOptions], tuple[Any, ...]]] = attrgetter(*(field.name for field in fields(JobOptions)))
+
+
+def keys_in(options: JobOptions) -> tuple[str, ...]:
+    """Return the limit keys, the unique key, the tenant's name, the tags and the serial key."""
+    unique, tenant = options.unique, options.tenant
+    return (*(options.limit or ()), *([unique.key] if unique else []), *([tenant.name] if tenant else []),
+            *(options.tags or ()), *([options.serial] if options.serial else []))
+
+
+def has_patterns(own: JobOptions) -> bool:
+    """Whether a job's own options have keys that are made of its arguments: `core/definitions/argument_keys.py`."""
+    if own.limit is None and own.unique is None and own.tenant is None and own.tags is None and own.serial is None:
+        return False
+    return any("{" in key or "}" in key for key in keys_in(own))
+
+
+def patterns_in(own: JobOptions, given: JobOptions) -> JobOptions | None:
+    """Those of a job's own keys that a push with these options leaves in force, if they are made of its arguments."""
+    if not has_patterns(own):
+        return None
+    left = JobOptions(limit=None if given.limit else own.limit, unique=None if given.unique else own.unique,
+                      tenant=None if given.tenant else own.tenant, tags=None if given.tags else own.tags,
+                      serial=None if given.serial else own.serial)
+    return left if has_patterns(left) else None
+
+
+def once_or_more(max_attempts: int | None) -> None:
+    """Refuse more attempts than one of an at_most_once job.
+
+    Raises:
+        InvalidArgument: Raised when more are asked for.
+    """
+    if max_attempts is not None and max_attempts > 1:
+        raise InvalidArgument(f"max_attempts={max_attempts} contradicts at_most_once: such a job never starts twice; "
+                              "leave one of them out")
+
+
+def backoff_of(value: object) -> Backoff:
+    """A Backoff from seconds, a timedelta or a Backoff.
+
+    Raises:
+        InvalidArgument: Raised when it is anything else, or out of range.
+    """
+    if not isinstance(value, Backoff):
+        return Backoff(seconds(value, "retry_after"))
+    seconds(value.base_s, "backoff base_s")
+    seconds(value.cap_s, "backoff cap_s")
+    if not 1.0 <= value.factor <= FACTOR_MAX:
+        raise InvalidArgument(f"backoff factor must be 1 to 100, not {value.factor!r}")
+    if not 0.0 <= value.jitter <= 1.0:
+        raise InvalidArgument(f"backoff jitter must be 0 to 1, not {value.jitter!r}")
+    return Backoff(*(float(number) for number in value))
+
+
+def headers_of(value: object) -> dict[str, str] | None:
+    """Headers, a dict of strings to strings, sorted; at most 32. None where there are none.
+
+    Raises:
+        InvalidArgument: Raised when it is anything else.
+    """
+    pairs: Any = value
+    if not isinstance(value, dict) or len(pairs) > HEADERS_MAX:
+        raise InvalidArgument("headers must be a dict of at most 32 strings to strings")
+    for name, one in pairs.items():
+        if not (type(name) is type(one) is str and 0 < len(name) <= NAME_MAX and 0 < len(one) <= HEADER_MAX
+                and name.isprintable() and one.isprintable()):  # what `text` asks, in a third of the time
+            text(name, "header name")
+            text(one, f"header {name!r}", HEADER_MAX)
+    return dict(sorted(pairs.items()) if len(pairs) > 1 else pairs) or None
+
+
+def unique_of(value: object) -> Unique:
+    """A Unique from a key or a Unique; its times are in seconds.
+
+    Raises:
+        InvalidArgument: Raised when it is anything else.
+    """
+    if not isinstance(value, Unique):
+        return Unique(text(value, "unique"))
+    if isinstance(value.debounce, timedelta):
+        return replace(value, debounce=value.debounce_s)
+    return replace(value, period=value.period_s) if isinstance(value.period, timedelta) else value
+
+
+def tags_of(value: object) -> tuple[str, ...] | None:
+    """Tags, a list of strings, each once, in the order given; at most 20 of 100 characters. None where there are none.
+
+    Raises:
+        InvalidArgument: Raised when it is anything else.
+    """
+    if not isinstance(value, (list, tuple)) or len(cast("list[object]", value)) > TAGS_MAX:
+        raise InvalidArgument(f"tags must be a list of at most {TAGS_MAX} strings, not {quoted(value)}")
+    return tuple(dict.fromkeys(text(tag, "a tag", TAG_MAX) for tag in cast("list[object]", value))) or None
+
+
+def exception_classes(value: object) -> tuple[type[BaseException], ...]:
+    """Exception classes from one, or from a tuple or list of them.
+
+    Raises:
+        InvalidArgument: Raised when it is anything else.
+    """
+    classes = cast("Sequence[object]", value if isinstance(value, (tuple, list)) else (value,))
+    for one in classes:
+        if not isinstance(one, type) or not issubclass(one, BaseException):
+            raise InvalidArgument(f"permanent must be an exception class or a tuple of them, not {quoted(value)}")
+    return tuple(cast("Sequence[type[BaseException]]", classes))
+
+
+Kind = Literal["name", "key", "seconds", "whole", "flag", "words", "pairs", "instant", "classes"]
+
+
+SEVERAL: Final = ("words", "pairs", "classes")
+"""Kinds that are several values."""
+
+
+class Option(NamedTuple):
+    """One option of a job, as `queue.push(job, NAME=...)`, `@job(NAME=...)` or an attribute of a Job class give it.
+
+    Attributes:
+        kind: what it takes; the command line reads it so.
+        meaning: for the manual and `--help`.
+        in_code: what the manual says behind the meaning, for who writes Python.
+        check: returns the value as JobOptions has it, or raises InvalidArgument.
+        field: of JobOptions; empty where it says nothing that a job's class and a push could both say.
+        body: its key in a job's body, for what only the node that runs the job looks at. Without one, stores have a
+            column for it, and NewJob a field of the same name.
+        default: for the manual.
+        takes: for the manual, where `kind` does not say all.
+        flag: of `callboard push`; made from the name unless given.
+    """
+
+    name: str
+    kind: Kind
+    meaning: str
+    check: Callable[[object], Any]
+    field: str = ""
+    body: str = ""
+    default: str = "none"
+    flag: str = ""
+    in_code: str = ""
+    takes: str = ""
+    of_push: bool = True
+    of_job: bool = True
+
+
+OPTIONS: Final = {option.name: option for option in (
+    Option("queue", "name", "where the job waits; a node serves the queues it was started for",
+           lambda v: name_of(v, "queue"), "queue", default="the Queue's name"),
+    Option("delay", "seconds", "how long it waits before it may start", lambda v: from_now(v, "delay"), "delay_s",
+           default="0", flag="--in", in_code=": [`later`](#delayed-jobs) with a duration"),
+    Option("eta", "instant", "when it may start, instead of a delay; a time that has passed means now",
+           lambda v: instant(v, "eta"), of_job=False, in_code=": `later` with a datetime"),
+    Option("at", "instant", "another name for eta", lambda v: instant(v, "at"), of_job=False),
+    Option("max_attempts", "whole", "attempts in all", lambda v: whole(v, "max_attempts", 1, ATTEMPTS_MAX),
+           "max_attempts", default="3"),
+    Option("timeout", "seconds", "time limit of each attempt", lambda v: seconds(v, "timeout", above_zero=True),
+           "timeout_s", default="300"),
+    Option("retry_after", "seconds", "pause before the next attempt", backoff_of, "backoff", default="60",
+           in_code="; also a `Backoff` or, for the job, a function of the attempt"),
+    Option("priority", "whole", "-100 to 100; higher goes first within its queue",
+           lambda v: whole(v, "priority", -PRIORITY_MAX, PRIORITY_MAX), "priority", default="0"),
+    Option("permanent", "classes", "exceptions that are not retried", exception_classes, of_push=False),
+    Option("unique", "key", "a key that only one job can hold; a push that meets it returns that job's id", unique_of,
+           "unique", takes="string, `Unique`", in_code="; see [unique jobs](unique.md)"),
+    Option("at_most_once", "flag", "never start it twice: it fails for good instead",
+           lambda v: flag(v, "at_most_once"), "at_most_once", default="False",
+           in_code="; see [at most once](idempotency.md#at-most-once)"),
+    Option("expires", "seconds", "cancel the job if it has not gone to a node by then, counted from the push",
+           lambda v: seconds(v, "expires", above_zero=True), "expires_s", default="never"),
+    Option("result_ttl", "seconds", "how long to keep what it returns; 0 keeps nothing",
+           lambda v: seconds(v, "result_ttl"), "result_ttl_s", default="3600", in_code="; see [results](results.md)"),
+    Option("tags", "words", "up to 20 tags of 100 characters", tags_of, "tags", "t", flag="--tag",
+           in_code=", in `context.tags`; see [find a job](#find-a-job-by-tag)"),
+    Option("limit", "words", "keys that bound how many of their jobs run at once, or begin in a time", keys_of, "limit",
+           "l", flag="--limit", in_code="; one or a list, see [limits](limits.md)"),
+    Option("tenant", "key", "whom the job is for: tenants get equal shares of a queue", tenant_of, "tenant", "n",
+           takes="string, `Tenant`", in_code="; see [fair shares](limits.md#multi-tenant-fairness)"),
+    Option("serial", "key", "a key whose jobs run one at a time, in the order of their pushes",
+           lambda v: text(v, "serial", KEY_MAX), "serial", "o", takes="string",
+           in_code="; see [entities](entities.md)"),
+    Option("headers", "pairs", "up to 32 strings by name", headers_of, "headers", "h", flag="--header", of_job=False,
+           in_code=", in `context.headers`"),
+    Option("id", "name", "the job's id; pushing a known id makes no second job, until it is purged or forgotten",
+           lambda v: name_of(v, "id"), default="made", of_job=False,
+           in_code=" (`ids=[...]` for `push_many`); up to 200 letters, digits and `_.:@/+-`"),
+)}
+PUSH_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_push)
+JOB_OPTIONS: Final = tuple(option.name for option in OPTIONS.values() if option.of_job)
+"""What the decorator or a class's attributes may give."""
+NOT_RESERVED: Final = frozenset({"limit", "tenant", "serial"})
+"""Options whose names a job class may use for itself: for a field, or for a value of another type, as `limit = 100`.
+
+Such a class says the option as `job_limit` or `job_tenant`. Any class says `job_serial`.
+"""
+STORED: Final = tuple(option for option in OPTIONS.values() if option.field and not option.body)
+CARRIED: Final = tuple(option for option in OPTIONS.values() if option.body)
+
+
+class JobSettings(TypedDict, total=False):
+    """What `@job(...)` takes, for who checks types."""
+
+    queue: str | None
+    delay: float | timedelta | None
+    max_attempts: int | None
+    timeout: float | timedelta | None
+    retry_after: Any
+    permanent: type[BaseException] | Sequence[type[BaseException]]
+    priority: int | None
+    unique: str | Unique | None
+    at_most_once: bool | None
+    expires: float | timedelta | None
+    result_ttl: float | timedelta | None
+    tags: Sequence[str]
+    limit: str | Sequence[str] | None
+    tenant: str | Tenant | None
+    serial: str | None
+
+
+class PushOptions(TypedDict, total=False):
+    """The options of `Queue.push`, for type checkers and editors."""
+
+    queue: str | None
+    delay: float | timedelta | None
+    eta: datetime | None
+    at: datetime | None
+    max_attempts: int | None
+    timeout: float | timedelta | None
+    retry_after: float | timedelta | Backoff | None
+    priority: int | None
+    unique: str | Unique | None
+    at_most_once: bool | None
+    expires: float | timedelta | None
+    result_ttl: float | timedelta | None
+    tags: Sequence[str] | None
+    limit: str | Sequence[str] | None
+    tenant: str | Tenant | None
+    serial: str | None
+    headers: dict[str, str] | None
+    id: str | None
+
+
+def parse_options(given: Mapping[str, Any], *, allowed: Iterable[str] = PUSH_OPTIONS, what: str = "push") -> JobOptions:
+    """Check options as users give them.
+
+    Raises:
+        UnknownOption: Raised when a name is not among `allowed`; says "did you mean" where one is near.
+        InvalidArgument: Raised when a value is out of range or of the wrong type.
+    """
+    found: dict[str, Any] = {}
+    for name, value in given.items():
+        if name not in allowed:
+            raise _unknown(what, name, allowed)
+        option = OPTIONS[name]
+        if value is not None and option.field:
+            found[option.field] = option.check(value)
+    if found.get("at_most_once"):
+        once_or_more(found.get("max_attempts"))
+    for key in filter(looks_like_rate, found.get("limit") or ()):
+        warnings.warn(f"limit={key!r} is the name of a key, and sets no rate: {HOW_TO_LIMIT}", stacklevel=2)
+    return JobOptions(**found)
+
+
+def _unknown(what: str, name: str, allowed: Iterable[str]) -> UnknownOption:
+    """Other queues take a rate or a concurrency as an option; "did you mean 'limit'" would make a key of the number."""
+    words = name.lower().split("_")
+    if "limit" in allowed and not {"rate", "ratelimit", "throttle", "concurrency", "concurrent"}.isdisjoint(words):
+        return UnknownOption(f"{what} has no option {name!r}: {HOW_TO_LIMIT}")
+    near = did_you_mean(name, allowed)
+    if "time" in words and "limit" in words and "timeout" in allowed:
+        near = " (did you mean 'timeout'?)"
+    return UnknownOption(f"{what} has no option {name!r}{near}; it has {', '.join(allowed)}")
+
+
+def check_options(holder: object, options: Iterable[Option]) -> None:
+    """Check the fields that came from another process, be they of JobOptions or of a NewJob. Raises InvalidArgument."""
+    for option in options:
+        value = getattr(holder, option.field)
+        if value is not None:
+            option.check(value)
+
+
+def due_in(given: Mapping[str, Any], now_ms: Callable[[], int]) -> Mapping[str, Any]:
+    """A push's options with what `eta` or `at` says as the delay from now on, by the clock that jobs are due by.
+
+    Raises:
+        InvalidArgument: Raised when it is no aware datetime, more than ten years ahead, or not the only one.
+    """
+    if "eta" not in given and "at" not in given:
+        return given
+    named = [name for name in ("delay", "eta", "at") if given.get(name) is not None]
+    if len(named) > 1:
+        raise InvalidArgument(f"{' and '.join(named)} both say when the job may start: leave one out")
+    if named in ([], ["delay"]):
+        return given
+    when: datetime = OPTIONS[named[0]].check(given[named[0]])
+    ahead_s = when.timestamp() - now_ms() / 1000
+    if ahead_s > DELAY_MAX_S:
+        raise InvalidArgument(f"{named[0]} must be within ten years, not {when.isoformat(' ')}")
+    return {**given, named[0]: None, "delay": max(0.0, ahead_s)}

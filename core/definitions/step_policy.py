@@ -1,0 +1,85 @@
+"""`@callboard.step`: attempts, backoff and a timeout of a step's own."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypedDict
+
+from callboard.core.checks import from_now
+from callboard.core.definitions.options import exception_classes, parse_options
+from callboard.core.definitions.retry import backoff
+from callboard.core.errors import InvalidArgument, PermanentError, RetryLater
+from callboard.core.execution.error_groups import decisive
+from callboard.core.records import Backoff
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from datetime import timedelta
+
+_ATTRIBUTE: Final = "_callboard_step"
+_BACKOFF: Final = Backoff(1.0, factor=2.0, cap_s=60.0)
+
+
+class StepOptions(TypedDict, total=False):
+    """The options of `step`."""
+
+    max_attempts: int
+    retry_after: float | timedelta | Backoff | Callable[[int], float | timedelta]
+    timeout: float | timedelta | None
+    permanent: type[BaseException] | Sequence[type[BaseException]]
+
+
+class StepPolicy(NamedTuple):
+    """The checked options of a step."""
+
+    max_attempts: int
+    retry_after: Backoff | Callable[[int], object]
+    timeout_s: float | None
+    permanent: tuple[type[BaseException], ...]
+    in_transaction: bool = False
+
+    def pause_s(self, error: Exception, attempt: int, draw: float) -> float | None:
+        """Return the pause after a failed attempt, or None if it was the last. `draw` is a random number below 1."""
+        cause = decisive(error, self.permanent)
+        if attempt >= self.max_attempts or isinstance(cause, self.permanent):
+            return None
+        if isinstance(cause, RetryLater) and cause.after is not None:
+            return from_now(cause.after, "RetryLater(after)")
+        if isinstance(self.retry_after, Backoff):
+            return backoff(self.retry_after, attempt, draw)
+        return from_now(self.retry_after(attempt), "what retry_after returned")
+
+
+def policy_from(options: dict[str, Any]) -> StepPolicy:
+    """Check the options of `callboard.step`. Raises UnknownOption and InvalidArgument."""
+    begin = options.pop("transaction", None)
+    if begin is not None and (not callable(begin) or hasattr(type(begin), "__enter__")
+                              or hasattr(type(begin), "__aenter__")):
+        raise InvalidArgument("transaction= takes a function that begins a transaction, such as engine.begin or "
+                              f"django.db.transaction.atomic (without parentheses), not a {type(begin).__name__}")
+    method = options.pop("retry_after") if callable(options.get("retry_after")) else None
+    parsed = parse_options(options, allowed=(*StepOptions.__annotations__, "transaction"), what="@callboard.step")
+    return StepPolicy(parsed.max_attempts or 3, method or parsed.backoff or _BACKOFF, parsed.timeout_s,
+                      (PermanentError, *exception_classes(options.get("permanent") or ())), begin is not None)
+
+
+def with_policy(policy: StepPolicy, function: Any) -> Any:
+    """Return a wrapper of the function that carries the policy."""
+    def call(*args: Any, **kwargs: Any) -> Any:
+        return function(*args, **kwargs)
+
+    async def acall(*args: Any, **kwargs: Any) -> Any:
+        return await call(*args, **kwargs)
+
+    wrapper = functools.wraps(function)(acall if inspect.iscoroutinefunction(function) else call)
+    setattr(wrapper, _ATTRIBUTE, policy)
+    return wrapper
+
+
+def policy_of(function: Any) -> StepPolicy | None:
+    """Return the policy that `step` gave a function."""
+    while isinstance(function, functools.partial):
+        function = function.func
+    found = getattr(function, _ATTRIBUTE, None)
+    return found if isinstance(found, StepPolicy) else None

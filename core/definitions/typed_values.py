@@ -1,0 +1,170 @@
+"""Values of types that msgpack doesn't know, as plain data and back, by the type alone: no pickle.
+
+Loaded when the first such value comes: msgspec costs a process 13 ms and 2 MB.
+"""
+
+from __future__ import annotations
+
+import json
+from dataclasses import fields, is_dataclass
+from datetime import date, datetime, time, timedelta
+from enum import Enum
+from typing import TYPE_CHECKING, Any, Final, cast
+
+import msgspec
+
+from callboard.core.codec import decode
+from callboard.core.definitions.annotations import AS_ANNOTATED, label, members, says_more
+from callboard.core.definitions.time_zones import ZonedPacker, with_zones
+from callboard.core.definitions.unset import unset_in, with_unset
+from callboard.core.errors import TimeLimitExceeded
+from callboard.core.text.printable import quoted
+from callboard.core.text.typed import duration_s
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+_NATIVE: Final = (bytes, datetime)  # of to_builtins: convert takes a datetime as it is, and reads one from text, too
+
+
+def to_plain(value: Any, annotation: Any) -> tuple[Any, str, dict[str, Any]]:
+    """Plain data, the name of that type of the annotation by which it becomes the same value again, and what is unset.
+
+    Raises:
+        TypeError: Raised when none does; says why.
+    """
+    why = f"it is no {annotation if annotation in (None, '') else label(annotation)}"
+    for member in sorted(members(annotation), key=lambda one: one is not type(value)):
+        try:
+            plain = _plain(value)
+            packer = ZonedPacker(naive=True)
+            data = packer.pack(plain)
+            sent = with_zones(decode(data, max_bytes=len(data), array_max=len(data)), packer.zones)
+            back = _back(sent, member)
+            arrives = _same(back, value)
+            unset = unset_in(value) if arrives else {}
+        except TimeLimitExceeded:
+            raise
+        except Exception as error:  # noqa: BLE001 - of the user's own type: its code may raise anything
+            why = str(error)
+            continue
+        if arrives:
+            return plain, label(member), unset
+        why = f"as {label(member)} it would arrive as {quoted(back)}"
+    raise TypeError(why)
+
+
+def from_plain(value: Any, annotation: Any, name: str, unset: object = None) -> Any:
+    """The value that was pushed. Raises what its type raises, or TypeError where the annotation has no such type."""
+    told: Exception | None = None
+    for member in members(annotation):
+        if name in (AS_ANNOTATED, label(member)) and member is not type(None):
+            try:
+                return with_unset(_back(value, member, text=name == AS_ANNOTATED), unset)
+            except Exception as error:  # noqa: BLE001 - the next one may take it; the first one's error is told
+                told = told or error
+    raise told or TypeError(f"it was pushed as {name}, and here it is annotated with something else")
+
+
+def as_fitting(value: Any, annotation: Any, name: str, unset: object) -> Any:
+    """A result as the first type of an annotation that it fits, which need not be the one that it was packed by.
+
+    The type of this name is tried first; then plain ones where it has no name, as it was plain, and else the others.
+
+    Raises:
+        TypeError: Raised when it fits none.
+    """
+    told: Exception | None = None
+    for member in sorted(members(annotation), key=lambda one: (label(one) != name, says_more(one) != bool(name))):
+        try:
+            return with_unset(_back(value, member), unset)
+        except TimeLimitExceeded:
+            raise
+        except Exception as error:  # noqa: BLE001 - as in from_plain
+            told = told or error
+    raise TypeError(str(told)) from told
+
+
+def as_itself(value: Any) -> bool:
+    """Whether it would arrive as it is, were it annotated with its own type."""
+    try:
+        to_plain(value, type(value))
+    except TypeError:
+        return False
+    return True
+
+
+def _same(one: Any, other: Any) -> bool:
+    """Whether two values are alike in all their parts: some types compare nothing, and no NaN is equal to another."""
+    if type(one) is not type(other):
+        return False
+    if one == other or (one != one and other != other):  # noqa: PLR0124 - NaN alone differs from itself
+        return True
+    if isinstance(one, dict):
+        return one.keys() == other.keys() and all(_same(part, other[key]) for key, part in one.items())
+    if isinstance(one, (list, tuple)):
+        return len(one) == len(other) and all(map(_same, one, other))
+    names = [field.name for field in fields(one)] if is_dataclass(one) else getattr(one, "__dict__", ())
+    return bool(names) and all(_same(getattr(one, name), getattr(other, name)) for name in names)
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, Enum):
+        return value.value if isinstance(value.value, (str, int)) else value.name
+    if isinstance(value, (set, frozenset)):
+        value = sorted(cast("Iterable[Any]", value), key=repr)  # the same set is the same bytes
+    return msgspec.to_builtins(value, builtin_types=_NATIVE, str_keys=True, enc_hook=_other)
+
+
+def _other(value: Any) -> Any:
+    if hasattr(value, "__fspath__"):  # a path
+        name: str = value.__fspath__()
+        return name if _is_text(name) else name.encode(errors="surrogateescape")
+    if hasattr(value, "model_dump"):  # pydantic, from version 2 on
+        return value.model_dump(mode="json", by_alias=True)
+    if hasattr(value, "parse_obj"):
+        return json.loads(value.json(by_alias=True))
+    raise TypeError(f"a {type(value).__name__} is no plain data")
+
+
+def _back(value: Any, member: Any, *, text: bool = False) -> Any:
+    if isinstance(member, type) and issubclass(member, Enum):
+        return _enum(value, member, text=text)
+    if text and isinstance(value, str):
+        if member in (datetime, date, time):
+            return member.fromisoformat(value.strip())  # also without seconds, as people write it
+        if member is timedelta and (span_s := duration_s(value)) is not None:
+            return timedelta(seconds=span_s)
+        if value[:1] in ("{", "["):
+            value = json.loads(value)
+    return msgspec.convert(value, member, strict=not text, builtin_types=(bytes,), str_keys=True, dec_hook=_made)
+
+
+def _enum(value: Any, member: type[Enum], *, text: bool) -> Enum:
+    try:
+        return member(value)
+    except ValueError:
+        if value in member.__members__:
+            return member[value]
+        if text and isinstance(value, str) and value.lstrip("-").isdecimal():
+            return member(int(value))
+        raise
+
+
+def _made(kind: Any, value: Any) -> Any:
+    if hasattr(kind, "__fspath__"):
+        return kind(value.decode(errors="surrogateescape") if isinstance(value, bytes) else value)
+    if hasattr(kind, "model_validate_json"):
+        return kind.model_validate_json(json.dumps(value, default=datetime.isoformat))
+    if hasattr(kind, "parse_obj"):
+        return kind.parse_obj(value)
+    raise TypeError(f"{kind.__name__} can't be made of plain data")
+
+
+def _is_text(name: str) -> bool:
+    """A file's name is bytes to the system: those that are no UTF-8 become characters that nothing else can hold."""
+    try:
+        name.encode()
+    except UnicodeEncodeError:
+        return False
+    return True

@@ -1,0 +1,226 @@
+"""All that a job has done under a name, in pages: a page is written whole, and what does not fit begins the next one.
+
+Beside the steps, under names that no step can have, stand when each was done, and the job's sleeps and waits.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.codec import ARRAY_MAX, decode, encode
+from callboard.core.errors import CodecError, PayloadTooLarge, ResultLost
+from callboard.core.execution.result import decode_result
+from callboard.core.execution.steps import OURS, SMALL_PAGES, pack_steps, steps_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+DONE_AT: Final = f"{OURS}at "
+"""Before a step's name: when it was done."""
+SLEEP: Final = f"{OURS}sleep "
+EVENT: Final = f"{OURS}event "
+CHILD: Final = f"{OURS}run "
+"""Before the name of a sleep, an event or a run: a `Begun`."""
+PUSHED: Final = f"{OURS}pushed "
+"""Before the name of a run: its job was in the store."""
+FIRST: Final = f"{OURS}first "
+UNDO: Final = f"{OURS}undo "
+"""Before the name of a wait for the first of several, or of a compensation: a `Begun`."""
+LIVE: Final = f"{OURS}live "
+"""Before the name of a run: the token of the last run of the job that saw the child alive."""
+FAILED: Final = f"{OURS}failed "
+"""Before a call's key: its error, as `backends/executors/durable/step_failures.py` has it."""
+TRIES: Final = f"{OURS}tries "
+"""Before a call's key: the attempts of a step so far, and when the next one is due."""
+ORDER: Final = f"{OURS}order "
+"""Before a call's or a timeout's key: its place among the outcomes, and how many calls the job had made by then."""
+DEADLINE: Final = f"{OURS}deadline "
+"""Before a timeout's key: when it fires."""
+DELIVERED: Final = f"{OURS}delivered"
+CALLS: Final = f"{OURS}calls"
+AWAITED: Final = f"{OURS}awaited"
+FORGIVEN: Final = f"{OURS}forgiven"
+"""Counts: outcomes with an order, calls, the most notes of one sleep, and attempts that do not count."""
+LAST_WAIT: Final = f"{OURS}last wait"
+"""The name of the wait from which the attempts count."""
+_KINDS: Final = {SLEEP: "sleep", EVENT: "event", CHILD: "run", FIRST: "first", UNDO: "undo"}
+_ROOMY_BYTES: Final = 64 << 10
+"""Version 0.2 takes a page of up to this size for the last one."""
+_SMALL_BYTES: Final = 1 << 10
+
+
+class Begun(NamedTuple):
+    """What was decided when a job first came to a sleep, an event or a run.
+
+    Attributes:
+        until_ms: None: without a deadline.
+        child: the id of what it runs.
+    """
+
+    since_ms: int
+    until_ms: int | None = None
+    child: str = ""
+
+    def pack(self) -> bytes:
+        """As it is remembered."""
+        return encode(list(self))
+
+
+class Did(NamedTuple):
+    """A line of what a job did.
+
+    Attributes:
+        what: step, sleep, event, run, first (`wait_first`) or undo (a compensation).
+        begun: of a step only when it was done; 0 where the version that did it kept no time.
+        done: a step, run or first has its result.
+        attempts: the failed attempts of a step that has its own; `begun.until_ms` is when the next one is due.
+        error: the class name and text of a failure that the job has caught.
+        winner: the key that came first; None: the deadline; empty: it is stored with a large result.
+    """
+
+    what: str
+    name: str
+    begun: Begun
+    done: bool
+    attempts: int = 0
+    error: tuple[str, str] | None = None
+    winner: str | None = ""
+
+
+def begun_of(data: bytes) -> Begun:
+    """From bytes. Raises CodecError."""
+    found: Any = decode(data)
+    match found:
+        case [int(since_ms), int() | None as until_ms, str(child), *_]:
+            return Begun(since_ms, until_ms, child)
+        case _:
+            raise CodecError("what the job has waited for can't be read: another program has written it")
+
+
+def pack_numbers(first: int, second: int = 0) -> bytes:
+    """Encode an entry of one or two numbers."""
+    return encode([first, second])
+
+
+def numbers_of(data: bytes | None) -> tuple[int, int]:
+    """Decode such an entry; zeros for none. Raises CodecError."""
+    found: Any = [0, 0] if data is None else decode(data)
+    match found:
+        case [int(first), int(second), *_]:
+            return first, second
+        case _:
+            raise CodecError("what the job remembers can't be read: another program has written it")
+
+
+def read_pages(page_of: Callable[[int], bytes | None]) -> list[dict[str, bytes]]:
+    """All pages, one at least. Raises CodecError, and as `page_of`."""
+    pages: list[dict[str, bytes]] = []
+    while (data := page_of(len(pages))) is not None:
+        pages.append(steps_of(data))
+    return pages or [{}]
+
+
+def whole(pages: Sequence[Mapping[str, bytes]]) -> dict[str, bytes]:
+    """What they say together: the later one counts."""
+    return {name: data for page in pages for name, data in page.items()}
+
+
+def has_only_slept(names: Sequence[str], since: str) -> bool:
+    """Return True if, of these entries in their order, none behind that one is a step, an event or a child."""
+    return since in names and all(name.startswith(OURS) and not name.startswith((EVENT, CHILD, FIRST, FAILED, TRIES))
+                                  for name in names[names.index(since) + 1 :])
+
+
+def reads_small_pages(version: str) -> bool:
+    """Return True if a node of this version reads beyond a page of less than 64 KiB."""
+    return not version.startswith(("0.1.", "0.2."))
+
+
+def with_entries(pages: Sequence[dict[str, bytes]], new: Mapping[str, bytes],
+                 all_read_small: Callable[[], bool] = bool) -> list[dict[str, bytes]]:
+    """Return the last page and those that follow it, once these are added. An unchanged page is the same object.
+
+    Each write has the whole last page, so that is closed early if `all_read_small` says that all nodes can read on.
+    """
+    size_bytes = len(pack_steps(pages[-1], ""))
+    if size_bytes > _ROOMY_BYTES or (size_bytes > _SMALL_BYTES and any(SMALL_PAGES in page for page in pages)):
+        return [pages[-1], *with_entries([{}], new)]
+    if size_bytes > _SMALL_BYTES and len(pages[-1]) < ARRAY_MAX and all_read_small():
+        return [{**pages[-1], SMALL_PAGES: b""}, *with_entries([{}], new)]
+    if _fits(both := {**pages[-1], **new}):
+        return [both]
+    made = [dict(pages[-1])]
+    for name, data in new.items():
+        if _fits({**made[-1], name: data}):
+            made[-1][name] = data
+        else:
+            made.append({name: data})
+    return made
+
+
+def _fits(page: Mapping[str, bytes]) -> bool:
+    try:
+        pack_steps(page, "")
+    except PayloadTooLarge:
+        return False
+    return len(page) <= ARRAY_MAX
+
+
+def deeds(memory: Mapping[str, bytes]) -> list[Did]:
+    """What a job did, in the order in which it came to it. Raises CodecError."""
+    found: list[Did] = []
+    attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in memory.items()
+                if data and name.startswith(TRIES)}
+    for name, data in memory.items():
+        if name.startswith(OURS):
+            found += _own_entry(memory, name, data) if data else []  # an empty entry was dropped
+        elif _kind_of(memory, name) == "step":
+            at = memory.get(DONE_AT + name)
+            found.append(Did("step", name, begun_of(at) if at else Begun(0), done=True, attempts=attempts.get(name, 0)))
+    return found
+
+
+def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[Did]:
+    if prefix := next((one for one in _KINDS if entry.startswith(one)), None):
+        name = entry.removeprefix(prefix)
+        done = prefix in (CHILD, FIRST) and name in memory
+        winner = _winner_in(memory[name]) if done and prefix == FIRST else ""
+        return [Did(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
+    if entry.startswith(FAILED):
+        name = _name_in(entry, FAILED)
+        return [Did(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
+    if entry.startswith(TRIES):
+        name, (attempts, due_ms) = _name_in(entry, TRIES), numbers_of(data)
+        if name not in memory and not memory.get(FAILED + entry.removeprefix(TRIES)):
+            return [Did("step", name, Begun(0, due_ms), done=False, attempts=attempts)]
+    return []
+
+
+def _name_in(entry: str, prefix: str) -> str:
+    """Return the name in a call's key, which begins with a number."""
+    return entry.removeprefix(prefix).partition(" ")[2]
+
+
+def _kind_of(memory: Mapping[str, bytes], name: str) -> str:
+    return next((_KINDS[prefix] for prefix in (CHILD, FIRST) if prefix + name in memory), "step")
+
+
+def _winner_in(data: bytes) -> str | None:
+    with suppress(CodecError, ResultLost):  # a large result is not read for a list
+        match decode_result(data):
+            case [str() | None as key, *_]:
+                return key
+            case _:
+                pass
+    return ""
+
+
+def _error_in(data: bytes) -> tuple[str, str]:
+    """Return the class name and text of a stored failure, without rebuilding it."""
+    found: Any = decode(data)
+    match found:
+        case [[str(kind), *_], str(text), *_]:
+            return kind.rpartition(":")[2].rpartition(".")[2], text
+        case _:
+            raise CodecError("a failure that the job has caught can't be read: another program has written it")

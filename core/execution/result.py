@@ -1,0 +1,201 @@
+"""What a job returned, as the bytes that stores keep: the value, where it is, or why there is none.
+
+| msgpack of | |
+|---|---|
+| `[0, value]` | plain data |
+| `[0, value, zones]` | with the time zones of its datetimes, unless all are in UTC |
+| `[0, value, zones, type, job, unset]` | what is no plain data, as such: see `Packed` |
+| `[1, kind, message]` | the job completed, and its result could not be kept |
+| `[2, name, size, digest, in a file]` | it is large: see `Reference` |
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final, NamedTuple, cast
+
+from callboard.core.codec import decode, encode
+from callboard.core.definitions.time_zones import ZonedPacker, with_zones
+from callboard.core.error_record import error_record
+from callboard.core.errors import CodecError, QueueError, ResultLost, Unserialisable
+
+RESULT_MAX_BYTES: Final = 64 << 10
+"""Limit of an encoded result that travels with its job; a larger one is kept beside it."""
+LARGE_MAX_BYTES: Final = 64 << 20
+"""Limit of one that is kept beside its job in the store."""
+
+_VALUE: Final = 0
+_LOST: Final = 1
+_ELSEWHERE: Final = 2
+_MARKER_MAX_BYTES: Final = 16 << 10  # a kind and a message within their own limits
+_NO_LIMIT: Final = 1 << 62
+_NAME_DIGITS: Final = 32
+_JOB: Final = "what the job returned"
+
+
+class Packed(NamedTuple):
+    """A result as plain data, and what it takes to make the same value of it again.
+
+    Attributes:
+        label: the name of its type; empty where it was plain data.
+        job: the name of the job by whose annotation it was packed; empty of a step.
+        unset: see `core/definitions/unset.py`.
+    """
+
+    value: Any
+    label: str = ""
+    job: str = ""
+    unset: object = None
+
+
+class Reference(NamedTuple):
+    """Stands for a large result; see `core/kv/large_results.py`.
+
+    Attributes:
+        name: of its notes, or of its file.
+        digest: SHA-256 of it.
+    """
+
+    name: str
+    size_bytes: int
+    digest: bytes
+    in_file: bool
+
+    def pack(self) -> bytes:
+        """As it is kept in the result's place."""
+        return encode([_ELSEWHERE, *self])
+
+
+def is_name(name: object) -> bool:
+    """Whether a large result may be named so."""
+    return isinstance(name, str) and len(name) == _NAME_DIGITS and not name.strip("0123456789abcdef")
+
+
+def reference_in(data: bytes) -> Reference | None:
+    """Where the result is; None: these bytes are all of it. Raises CodecError."""
+    if data[1:2] != b"\x02":
+        return None
+    match decode(data):
+        case [2, str(name), int(size_bytes), bytes(digest), bool(in_file), *_] if (
+                is_name(name) and 0 < size_bytes <= (_NO_LIMIT if in_file else LARGE_MAX_BYTES)):
+            return Reference(name, size_bytes, digest, in_file)
+        case _:
+            raise CodecError("where a large result is can't be read: another program has written it")
+
+
+def encode_result(value: object, what: str = _JOB, max_bytes: int = RESULT_MAX_BYTES, *, exact: bool = False) -> bytes:
+    """The bytes of plain data.
+
+    Args:
+        value: that.
+        what: how an error names it.
+        max_bytes: their limit.
+        exact: refuse what would come back as another type, such as a tuple.
+
+    Raises:
+        Unserialisable: Raised when it is no plain data, or could not be read back: a dict whose keys are no strings.
+        PayloadTooLarge: Raised when the bytes exceed the limit.
+    """
+    packer = ZonedPacker(exact=exact) if exact or isinstance(value, (dict, list, tuple, datetime)) else None
+    data = encode([_VALUE, value], max_bytes=max_bytes, what=what, packer=packer)
+    if packer is not None and any(packer.zones):
+        zones = packer.zones.copy()
+        data = encode([_VALUE, value, zones], max_bytes=max_bytes, what=what, packer=packer)
+    if isinstance(value, (dict, list, tuple)):  # other values always come back
+        try:
+            _decode(data)
+        except CodecError as error:
+            raise Unserialisable(f"{what} could not be read back ({error.message}); the keys of a dict "
+                                 "must be strings", cause=error) from error
+    return data
+
+
+def encode_returned(value: object, annotation: Any, job: str = "", what: str = _JOB) -> bytes:
+    """The bytes of what a function returned, of any size.
+
+    Args:
+        value: that.
+        annotation: of the function's result; None where it names nothing but plain data.
+        job: its name, if the function is a job.
+        what: how an error names the value.
+
+    Raises:
+        Unserialisable: Raised when it is no plain data, and would not arrive as it is by the annotation.
+    """
+    if annotation is None:
+        return encode_result(value, what, _NO_LIMIT)
+    with suppress(Unserialisable):
+        return encode_result(value, what, _NO_LIMIT, exact=True)
+    from callboard.core.definitions.typed_values import to_plain  # noqa: PLC0415 - for such values alone
+
+    try:
+        plain, label, unset = to_plain(value, annotation)
+    except TypeError as error:
+        with suppress(Unserialisable):  # as without an annotation: a tuple arrives as a list
+            return encode_result(value, what, _NO_LIMIT)
+        raise Unserialisable(f"{what} can't be sent as it is annotated: {error}; return what the annotation says, or "
+                             "plain data, such as an id", cause=error) from error
+    return encode_typed(plain, label, what, *([job, unset] if job or unset else []))
+
+
+def encode_typed(plain: object, label: str, what: str, *more: object) -> bytes:
+    """Encode plain data with the name of the type that it stands for. Raises Unserialisable."""
+    packer = ZonedPacker(naive=True)
+    encode(plain, max_bytes=_NO_LIMIT, what=what, packer=packer, flat=True)
+    zones = packer.zones.copy() if any(packer.zones) else []
+    return encode([_VALUE, plain, zones, label, *more], max_bytes=_NO_LIMIT, what=what, packer=packer)
+
+
+def lost_result(error: BaseException) -> bytes:
+    """The bytes that say why there is no result."""
+    try:
+        text = error.message if isinstance(error, QueueError) else str(error)
+    except Exception as failure:  # noqa: BLE001 - of user code: its __str__ may raise anything
+        text = f"<its __str__ raised {type(failure).__name__}>"
+    record = error_record(type(error).__name__, text)
+    return encode([_LOST, record.kind, record.message], max_bytes=_MARKER_MAX_BYTES, what="a lost result")
+
+
+def packed_in(data: bytes) -> Packed:
+    """What these bytes, of any size, say of a result.
+
+    Raises:
+        ResultLost: Raised when it could not be kept; says why.
+        CodecError: Raised when the bytes are no result of ours, or a reference to one.
+    """
+    found = _decode(data)
+    match found:
+        case [0, _, list(), *_]:
+            value = with_zones(found[1], found[2]) if found[2] else found[1]
+            return Packed(value, *_typed(cast("list[Any]", found[3:])))
+        case [0, _, *_]:
+            return Packed(found[1])
+        case [1, str(kind), str(message), *_]:
+            raise ResultLost(f"the job completed, but its result could not be kept: {kind}: {message}")
+        case _:
+            raise CodecError("not a result: it is an array of 0 and a value, or of 1, a kind and a message")
+
+
+def _typed(more: list[Any]) -> tuple[str, str, object]:
+    match more:
+        case [str(label), str(job), unset, *_]:
+            return label, job, unset
+        case [str(label), *_]:
+            return label, "", None
+        case _:
+            return "", "", None
+
+
+def decode_result(data: bytes) -> Any:
+    """What the job returned, as plain data. Raises as `packed_in`."""
+    return packed_in(data).value
+
+
+def is_lost(data: bytes) -> bool:
+    """Whether these bytes say that the result could not be kept."""
+    return data[1:2] == b"\x01"
+
+
+def _decode(data: bytes) -> Any:
+    return decode(data, max_bytes=len(data), array_max=len(data))  # an element takes a byte at least

@@ -1,0 +1,147 @@
+"""Results as those get them who take them: by their own annotation, else by that of the job that returned them.
+
+A result names that job and its type. Both are looked for among what this process has defined: nothing is imported.
+"""
+
+from __future__ import annotations
+
+import typing
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from callboard.core.definitions.annotations import LISTS, MAPS, label, members, says_more
+from callboard.core.definitions.time_zones import ZonedPacker
+from callboard.core.errors import CodecError
+from callboard.core.execution.result import Packed, packed_in
+from callboard.core.kv.large_results import whole
+from callboard.core.registry import registry
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from callboard.core.kv.store import NoteStore
+
+_UNKNOWN: Final = object()
+
+
+def returned_in(store: NoteStore, data: bytes) -> Any:
+    """What a job returned, of the bytes that the store has in its place. Raises as `whole` and `as_returned`."""
+    return as_returned(packed_in(whole(store, data)))
+
+
+def as_returned(one: Packed) -> Any:
+    """What a job returned; as plain data where this process does not define the job.
+
+    Raises:
+        CodecError: Raised when it does not fit what the job is annotated with here.
+    """
+    annotation = _of_giver(one)
+    return one.value if annotation is None else _made(one, annotation, f"job {one.job!r} is annotated with here")
+
+
+def child_result(stored: bytes | list[Any] | None) -> Any:
+    """Return what a child returned, from the encoded parts that its parent has stored. Raises as `Queue.result`."""
+    if isinstance(stored, list):
+        return [child_result(one) for one in stored]
+    return None if stored is None else as_returned(packed_in(stored))
+
+
+def winner_in(stored: Any) -> tuple[str | None, Any]:
+    """Return the key and the value in the stored result of `job.wait_first`."""
+    key, is_event, value = stored
+    return key, packed_in(value).value if is_event and value else child_result(value)
+
+
+def as_taken(value: Any, annotation: Any = None) -> Any:
+    """An argument that is a `Packed` result, or has some in its lists and dicts, with their values in their places.
+
+    Raises:
+        CodecError: Raised when one that is no plain data fits neither annotation.
+    """
+    if isinstance(value, Packed):
+        return _taken(value, annotation) if value.label else _if_it_fits(value.value, annotation)
+    if isinstance(value, list):
+        items: list[Any] = value  # pyright: ignore[reportUnknownVariableType]  # of whatever
+        kind, kinds = _of_items(annotation, len(items))
+        return kind(map(as_taken, items, kinds))
+    if isinstance(value, dict):
+        inner = next((args[1] for origin, args in _shapes(annotation) if origin in MAPS and args[1:]), None)
+        found = {key: as_taken(one, inner) for key, one in cast("dict[str, Any]", value).items()}
+        return found if inner is not None else _if_it_fits(found, annotation)
+    return value
+
+
+def _shapes(annotation: Any) -> Iterator[tuple[Any, tuple[Any, ...]]]:
+    return ((typing.get_origin(one) or one, typing.get_args(one)) for one in members(annotation))
+
+
+def _of_items(annotation: Any, count: int) -> tuple[Any, list[Any]]:
+    """What a list of results is to be, and each of its items."""
+    for origin, args in _shapes(annotation):
+        if origin is tuple and len(args) == count and ... not in args:
+            return tuple, list(args)
+        if origin in LISTS or (origin is tuple and (not args or ... in args)):
+            return tuple if origin is tuple else list, [args[0] if args else None] * count
+        if origin in (set, frozenset) and args:
+            return origin, [args[0]] * count
+    return list, [None] * count
+
+
+def _taken(one: Packed, annotation: Any) -> Any:
+    if annotation is None:
+        return as_returned(one)
+    own = "its taker is annotated with"
+    if _of_giver(one) is None:
+        return _made(one, annotation, own)
+    if any(label(member) == one.label for member in members(annotation)):
+        with suppress(CodecError):  # it may be another type of that name
+            return _made(one, annotation, own)
+    given = _UNKNOWN
+    with suppress(CodecError):  # the job has changed since, and its taker may still know the old form
+        given = as_returned(one)
+    if given is _UNKNOWN:
+        return _made(one, annotation, own)
+    if not _is_one_of(given, annotation):
+        with suppress(CodecError):  # as in a call, an annotation that data can't be made into refuses nothing
+            return _made(one, annotation, own)
+    return given
+
+
+def _is_one_of(value: object, annotation: Any) -> bool:
+    """Whether the annotation asks for no more than a class that the value has: it loses nothing as its base class."""
+    for origin, args in _shapes(annotation):
+        with suppress(TypeError):  # it is no class, or one that can't be asked
+            if origin is Any or (all(one in (Any, object, ...) for one in args[origin in MAPS :])
+                                 and isinstance(value, origin)):
+                return True
+    return False
+
+
+def _if_it_fits(value: Any, annotation: Any) -> Any:
+    """Plain data as the type that its taker names; as it is where it is none of these, or they are plain, too."""
+    if value is None or not says_more(annotation):
+        return value
+    try:
+        made = _made(Packed(value), annotation, "")
+    except CodecError:
+        return value
+    try:
+        ZonedPacker(exact=True).pack(made)
+    except (TypeError, ValueError, OverflowError):
+        return made
+    return value  # a TypedDict would only have dropped keys
+
+
+def _of_giver(one: Packed) -> Any:
+    definition = registry.find(one.job) if one.label else None
+    return None if definition is None else definition.annotations.returned
+
+
+def _made(one: Packed, annotation: Any, whose: str) -> Any:
+    from callboard.core.definitions.typed_values import as_fitting  # noqa: PLC0415 - for such values alone
+
+    try:
+        return as_fitting(one.value, annotation, one.label, one.unset)
+    except TypeError as error:
+        raise CodecError(f"job {one.job!r} returned a {one.label}, which can't be read as what {whose}, "
+                         f"{label(annotation)}: {error}"[:1000], cause=error) from error

@@ -1,0 +1,159 @@
+"""Steps within one job: what they returned, as the bytes that stores keep for its later attempts.
+
+That is a result as `core/execution/result.py` has it. Behind a value that is no plain data stands the type by which it
+becomes the same value again, with the annotation of the step's function; nodes that know no such types get the plain
+data.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
+
+from callboard.core.codec import decode, encode
+from callboard.core.definitions.annotations import returned_by
+from callboard.core.errors import CodecError, InvalidArgument, PermanentError, Unserialisable
+from callboard.core.execution.result import encode_returned, packed_in
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+
+MEMORY_MAX_BYTES: Final = 256 << 10
+"""Limit of one page of what a job remembers, in bytes."""
+OURS: Final = "\0"
+"""Begins the names of what is remembered beside steps, such as what a job has added to its workflow."""
+ADDED: Final = f"{OURS}added "
+"""Begins the names of those."""
+SMALL_PAGES: Final = f"{OURS}small pages"
+"""Marks the first page that was closed below 64 KiB. Version 0.2 would take that for the last one and repeat the later
+steps, so this entry is stored as True, for which that version refuses the page."""
+_NAME_MAX: Final = 200
+_NAMES_TOLD: Final = 5
+
+Verb = Literal["sleep", "receive", "run", "wait_first", "compensate"]
+
+
+class FlowOfRun(Protocol):
+    """The workflow that a running job belongs to; see `JobContext.workflow`."""
+
+    id: str
+
+    def add(self, name: str, jobs: Any, **options: Any) -> None:
+        """Add a step that begins now."""
+        ...
+
+
+class Steps(Protocol):
+    """Does a job's steps and waits; see `JobContext.step`."""
+
+    def wait(self, verb: Verb, name: str, *args: Any) -> Any:
+        """Do what the method of `JobContext` with this name says."""
+        ...
+
+    def wait_async(self, verb: Verb, name: str, *args: Any) -> Coroutine[Any, Any, Any]:
+        """Do the same in an event loop."""
+        ...
+
+    def call(self, name: str, function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """What the function returned, now or at an earlier attempt."""
+        ...
+
+    async def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
+                    kwargs: Mapping[str, Any]) -> Any:
+        """The same of a coroutine function."""
+        ...
+
+    def emit(self, value: object) -> None:
+        """Add a piece to the job's stream."""
+        ...
+
+    async def aemit(self, value: object) -> None:
+        """Do the same in an event loop."""
+        ...
+
+    def state(self) -> dict[str, Any]:
+        """Return the state of the job's serial key."""
+        ...
+
+    def workflow(self, queue: str) -> FlowOfRun:
+        """The workflow that the job is one of."""
+        ...
+
+
+def step_name(name: object) -> str:
+    """A step's name. Raises InvalidArgument."""
+    if not isinstance(name, str) or not 0 < len(name) <= _NAME_MAX or name.startswith(OURS):
+        raise InvalidArgument(f"a step's name is a text of 1 to {_NAME_MAX} characters, not {name!r}"[:300])
+    return name
+
+
+def encode_step(name: str, function: Callable[..., Any], value: object) -> bytes:
+    """What a step's function returned, of any size. Raises Unserialisable."""
+    what, annotation = f"what step {name!r} returned", returned_by(function)
+    try:
+        return encode_returned(value, annotation, what=what)
+    except Unserialisable as error:
+        from callboard.core.definitions.typed_values import as_itself  # noqa: PLC0415 - for such values alone
+
+        kind, called = type(value).__name__, getattr(function, "__name__", "the function")
+        remedy = (f"annotate it (`def {called}(...) -> {kind}`)" if annotation is None and as_itself(value) else
+                  "return plain data (numbers, strings, bytes, lists, dicts, aware datetimes), such as an id")
+        raise Unserialisable(f"{what} can't be kept, a {kind}: {error.cause or error}; {remedy}",
+                             cause=error) from error
+
+
+def decode_step(name: str, function: Callable[..., Any], data: bytes) -> Any:
+    """The same value again. Raises PermanentError where the function does not say any more what that is."""
+    one = packed_in(data)
+    if not one.label:
+        return one.value
+    from callboard.core.definitions.typed_values import from_plain  # noqa: PLC0415 - as above
+
+    try:
+        return from_plain(one.value, returned_by(function), one.label, one.unset)
+    except Exception as error:
+        raise PermanentError(f"step {name!r} was done by an earlier attempt and returned a {one.label}, which can't be "
+                             f"read by what its function is annotated with now: {error}", cause=error) from error
+
+
+def pack_steps(done: Mapping[str, bytes], newest: str) -> bytes:
+    """What all steps returned, as stores keep it. Raises PayloadTooLarge, which names the newest."""
+    stored: Mapping[str, object] = {**done, SMALL_PAGES: True} if SMALL_PAGES in done else done
+    return encode(stored, max_bytes=MEMORY_MAX_BYTES, what=f"what the job's steps returned, with {newest!r},")
+
+
+def steps_of(data: bytes | None) -> dict[str, bytes]:
+    """What each step returned, as `encode_step` has it. Raises CodecError when the bytes are none of ours."""
+    if data is None:
+        return {}
+    found: Any = decode(data, max_bytes=MEMORY_MAX_BYTES)
+    if found.__class__ is dict and SMALL_PAGES in found:
+        found[SMALL_PAGES] = b""
+    if isinstance(found, dict) and all(isinstance(name, str) and isinstance(value, bytes)
+                                       for name, value in found.items()):
+        return found
+    raise CodecError("what the job's steps returned can't be read: it is a map of names to results")
+
+
+def told_twice(name: str) -> str:
+    """Why a name that comes twice in a run ends the job."""
+    return (f"step {name!r} comes twice in this run, and a name stands for one thing that is done once: nothing was "
+            f'done for the second one; give each its own, such as f"{name[:50]} {{number}}"')
+
+
+def told_undone(names: Iterable[str]) -> str:
+    """Why a job has no further attempt: these steps were done, and what they returned is not kept."""
+    found = list(names)
+    shown = ", ".join(map(repr, found[:_NAMES_TOLD])) + (" and others" if len(found) > _NAMES_TOLD else "")
+    return (f"it fails for good, as step {shown} was done and the store has not kept what it returned: a retry does it "
+            "again")
+
+
+def told_compensated(job_id: str) -> str:
+    """Return why a job whose compensations have begun can't run again."""
+    return f"job {job_id} can't be retried: its compensations have begun, and undo its steps; push a new job"
+
+
+def told_replayed(names: Sequence[str]) -> str:
+    """Return the note for a failed attempt in which these steps raised a stored error."""
+    return (f"step {', '.join(map(repr, names[:_NAMES_TOLD]))} was not tried again: it failed in an earlier run, and "
+            "the job went on from that. To have it tried again, raise its error, or `raise ... from` it.")

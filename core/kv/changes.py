@@ -1,0 +1,233 @@
+"""The audit log of admin commands, deploys and leader changes: one entry each, sorted by time, retained for a week.
+
+A subject's latest change uses the subject as its id, and is renamed when the next one comes. So a writer needs one read
+to learn the previous state and whether to merge the two.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from contextlib import suppress
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.kv.compare_and_set import decide_and_write
+from callboard.core.kv.values import ABSENT, NUMBER_MAX, Change, Expect, InLine, Put, Sweep, These
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Found, Note
+
+    Fields = Mapping[str, Any]
+
+CHANGE: Final = "change"
+DEPLOY: Final = "Deploy"
+LEADER: Final = "Leader"
+SAVED: Final = "SaveSchedule"
+"""A person wrote a cron entry, in Django's admin."""
+API_PUSH: Final = "ApiPush"
+API_SEND: Final = "ApiSend"
+API_REVOKE: Final = "ApiRevoke"
+KEPT_MS: Final = 7 * 86_400_000
+LINE_CHANGES_MAX: Final = 500
+"""The maximum number of changes per category. The oldest are dropped first."""
+NODES_MAX: Final = 50
+"""The maximum number of nodes that a deploy lists. Its count covers all."""
+ROLLOUT_MS: Final = 30 * 60_000
+"""A node that gets a version so soon after the node before belongs to the same deploy."""
+_AHEAD_MAX_MS: Final = 3_600_000
+_DATA_MAX_BYTES: Final = 16 << 10
+_DROPS_MAX: Final = 100
+_JOBS: Final = "jobs"
+_API: Final = "api"
+_TOGETHER_MS: Final = {_JOBS: 60_000, _API: 3_600_000}
+"""By sort: the period in which one author's actions on single jobs become one change."""
+_OTHERS: Final = "orders"
+_LINE_OF: Final = {
+    DEPLOY: "deploys", LEADER: "leaders", "Scale": "slots", "SetLimits": "limits", "SetKeyLimit": "limits",
+    API_PUSH: _API, API_SEND: _API,
+    "ForgetState": "states",
+    **dict.fromkeys(("CancelJob", "RetryFailed", "RetryJobs", "ForgetFailed", "RunSchedule", "RunEdited"), _JOBS)}
+"""Each category has its own list, so that an autoscaler's commands can't evict the record of who paused a queue."""
+_LINES: Final = tuple(sorted({*_LINE_OF.values(), _OTHERS}))
+
+
+class Changed(NamedTuple):
+    """One change.
+
+    Attributes:
+        what: DEPLOY, LEADER, SAVED, or the class name of a command.
+        about: The queue, key, node, cron entry or app concerned; empty if none.
+        by: The user who issued the command.
+        fields: The new values, or a command's fields. Only numbers and strings, and never job data.
+        before: The previous values; None if unknown or not applicable.
+        number: The number of jobs affected, or of nodes in a deploy.
+        nodes: The first nodes of a deploy.
+        at_ms: The time by the store's clock. `record` sets this and the following fields.
+        since_ms: The time since which `before` had applied; None if unknown.
+        last_ms: The time at which the last of its jobs or nodes was added.
+    """
+
+    what: str
+    about: str = ""
+    by: str = ""
+    fields: Fields = MappingProxyType({})
+    before: Fields | None = None
+    number: int = 0
+    nodes: tuple[str, ...] = ()
+    at_ms: int = 0
+    since_ms: int | None = None
+    last_ms: int = 0
+
+    @property
+    def subject(self) -> tuple[str, ...]:
+        """A key that two changes share if the later one supersedes the earlier."""
+        more = self.by if _LINE_OF.get(self.what) in _TOGETHER_MS else str(self.fields.get("node") or "")
+        return self.what, self.about, more
+
+
+class Changes(NamedTuple):
+    """The result of reading the audit log.
+
+    Attributes:
+        changes: The changes, oldest first.
+        unreadable: The number of entries that were skipped.
+    """
+
+    now_ms: int
+    changes: tuple[Changed, ...]
+    unreadable: int = 0
+
+
+def record(store: NoteStore, changed: Changed) -> None:
+    """Record a change that was just made. Raises the store's errors.
+
+    Commands on single jobs that one user issues within a minute are merged into one change.
+    """
+    def joined(last: Changed | None, now_ms: int) -> Changed:
+        if last is None:
+            return changed
+        if (line := _LINE_OF.get(changed.what, _OTHERS)) in _TOGETHER_MS and now_ms - last.at_ms < _TOGETHER_MS[line]:
+            return last._replace(number=last.number + changed.number)
+        return changed._replace(since_ms=last.at_ms if last.fields == changed.before else None)
+
+    _write(store, changed, joined)
+
+
+def record_start(store: NoteStore, program: str, node: str, version: str, was: str | None) -> None:
+    """Record that a node started with a version of its app. Raises the store's errors.
+
+    Args:
+        store: The store to write to.
+        program: The node's app.
+        node: The node's name.
+        version: The version that it runs.
+        was: The version that it replaces; empty if there was none. With None, the start is recorded only as part of an
+            ongoing deploy.
+    """
+    changed = Changed(DEPLOY, program, "", {"version": version}, {"version": was} if was else None, 1, (node,))
+
+    def joined(last: Changed | None, now_ms: int) -> Changed | None:
+        if last is not None and last.fields == changed.fields and now_ms - last.last_ms < ROLLOUT_MS:
+            # Restarts must not keep a deploy going for ever.
+            if node in last.nodes or (was is None and now_ms - last.at_ms >= ROLLOUT_MS):
+                return None
+            return last._replace(number=last.number + 1, nodes=(*last.nodes, node)[:NODES_MAX])
+        since_ms = last.at_ms if last is not None and last.fields == changed.before else None
+        return None if was is None else changed._replace(since_ms=since_ms)
+
+    _write(store, changed, joined)
+
+
+def record_leader(store: NoteStore, node: str, epoch: int) -> None:
+    """Record that a node became leader. Raises the store's errors."""
+    changed = Changed(LEADER, fields={"leader": node, "epoch": epoch})
+
+    def joined(last: Changed | None, _now_ms: int) -> Changed | None:
+        if last is not None and last.fields == changed.fields:
+            return None
+        follows = last is not None and last.fields.get("epoch") == epoch - 1  # else an unrecorded leader came between
+        return changed._replace(before=last.fields, since_ms=last.at_ms) if last and follows else changed
+
+    _write(store, changed, joined)
+
+
+def read_changes(store: NoteStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -> Changes:
+    """Return the last week's changes between two times, inclusive, in one read."""
+    found = store.notes([InLine(CHANGE, line, LINE_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for line in _LINES])
+    notes = [note for line in found.notes for note in line if note.place > found.now_ms - KEPT_MS]
+    changes = [one for note in notes if (one := _changed(note, found.now_ms)) is not None]
+    return Changes(found.now_ms, tuple(sorted(changes, key=lambda one: one.at_ms)), len(notes) - len(changes))
+
+
+def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None, int], Changed | None]) -> None:
+    """Write a change.
+
+    `joined` gets the subject's last change and the time, and returns it extended, a new one, or None.
+    """
+    name = hashlib.sha256(encode(changed.subject)).hexdigest()[:32]
+    line = _LINE_OF.get(changed.what, _OTHERS)
+
+    def decide(found: Found) -> tuple[Change | None, bool]:
+        note = next(iter(found.notes[0]), None)
+        last = None if note is None else _changed(note, found.now_ms)
+        one = joined(last, found.now_ms)
+        if one is None:
+            return None, False
+        writes: list[Put] = []
+        is_new = not one.at_ms
+        if is_new:
+            one = one._replace(at_ms=found.now_ms if last is None else max(found.now_ms, last.at_ms + 1))
+            if note is not None:
+                writes.append(Put(CHANGE, f"{name}:{note.version}", note.data, note.line, note.place))
+        writes.append(Put(CHANGE, name, _packed(one._replace(last_ms=found.now_ms)), line, one.at_ms))
+        return Change(writes, [Expect(CHANGE, name, ABSENT if note is None else note.version)]), is_new
+
+    if decide_and_write(store, [These(CHANGE, [name])], decide, "the list of changes"):
+        _trim(store, line)
+
+
+def _trim(store: NoteStore, line: str) -> None:
+    """Remove changes older than a week, and the oldest of a list that is too long."""
+    found = store.notes([InLine(CHANGE, one, _DROPS_MAX if one == line else 1) for one in _LINES], lengths_of=CHANGE)
+    sweeps: list[Sweep] = []
+    for one, oldest in zip(_LINES, found.notes, strict=True):
+        over = oldest[:max(0, found.lengths.get(one, 0) - LINE_CHANGES_MAX)]
+        last = max([found.now_ms - KEPT_MS, *(note.place for note in over)])
+        if oldest and oldest[0].place <= last:
+            sweeps.append(Sweep(CHANGE, one, last))
+    if sweeps:
+        store.note([Change(sweeps)])
+
+
+def _packed(one: Changed) -> bytes:
+    before = None if one.before is None else dict(one.before)
+    return encode([one.what, one.about, one.by, dict(one.fields), before, one.number, one.nodes, one.since_ms,
+                   one.last_ms], max_bytes=_DATA_MAX_BYTES, what="a change")
+
+
+def _changed(note: Note, now_ms: int) -> Changed | None:
+    """Decode an entry. Return None, which readers count, if it is malformed or dated far in the future."""
+    if note.place > now_ms + _AHEAD_MAX_MS:
+        return None
+    with suppress(CodecError):
+        match decode(note.data, max_bytes=_DATA_MAX_BYTES):
+            case [str(what), str(about), str(by), dict() as fields, dict() | None as before, int(number),
+                  list() as nodes, int() | None as since_ms, int(last_ms), *_]:
+                names = tuple(one for one in cast("list[object]", nodes) if isinstance(one, str))
+                was = None if before is None else _plain(cast("dict[object, object]", before))
+                return Changed(what, about, by, _plain(cast("dict[object, object]", fields)), was, number, names,
+                               note.place, since_ms, last_ms)
+            case _:
+                pass
+    return None
+
+
+def _plain(fields: Mapping[object, object]) -> dict[str, Any]:
+    """Drop the fields that only a newer version can display."""
+    return {name: value for name, value in fields.items()
+            if isinstance(name, str) and (value is None or isinstance(value, (str, int, float)))}

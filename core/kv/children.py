@@ -1,0 +1,82 @@
+"""The link from a child workflow to the job that started it with `job.run` or `job.wait_first`.
+
+A link is a `data` note in the parent's line, so it is deleted with the parent.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.kv.events import CHILD
+from callboard.core.kv.runs import DATA
+from callboard.core.kv.values import InLine, Put, These
+from callboard.core.storage.ids import flow_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Note
+
+ANCESTORS_MAX: Final = 10
+"""Ancestors whose events a child receives: the topmost one, and the nearest ones."""
+_PREFIX: Final = "parent "
+_PLACE: Final = 1 << 39  # apart from the job's other data
+
+
+class Link(NamedTuple):
+    """A child workflow and its parent job.
+
+    Attributes:
+        name: The name that the parent gave it. Empty, like the fields below, if the note is sealed.
+        boxes: The ancestors whose events the child receives, topmost first.
+        last_step: The step whose result is the child's result.
+    """
+
+    child: str
+    parent: str
+    name: str = ""
+    boxes: Sequence[str] = ()
+    last_step: str = ""
+
+
+def put_link(link: Link) -> Put:
+    """Return the note that stores a link."""
+    boxes = [*link.boxes[:1], *link.boxes[1:][1 - ANCESTORS_MAX :]]
+    return Put(DATA, _PREFIX + link.child, encode([link.name, boxes, link.last_step]), link.parent, _PLACE)
+
+
+def parents_of(store: NoteStore, job_ids: Iterable[str]) -> dict[str, Link]:
+    """Return the links of the child workflows that these jobs are or belong to, by workflow id."""
+    ids = [_PREFIX + flow_of(job_id) for job_id in job_ids if job_id.startswith(CHILD)]
+    return {link.child: link for link in map(_link_in, store.notes([These(DATA, ids)]).notes[0])} if ids else {}
+
+
+def parent_of(store: NoteStore, job_id: str) -> Link | None:
+    """Return the link of the child workflow that this job is or belongs to."""
+    return parents_of(store, [job_id]).get(flow_of(job_id))
+
+
+def children_of(store: NoteStore, job_id: str, limit: int) -> list[Link]:
+    """Return the links to a job's children, oldest first."""
+    return list(map(_link_in, store.notes([ask_links(job_id, limit)]).notes[0]))
+
+
+def ask_links(job_id: str, limit: int) -> InLine:
+    """Return the request for those links."""
+    return InLine(DATA, job_id, limit, _PLACE, _PLACE)
+
+
+def _link_in(note: Note) -> Link:
+    link = Link(note.id.removeprefix(_PREFIX), note.line)
+    try:
+        found: Any = decode(note.data)
+    except CodecError:
+        return link
+    match found:
+        case [str(name), list(), str(last_step), *_] if all(isinstance(box, str) for box in found[1]):
+            return link._replace(name=name, boxes=tuple(found[1][:ANCESTORS_MAX]), last_step=last_step)
+        case _:
+            return link

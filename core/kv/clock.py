@@ -1,0 +1,15 @@
+"""The store's time, which every read of key-value entries returns."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from callboard.core.kv.store import NoteStore
+
+
+class StoreTime(NoteStore, Protocol):
+    """Access to the store's clock through an empty read."""
+
+    def store_now_ms(self) -> int:
+        """Return the store's time in milliseconds since 1970. A single-machine store ignores wall-clock jumps."""
+        return self.notes(()).now_ms

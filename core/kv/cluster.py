@@ -1,0 +1,112 @@
+"""A cluster's permanent entries: its id and fencing counters. They outlive every lease."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import ClusterUnavailable, CodecError
+from callboard.core.kv.values import ABSENT, Change, Expect, Put, These
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.kv.values import Note
+
+KIND: Final = "cluster"
+TOPIC: Final = "cluster"
+"""The topic notified when leadership or membership changes, and at each broadcast."""
+NUMBER_MAX: Final = 2**62
+"""A bound that the counters, which grow by one, never reach."""
+ID: Final = "id"
+TERMS: Final = "terms"
+LOCKS: Final = "locks"
+SENT: Final = "sent"
+CHANGED: Final = "changed"
+HEAD: Final = These(KIND, (ID, TERMS, LOCKS, CHANGED))
+"""The query included in every read."""
+TOUCH: Final = Put(KIND, CHANGED, encode([]))
+"""Written when a member comes, changes or goes: watchers compare its version."""
+
+
+class Counter(NamedTuple):
+    """The last number issued, and the version of its entry."""
+
+    id: str
+    version: int
+    last: int
+
+    def draw(self) -> tuple[int, Expect, Put]:
+        """Return the next number, and the condition and the write that make it ours alone."""
+        return self.last + 1, Expect(KIND, self.id, self.version), Put(KIND, self.id, encode([self.last + 1]))
+
+
+class Head(NamedTuple):
+    """The cluster's permanent entries, as of one read.
+
+    Attributes:
+        changed: The version of the entry that `TOUCH` writes.
+    """
+
+    cluster_id: str
+    terms: Counter
+    locks: Counter
+    changed: int
+
+
+class Damaged(ClusterUnavailable):
+    """Raised when the cluster's permanent entries are missing or malformed."""
+
+
+def first_notes(cluster_id: str, term_number: int = 0, lock_number: int = 0) -> tuple[Put, ...]:
+    """Return the entries of a leaderless cluster whose counters continue from these numbers.
+
+    They are in no list, and their position is 0.
+    """
+    return (Put(KIND, ID, encode([cluster_id])), Put(KIND, TERMS, encode([term_number])),
+            Put(KIND, LOCKS, encode([lock_number])), Put(KIND, SENT, encode([0, []])))
+
+
+def found(cluster_id: str) -> Change:
+    """Return the change that creates a cluster if none of its entries exists."""
+    puts = first_notes(cluster_id)
+    return Change(puts, [Expect(put.kind, put.id, ABSENT) for put in puts])
+
+
+def head_of(notes: Sequence[Note]) -> Head:
+    """Parse the result of `HEAD`.
+
+    Raises:
+        Damaged: An entry is missing or malformed.
+    """
+    by_id = {note.id: note for note in notes}
+    if not by_id.keys() >= {ID, TERMS, LOCKS}:
+        raise Damaged("the cluster's id or numbers were deleted")
+    match fields(by_id[ID]):
+        case [str(cluster_id), *_] if cluster_id:
+            changed = by_id[CHANGED].version if CHANGED in by_id else ABSENT
+            return Head(cluster_id, counter_of(by_id[TERMS]), counter_of(by_id[LOCKS]), changed)
+        case _:
+            raise Damaged("the cluster's id is damaged")
+
+
+def counter_of(note: Note) -> Counter:
+    """Parse an entry that begins with a number.
+
+    Raises:
+        Damaged: Raised when it does not.
+    """
+    match fields(note):
+        case [int(last), *_] if 0 <= last < NUMBER_MAX:
+            return Counter(note.id, note.version, last)
+        case _:
+            raise Damaged("the cluster's numbers are damaged")
+
+
+def fields(note: Note) -> list[Any]:
+    """Decode an entry's data as a list. Return an empty list if it is anything else."""
+    try:
+        value = decode(note.data)
+    except CodecError:
+        return []
+    return list(cast("Sequence[Any]", value)) if isinstance(value, list) else []

@@ -1,0 +1,53 @@
+"""The compare-and-set loop for key-value entries: read, decide, write, and retry on conflict."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, TypeVar
+
+from callboard.core.errors import Conflict
+from callboard.core.kv.values import ABSENT, Expect, Put, These
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Ask, Change, Found, Note
+
+T = TypeVar("T")
+
+GUARD: Final = "guard"
+"""The kind of empty entries whose version guards many other entries."""
+TRIES_MAX: Final = 200
+"""A try fails only because another writer's went through, so this many may write at once."""
+
+
+def decide_and_write(
+    store: NoteStore, asks: Sequence[Ask], decide: Callable[[Found], tuple[Change | None, T]], what: str, *,
+    durable: bool = False,
+) -> T:
+    """Read `asks`, apply the change that `decide` returns, if any, and return its answer. Retry on conflict.
+
+    Raises:
+        Conflict: Another writer won every time. `what` names the entries in the message.
+    """
+    for _ in range(TRIES_MAX):
+        change, answer = decide(store.notes(asks))
+        if change is None or store.note([change], durable=durable).done[0]:
+            return answer
+    raise Conflict(f"others changed {what} {TRIES_MAX} times while this was to be written, and it was not: try again, "
+                   "and look for a program that writes there in a loop")
+
+
+def ask_guard(name: str) -> These:
+    """Return the query for a guard. Put it before the guarded entries, because one read is not a snapshot."""
+    return These(GUARD, (name,))
+
+
+def hold_guard(name: str, found: Sequence[Note]) -> Expect:
+    """Return the condition that a guard is unchanged since `ask_guard` read it."""
+    return Expect(GUARD, name, found[0].version if found else ABSENT)
+
+
+def move_guard(name: str) -> Put:
+    """Return the write that bumps a guard's version."""
+    return Put(GUARD, name, b"")

@@ -1,0 +1,255 @@
+"""Debounce: of many pushes with one key, only the last runs. Until due, it is two key-value entries and no job row.
+
+| kind | id | line | place | data |
+|---|---|---|---|---|
+| `debounce` | key | | due time | the job's id, name and queue, and the time of the first push |
+| `debounced` | job | key | | the job from the last push; encrypted if there is a payload key |
+
+A key is scoped to a job name. The first job to use a key gets the entries above. Meanwhile, jobs of other names use the
+key plus a digest of their name. This stays compatible with programs that know only the plain key.
+
+Every write or delete is conditional on the first entry's version, and the transaction that deletes them pushes the job.
+So a push either joins that job or starts the next one, whichever node leads.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+from hashlib import sha256
+from itertools import compress
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.body import may_have_tags
+from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
+from callboard.core.errors import CodecError, QueueFull
+from callboard.core.kv.compare_and_set import decide_and_write, move_guard
+from callboard.core.kv.cron import DEBOUNCED, WRITTEN, job_data, job_in
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.limits.wait_lists import is_of_tenant
+from callboard.core.records import CancelResult, JobRecord, JobState
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Found, Note
+    from callboard.core.ports import JobStore
+    from callboard.core.records import Epoch, NewJob
+
+DEBOUNCE: Final = "debounce"
+PUT_OFF_MAX: Final = 10
+"""A job is due no later than this multiple of its `debounce` after the first push."""
+LINE: Final = "~debounce"
+"""The `JobRecord.line` of a debounced job, which has no row yet."""
+_MAX_BYTES: Final = FRAME_MAX_BYTES + (16 << 10)  # a body and its metadata
+_PART: Final = 50
+"""Jobs per transaction. Each may be a megabyte."""
+_AGAIN_MS: Final = 5_000
+"""The delay after which a job that can't be pushed is tried again, so that it blocks no others."""
+_CANCEL_S: Final = 60.0
+"""The delay of a job that is pushed only to be cancelled, so that no node gets it between the two operations."""
+_OF_NAME: Final = r" ~job [0-9a-f]{24}\Z"
+
+
+class Head(NamedTuple):
+    """The data of a key's `debounce` entry."""
+
+    job_id: str
+    name: str
+    queue: str
+    first_ms: int
+
+
+class Released(NamedTuple):
+    """The result of the leader's check for due jobs.
+
+    Attributes:
+        next_s: seconds until the next one is due; None: there is none.
+        stuck: by key, why its job was not pushed.
+    """
+
+    next_s: float | None
+    stuck: dict[str, CodecError | QueueFull]
+
+
+def due_ms(first_ms: int, now_ms: int, debounce_s: float) -> int:
+    """Return the due time of a job that is pushed again now."""
+    return min(now_ms + round(debounce_s * 1000), first_ms + round(PUT_OFF_MAX * debounce_s * 1000))
+
+
+def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
+    """Durably make this the key's pending job. Return its id, which is that of the first push."""
+    second = f"{key} ~job {sha256(job.name.encode()).hexdigest()[:24]}"
+
+    def decide(found: Found) -> tuple[Change, str]:
+        plain, named = found.notes
+        holder = _head(plain[0]) if plain else None
+        taken = holder is not None and holder.name != job.name
+        note_id, own = (second, named) if named or taken else (key, plain)
+        before = _head(own[0]) if own else None
+        head = Head(job.id, job.name, job.queue, found.now_ms)
+        if before is not None:
+            head = head._replace(job_id=before.job_id, first_ms=before.first_ms)
+        at_ms = due_ms(head.first_ms, found.now_ms, debounce_s)
+        data = encode([job_data(replace(job, id=head.job_id))], max_bytes=_MAX_BYTES, what="a job", flat=True)
+        writes = [Put(DEBOUNCE, note_id, encode(list(head)), place=at_ms), Put(DEBOUNCED, head.job_id, data, note_id)]
+        if not own or at_ms < own[0].place:  # else the leader checks in time, and sees the new due time
+            writes.append(move_guard(WRITTEN))
+        expects = [Expect(DEBOUNCE, note_id, own[0].version if own else ABSENT)]
+        if note_id == key:
+            expects.append(Expect(DEBOUNCE, second, ABSENT))
+        elif not named:  # else a push of this job may take the plain key meanwhile
+            expects.append(Expect(DEBOUNCE, key, plain[0].version))
+        return Change(writes, expects), head.job_id
+
+    return decide_and_write(store, [These(DEBOUNCE, [key]), These(DEBOUNCE, [second])], decide,
+                            f"the debounced job of {key!r}", durable=True)
+
+
+def release_due(store: JobStore, epoch: Epoch) -> Released:
+    """Push the next batch of debounced jobs that are due. Raises as `LeaderStore` operations do."""
+    found = store.notes([InLine(DEBOUNCE, limit=_PART)])
+    (first,) = found.notes
+    due = [note for note in first if note.place <= found.now_ms]
+    if not due:
+        return Released((first[0].place - found.now_ms) / 1000 if first else None, {})
+    stuck: dict[str, CodecError | QueueFull] = {}
+    changes: dict[str, Change] = {}
+    for note, kept in zip(due, store.notes([InLine(DEBOUNCED, one.id) for one in due]).notes, strict=True):
+        try:
+            changes[note.id] = _end(note, kept)._replace(jobs=[_job(note, kept)])
+        except CodecError as error:
+            stuck[note.id] = error
+    _index(store, [job for change in changes.values() for job in change.jobs])
+    stuck |= _carry_out(store, epoch, changes)
+    if not (left := [note for note in due if note.id in stuck]):
+        return Released(0.0, {})
+    done = store.note([Change([Put(DEBOUNCE, note.id, None, place=_AGAIN_MS, from_now=True)],
+                              [Expect(DEBOUNCE, note.id, note.version)]) for note in left], epoch).done
+    return Released(0.0, {note.id: stuck[note.id] for note in compress(left, done)})  # others have changed the rest
+
+
+def _index(store: JobStore, jobs: Sequence[NewJob]) -> None:
+    if any(may_have_tags(job.body) for job in jobs):
+        from callboard.core.kv import tags  # noqa: PLC0415 - for such jobs alone
+
+        tags.index(store, jobs)
+
+
+def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> dict[str, QueueFull]:
+    """Apply the changes, and return the errors of the keys whose queue was full."""
+    try:
+        if changes:
+            store.note(list(changes.values()), epoch, durable=True)
+    except QueueFull as error:
+        if len(changes) == 1:
+            return dict.fromkeys(changes, error)
+        return {key: full for key, one in changes.items() for full in _carry_out(store, epoch, {key: one}).values()}
+    return {}
+
+
+def waiting_in(store: NoteStore, queues: Sequence[str] | None) -> list[Note]:
+    """Return the `debounce` entries for these queues (None: all), earliest first."""
+    return [note for note in store.notes([InLine(DEBOUNCE)]).notes[0]
+            if (head := _head(note)) is not None and (queues is None or head.queue in queues)]
+
+
+def find_job(store: JobStore, job_id: str) -> JobRecord | None:
+    """Return the job of an id, also while it is debounced."""
+    return store.job(job_id) or record_of(store, job_id, store.job)
+
+
+def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
+    """Return the record of a debounced job that `row` did not find. If it is not debounced now, ask `row` again."""
+    (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
+    own = next(iter(store.notes([These(DEBOUNCE, [kept[0].line])]).notes[0]), None) if kept else None
+    head = None if own is None else _head(own)
+    if own is None or head is None or head.job_id != job_id:
+        return row(job_id)
+    at_ms = own.place
+    record = JobRecord(job_id, head.name, head.queue, JobState.DELAYED, 0, 0, 0, None, head.first_ms, at_ms, None, None,
+                       None, kept[0].data, None, unique=re.sub(_OF_NAME, "", own.id), stored_name=head.name, line=LINE,
+                       place=at_ms)
+    try:
+        job = _job(own, kept)
+    except CodecError:
+        return record  # decoding its body gives the reader the error
+    return record._replace(body=job.body, priority=job.priority, max_attempts=job.max_attempts,
+                           at_most_once=job.at_most_once, gate=job.gate)
+
+
+def cancel(store: JobStore, job_id: str) -> CancelResult:
+    """Cancel a job that `JobStore.cancel` did not find. A debounced job becomes a cancelled row.
+
+    If its queue is full or this process can't decrypt it, it is deleted instead.
+    """
+    (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
+    if kept:
+        key = kept[0].line
+        try:
+            _take_out(store, key, job_id, pushes=True)
+        except (CodecError, QueueFull):
+            if _take_out(store, key, job_id, pushes=False):
+                return CancelResult.CANCELLED
+    return store.cancel(job_id)
+
+
+def purge(store: NoteStore, queue: str, tenant: str | None = None) -> tuple[int, int]:
+    """Delete the debounced jobs of a queue, or of one tenant in it. Call it before purging rows, which they become.
+
+    Returns:
+        The number deleted, and the number left because their tenant can't be read.
+    """
+    purged = unreadable = 0
+    for note in waiting_in(store, [queue]):
+        if (head := _head(note)) is not None:
+            try:
+                purged += _take_out(store, note.id, head.job_id, pushes=False, tenant=tenant)
+            except CodecError:
+                unreadable += 1
+    return purged, unreadable
+
+
+def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool, tenant: str | None = None) -> bool:
+    """Remove a key's entries early if they still belong to this job and tenant. Return True if they did."""
+    def decide(found: Found) -> tuple[Change | None, bool]:
+        own, kept = found.notes
+        if not own or [one.id for one in kept] != [job_id]:
+            return None, False
+        if tenant is not None and not is_of_tenant(_job(own[0], kept).gate, tenant):
+            return None, False
+        jobs = [replace(_job(own[0], kept), delay_s=_CANCEL_S, expires_s=None)] if pushes else []
+        return _end(own[0], kept)._replace(jobs=jobs), True
+
+    return decide_and_write(store, [These(DEBOUNCE, [key]), These(DEBOUNCED, [job_id])], decide,
+                            f"the debounced job of {key!r}", durable=True)
+
+
+def _end(note: Note, kept: Sequence[Note]) -> Change:
+    """Return the change that deletes both entries. `kept` was read second, so a push in between makes it fail."""
+    return Change([Drop(DEBOUNCE, note.id), *(Drop(DEBOUNCED, one.id) for one in kept)],
+                  [Expect(DEBOUNCE, note.id, note.version)])
+
+
+def _head(note: Note) -> Head | None:
+    """Decode a `debounce` entry, or return None if it is malformed. The next push then replaces it."""
+    try:
+        found = decode(note.data)
+    except CodecError:
+        return None
+    match found:
+        case [str(job_id), str(name), str(queue), int(first_ms), *_]:
+            return Head(job_id, name, queue, first_ms)
+        case _:
+            return None
+
+
+def _job(note: Note, kept: Sequence[Note]) -> NewJob:
+    """Decode the job that a `debounce` entry refers to. Raises CodecError."""
+    head = _head(note)
+    try:
+        (data,) = (one.data for one in kept if head is not None and one.id == head.job_id)
+        return job_in(decode(data, max_bytes=_MAX_BYTES)[0])
+    except (AttributeError, TypeError, LookupError, ValueError) as error:
+        raise CodecError(f"another program has written it: {error!r}", cause=error) from error

@@ -1,0 +1,143 @@
+"""Weeks of history: the leader rolls up ("folds") per-minute entries into one entry per step of each time scale.
+
+An entry's list is its scale, and its position is its first minute. A watermark entry has the last minute rolled up;
+readers aggregate newer minutes themselves. A step is written once, when it ends, from the steps of the next finer
+scale.
+"""
+
+from __future__ import annotations
+
+from itertools import pairwise
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.errors import CodecError
+from callboard.core.kv.minutes import MINUTE, minute_note, minute_put
+from callboard.core.kv.values import ABSENT, Change, Expect, InLine, Put, Sweep, These
+from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.monitoring.periods import HOUR, SCALES
+from callboard.core.monitoring.rollups import KEYS_PART, by_minute, joined, keys_note, pack, unpack
+from callboard.core.records import MinuteNote
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Note
+    from callboard.core.monitoring.periods import Scale
+    from callboard.core.monitoring.rollups import KeyUse, Stretch
+
+PERIOD: Final = "period"
+"""A separate kind, because leaders of older versions delete `minute` entries after a day but ignore this one."""
+LATE_MINUTES: Final = 3
+"""The age at which a minute is rolled up. The pools' reports have arrived by then."""
+FOLD_NOTES_MAX: Final = 1_000
+FOLD_MINUTES_MAX: Final = 120
+"""Limits of one rollup, which blocks the leader. The rest follows a minute later."""
+_FOLDED: Final = "folded"
+
+
+class Folded(NamedTuple):
+    """The rollup watermark.
+
+    Attributes:
+        until: The last minute rolled up, or -1.
+        version: The version of the watermark's entry.
+        now_ms: The store's time.
+    """
+
+    until: int
+    version: int
+    now_ms: int
+
+    @property
+    def now_minute(self) -> int:
+        """The current minute."""
+        return self.now_ms // MINUTE_MS
+
+
+def put_keys(minute: int, keys: Mapping[str, KeyUse]) -> Put:
+    """Return the write for a minute's usage of keys and key prefixes. It counts only if it precedes the rollup."""
+    return minute_put(MinuteNote(minute, KEYS_PART, keys_note(keys)))
+
+
+def read_folded(store: NoteStore) -> Folded:
+    """Read the watermark. One in the future, as after the store's clock was set back, is clamped to the present."""
+    found = store.notes([These(PERIOD, [_FOLDED])])
+    (notes,) = found.notes
+    if not notes:
+        return Folded(-1, ABSENT, found.now_ms)
+    return Folded(max(-1, min(notes[0].place, found.now_ms // MINUTE_MS - LATE_MINUTES)), notes[0].version,
+                  found.now_ms)
+
+
+def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InLine]:
+    """Return queries for the fewest rollups that cover these minutes, none coarser than `scale`.
+
+    `first` must be the start of a step.
+    """
+    asks: list[InLine] = []
+    for one in reversed(SCALES.values()):
+        end = _begin(one, until + 1)
+        if one.step_minutes <= scale.step_minutes and first <= min(last, end - 1):
+            asks.append(InLine(PERIOD, one.name, scale.steps, first, min(last, end - 1)))
+            first = end
+    return asks
+
+
+def stretches_in(notes: Iterable[Note]) -> tuple[dict[int, Stretch], int]:
+    """Decode rollups by their first minute, and count the unreadable ones."""
+    found: dict[int, Stretch] = {}
+    unreadable = 0
+    for note in notes:
+        try:
+            found[note.place] = unpack(note.data)
+        except CodecError:
+            unreadable += 1
+    return found, unreadable
+
+
+def fold(store: NoteStore, folded: Folded) -> Change:
+    """Read once, and return the change that rolls up the next minutes and deletes expired rollups.
+
+    If two leaders try, only one's change is applied. Unreadable entries are skipped.
+    """
+    first, last = folded.until + 1, folded.now_minute - LATE_MINUTES
+    pairs = list(pairwise(SCALES.values()))
+    # Read the earlier rollups within each step that ends now.
+    begun = [InLine(PERIOD, fine.name, coarse.step_minutes, _begin(coarse, first), first - 1)
+             if _begin(coarse, last + 1) > first else These(PERIOD, []) for fine, coarse in pairs]
+    raw, *earlier = store.notes([InLine(MINUTE, "", FOLD_NOTES_MAX, first, last), *begun]).notes
+    last = _last_whole(raw, last)
+    new, _ = by_minute(minute_note(note) for note in raw if note.place <= last)
+    writes: list[Put | Sweep] = [*_puts(HOUR, new)]
+    for (_, coarse), notes in zip(pairs, earlier, strict=True):
+        new = _steps(coarse, stretches_in(notes)[0] | new, last)
+        writes += _puts(coarse, new)
+    if new:  # seldom, for each sweep is a statement
+        writes += [Sweep(PERIOD, one.name, last - one.kept_minutes) for one in SCALES.values()]
+    return Change([*writes, Put(PERIOD, _FOLDED, b"", _FOLDED, last)], [Expect(PERIOD, _FOLDED, folded.version)])
+
+
+def _begin(scale: Scale, minute: int) -> int:
+    """Return the first minute of the step that contains this minute."""
+    return minute - minute % scale.step_minutes
+
+
+def _last_whole(raw: Sequence[Note], last: int) -> int:
+    """Return the last minute to roll up: one whose entries were all read, or else the first."""
+    if len(raw) >= FOLD_NOTES_MAX:
+        last = max(raw[0].place, raw[-1].place - 1)
+    return min(last, raw[0].place + FOLD_MINUTES_MAX - 1) if raw else last
+
+
+def _steps(scale: Scale, parts: dict[int, Stretch], last: int) -> dict[int, Stretch]:
+    """Aggregate the steps that are complete as of minute `last`."""
+    steps: dict[int, list[Stretch]] = {}
+    for minute, part in parts.items():
+        if minute < _begin(scale, last + 1):
+            steps.setdefault(_begin(scale, minute), []).append(part)
+    return {minute: joined(some) for minute, some in steps.items()}
+
+
+def _puts(scale: Scale, steps: dict[int, Stretch]) -> list[Put]:
+    return [Put(PERIOD, f"{scale.name}:{minute}", pack(step), scale.name, minute) for minute, step in steps.items()]

@@ -1,0 +1,22 @@
+"""Revoked tokens of the HTTP API: one entry for each name, whose position is the time of the revocation."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.kv.values import Change, InLine, Put
+
+if TYPE_CHECKING:
+    from callboard.core.kv.store import NoteStore
+
+REVOKED: Final = "revoked"
+
+
+def revoke(store: NoteStore, name: str, until_ms: int) -> None:
+    """Durably void all tokens of this name that were issued up to an instant."""
+    store.note([Change([Put(REVOKED, name, b"", place=until_ms)])], durable=True)
+
+
+def read_revocations(store: NoteStore) -> dict[str, int]:
+    """Return, by name, the instant up to which issued tokens are void."""
+    return {note.id: note.place for note in store.notes([InLine(REVOKED)]).notes[0]}

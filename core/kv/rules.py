@@ -1,0 +1,179 @@
+"""The rules of key-value transactions for stores written in Python. `noting.lua` has the same for Redis."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.errors import InvalidArgument
+from callboard.core.kv.runs import EVENT, OF_A_JOB, WAKES
+from callboard.core.kv.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, Drop, Heard, Put, Sweep
+from callboard.core.lifecycle import Event, transition
+from callboard.core.records import JobState
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.wait_lists import FOR_GATE, STEP
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.kv.values import Change, Expect, Move
+    from callboard.core.records import Step, Token
+
+MOVES: Final = frozenset({
+    Event.BEGIN, Event.LET_IN, Event.STAND_BACK, Event.CONCLUDE, Event.GIVE_UP, Event.REOPEN, Event.OPERATOR_RETRY,
+    Event.CANCEL, Event.WAKE, Event.RERUN, Event.RESUME, Event.PURGE,
+})
+"""The lifecycle events that a change may apply. None of them needs a token."""
+_OF_GATES: Final = frozenset({Event.LET_IN, Event.STAND_BACK})
+OTHERS_MAX: Final = 2_000
+"""Change-feed entries scanned for `Change.unless_news_of`. Only a lagging leader has more, and then it waits."""
+_PLACE_MAX: Final = NUMBER_MAX >> 1  # the store's time may be added
+
+
+class Standing(NamedTuple):
+    """The job state that decides whether an event applies. `line` is empty if the job is in no wait list."""
+
+    state: JobState
+    step: Step
+    token: Token | None
+    line: str
+
+
+class Facts(NamedTuple):
+    """The state before a transaction, as far as its conditions need it.
+
+    Attributes:
+        notes: Each entry's version and position, by kind and id.
+        news: The numbers of the change-feed entries that exist.
+        news_of: The numbers of the first change-feed entries, by workflow.
+    """
+
+    now_ms: int
+    notes: Mapping[tuple[str, str], tuple[int, int]]
+    jobs: Mapping[str, Standing]
+    news: Collection[int]
+    news_of: Mapping[str, Collection[int]]
+
+
+class Writes(NamedTuple):
+    """A transaction's writes, one per entry, with absolute positions. Sweeps are applied first."""
+
+    sweeps: Sequence[Sweep]
+    drops: Sequence[Drop]
+    puts: Sequence[Put]
+
+
+def check(changes: Sequence[Change]) -> None:
+    """Raise InvalidArgument for changes that some store could not apply."""
+    if any(change.jobs for change in changes) and any(change.moves for change in changes):
+        raise InvalidArgument("one act on notes pushes jobs or moves jobs, not both; make two of it")
+    for change in changes:
+        for write in change.writes:
+            if isinstance(write, Put):
+                _check_put(write, change)
+        for move in change.moves:
+            if move.event not in MOVES:
+                raise InvalidArgument(f"no act on notes can order the event {move.event.value!r}", job=move.job_id)
+            if move.event is Event.STAND_BACK and not (move.line.startswith(FOR_GATE) and len(move.line) <= LINE_MAX
+                                                       and abs(move.place) <= NUMBER_MAX):
+                raise InvalidArgument(f"no job can wait to be let in at {move.place} of {move.line[:60]!r}",
+                                      job=move.job_id)
+
+
+def _check_put(put: Put, change: Change) -> None:
+    if not 0 < len(put.kind) <= KIND_MAX or ":" in put.kind:
+        raise InvalidArgument(f"a kind of notes has 1 to {KIND_MAX} characters and no colon, unlike {put.kind[:60]!r}")
+    if len(put.id) > ID_MAX or len(put.line) > LINE_MAX:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored: its name may have {ID_MAX} characters, "
+                              f"and that of its line {LINE_MAX}")
+    if abs(put.place) > _PLACE_MAX:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
+    if isinstance(put.data, Heard) and put.data.n not in change.hears:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
+    # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
+    called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)
+    if put.kind in OF_A_JOB and put.line not in _named(change) and not called:
+        raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} goes with the job of its line, whose run has to put it")
+
+
+def _named(change: Change) -> list[str]:
+    return [job_id for job_id in (change.run and change.run[0], change.owner) if job_id]
+
+
+def noted_jobs(changes: Iterable[Change]) -> list[str]:
+    """Return the jobs that get entries to be deleted with them. The store flags these, and checks no others."""
+    return list(dict.fromkeys(
+        job_id for change in changes for job_id in _named(change) if job_id == change.owner
+        or any(isinstance(write, Put) and write.kind in OF_A_JOB and write.line == job_id for write in change.writes)))
+
+
+def named_jobs(changes: Sequence[Change]) -> list[str]:
+    """Return the jobs whose state `Facts` must include."""
+    moved = [move.job_id for change in changes for move in change.moves]
+    return list(dict.fromkeys([*moved, *(job_id for change in changes for job_id in _named(change))]))
+
+
+def holds(change: Change, facts: Facts) -> bool:
+    """Return True if all conditions of a change hold."""
+    if change.run is not None:
+        job = facts.jobs.get(change.run[0])
+        if job is None or job.state is not JobState.RUNNING or job.token != change.run[1]:
+            return False
+    if change.owner and ((owner := facts.jobs.get(change.owner)) is None or owner.state is JobState.FORGOTTEN):
+        return False
+    if change.unless_news_of and not set(change.hears).issuperset(facts.news_of.get(change.unless_news_of, ())):
+        return False
+    return (all(_is_so(one, facts) for one in change.expects) and all(n in facts.news for n in change.hears)
+            and all(happens(move, facts.jobs.get(move.job_id)) for move in change.moves if move.needed))
+
+
+def _is_so(expect: Expect, facts: Facts) -> bool:
+    version, place = facts.notes.get((expect.kind, expect.id), (ABSENT, 0))
+    return version == expect.version and (not expect.unexpired or place > facts.now_ms)
+
+
+def happens(move: Move, job: Standing | None) -> bool:
+    """Return True if the move's event applies to the job."""
+    if job is None or job.state is JobState.RUNNING or transition(job.state, job.step, move.event) is None:
+        return False
+    if move.event is Event.BEGIN:
+        return job.line.startswith(STEP)
+    return job.state is not JobState.WAITING or move.event not in _OF_GATES or job.line == move.leaves
+
+
+def moves_of(changes: Iterable[Change], jobs: Mapping[str, Standing]) -> tuple[list[Move], list[str]]:
+    """Return the moves that apply, and the ids of the running jobs to stop."""
+    moves: dict[str, Move] = {}
+    stops: dict[str, None] = {}
+    for move in (move for change in changes for move in change.moves):
+        job = jobs.get(move.job_id)
+        if happens(move, job):
+            moves.setdefault(move.job_id, move)
+        elif move.stops and job is not None and job.state is JobState.RUNNING:
+            stops[move.job_id] = None
+    return list(moves.values()), list(stops)
+
+
+def delay_of(move: Move, now_ms: int) -> float:
+    """Return the delay of a move's event, in seconds."""
+    return min(0, move.place - now_ms) / 1000 if move.event is Event.LET_IN and move.place else move.delay_s
+
+
+def writes_of(changes: Iterable[Change], now_ms: int) -> Writes:
+    """Collect the changes' writes, sorted by id so that all transactions lock rows in the same order."""
+    sweeps: list[Sweep] = []
+    last: dict[tuple[str, str], Put | Drop] = {}
+    for write in (write for change in changes for write in change.writes):
+        if isinstance(write, Sweep):
+            sweeps.append(write)
+        elif isinstance(write, Put) and write.from_now:
+            last[write.id, write.kind] = write._replace(place=now_ms + write.place, from_now=False)
+        else:
+            last[write.id, write.kind] = write
+    ordered = [last[key] for key in sorted(last)]
+    return Writes(sweeps, [one for one in ordered if isinstance(one, Drop)],
+                  [one for one in ordered if isinstance(one, Put)])
+
+
+def shows_data(job_id: str, state: JobState) -> bool:
+    """Return True if a change-feed entry is read with its data. Workflow results may be large, so they are not."""
+    return state is JobState.RUNNING or job_id.startswith(GATE)

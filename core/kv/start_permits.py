@@ -1,0 +1,103 @@
+"""What a node does with the notes of jobs that hold keys, before and after they start: `core/limits/permits.py`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.kv.admission import HOLDS, STARTED, holds_of, put_flags
+from callboard.core.kv.values import ABSENT, Change, Expect
+from callboard.core.limits.handover import chains_of
+from callboard.core.limits.permits import ASKS, FREE, GAVE, PENDING, SUCCESSOR, USED, Start, start_of, without_leave
+from callboard.core.limits.prefetch import key_to_hand_over
+from callboard.core.limits.wait_lists import about_of
+from callboard.core.storage.change_feed import GATE
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Iterable, Mapping, Sequence
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Note
+    from callboard.core.limits.handover import Handover
+    from callboard.core.records import Held, TakenJob, Token
+
+
+class Leave(NamedTuple):
+    """Who may start; as `core.messages.StartsAnswered`."""
+
+    free: list[Token]
+    counted: list[tuple[Token, int]]
+    refused: list[Token]
+    holders: list[tuple[Token, str]]
+    successors: list[tuple[Token, str]]
+    serial: list[tuple[Token, str, str]]
+
+
+def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> Leave:
+    """For 1,000 jobs at most. One read; and one write if any has a rate. Of two runs only one gets a job's leave.
+
+    Those that are `overdue` are refused if they are successors still.
+    """
+    notes = holds_of(store, [job.id for job in jobs])
+    leave = Leave([], [], [], [], [], [])
+    asked: list[tuple[Token, Start, Change]] = []
+    for job in jobs:
+        note = notes.get(job.id)
+        start = Start.NOW if note is None else start_of(note.place, once=job.at_most_once)
+        key = None if note is None else key_to_hand_over(note.data)
+        about = about_of(b"" if note is None else note.data)
+        if start is Start.FOLLOW and about.follows and job.token not in overdue:
+            leave.serial.append((job.token, about.serial, about.follows))
+        elif start is Start.FOLLOW and key is not None and job.token not in overdue:
+            leave.successors.append((job.token, key))
+        elif note is not None and start is not Start.NOW:
+            flags = put_flags(job.id, note.place | (USED if start is Start.TAKE else ASKS))
+            change = Change([flags], [Expect(HOLDS, job.id, note.version)], run=(job.id, job.token))
+            asked.append((job.token, start, change))
+        elif note is not None and note.place & PENDING:
+            leave.counted.append((job.token, ABSENT))
+        else:
+            leave.free.append(job.token)
+            leave.holders.extend([] if key is None else [(job.token, key)])
+            leave.serial.extend([(job.token, about.serial, "")] if about.serial else [])
+    if asked:
+        noted = store.note([change for _, _, change in asked])
+        for (token, start, _), done in zip(asked, noted.done, strict=True):
+            if done and start is Start.TAKE:
+                leave.counted.append((token, noted.version))
+            else:
+                leave.refused.append(token)
+    return leave
+
+
+def hand_over(store: NoteStore, handovers: Iterable[Handover]) -> None:
+    """Note that successors hold their keys, and that those from whom they have them may not start again.
+
+    Where others write these notes meanwhile, it is tried again. Nothing is noted once the givers' session is over.
+    """
+    left = chains_of(handovers)
+    refused: list[Change] = []
+    while left:
+        notes = holds_of(store, [run.id for chain in left for run in chain])
+        tries = [(chain, change) for chain in left if (change := _handing_over(chain, notes)) not in refused]
+        done = store.note([change for _, change in tries]).done if tries else ()
+        failed = [tried for tried, fine in zip(tries, done, strict=True) if not fine]
+        left, refused = [chain for chain, _ in failed], [change for _, change in failed]
+
+
+def _handing_over(chain: Sequence[Held], notes: Mapping[str, Note]) -> Change:
+    """A taker whose key was stopped meanwhile runs all the same, and has no leave for another start."""
+    flags = {run.id: without_leave(notes[run.id].place) | GAVE for run in chain[:-1] if run.id in notes}
+    if (taker := notes.get(chain[-1].id)) is not None:
+        flags[taker.id] = FREE if taker.place == SUCCESSOR else taker.place & ~ASKS
+    return Change([put_flags(*one) for one in flags.items()],
+                  [Expect(HOLDS, job_id, notes[job_id].version) for job_id in flags], run=(chain[0].id, chain[0].token))
+
+
+def give_leave_back(store: NoteStore, job_id: str, version: int) -> None:
+    """The run that took it never started: the next one may, unless anybody has written the note since."""
+    store.note([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
+
+
+def tell_started(store: NoteStore, runs: Sequence[Held]) -> None:
+    """News that these have started. Of a run that is over there are none: its job may have another leave by now."""
+    store.note([Change(tells=[(GATE + run.id, STARTED, None)], run=(run.id, run.token)) for run in runs])

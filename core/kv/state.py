@@ -1,0 +1,124 @@
+"""The state of a serial key: a note of the kind `state` under that key, which no pruning removes.
+
+A run reads it before its function begins. When that returns, one fenced change stores the new state and the job's
+result, so a run that follows a crash finds the result and calls nothing.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from zlib import crc32
+
+from callboard.core.errors import CodecError, Conflict, StaleToken
+from callboard.core.execution.result import decode_result, encode_result
+from callboard.core.execution.steps import OURS, pack_steps, steps_of
+from callboard.core.kv.runs import SAGA, STATE, STEP, UNDO
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, Sweep, These
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Note
+    from callboard.core.records import Token
+
+STATE_MAX_BYTES: Final = 512 << 10
+_RESULT: Final = f"{OURS}returned"
+_PAGE: Final = 50
+
+
+class Loaded(NamedTuple):
+    """What a run of a serial job begins with.
+
+    Attributes:
+        data: The encoded state; empty if there is none.
+        result: What an earlier run returned, if that has saved the state; empty for no result.
+    """
+
+    key: str
+    data: bytes
+    version: int
+    result: bytes | None
+
+
+def encode_state(key: str, state: Mapping[str, Any]) -> bytes:
+    """Encode a state. Raises Unserialisable and PayloadTooLarge."""
+    return encode_result(state, f"the state of {key!r}", STATE_MAX_BYTES) if state else b""
+
+
+def decode_state(key: str, data: bytes) -> dict[str, Any]:
+    """Decode that. Raises CodecError."""
+    state: object = decode_result(data) if data else {}
+    if not isinstance(state, dict):
+        raise CodecError(f"the state of {key!r} can't be read: another program has written it")
+    return cast("dict[str, Any]", state)
+
+
+def load(store: NoteStore, job_id: str, key: str) -> Loaded:
+    """Read a key's state, and whether this job has saved it already."""
+    states, results = store.notes([These(STATE, [key]), These(STEP, [_result_id(job_id)])]).notes
+    result = steps_of(results[0].data).get(_RESULT, b"") if results else None
+    return Loaded(key, states[0].data if states else b"", states[0].version if states else ABSENT, result)
+
+
+def save_change(run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *, is_saga: bool) -> Change:
+    """Return the change that stores the state with the job's result. From then on nothing is compensated."""
+    job_id = run[0]
+    undo: list[Drop | Sweep] = [Drop(SAGA, job_id), Sweep(UNDO, job_id)] if is_saga else []
+    return Change([_put(loaded.key, data) if data else Drop(STATE, loaded.key), *undo,
+                   Put(STEP, _result_id(job_id), pack_steps({_RESULT: result}, "its result"), job_id)],
+                  [Expect(STATE, loaded.key, loaded.version)], run=run)
+
+
+def save(store: NoteStore, run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *,
+         is_saga: bool = False) -> None:
+    """Carry out that change. It may be called again after StoreUnavailable.
+
+    Raises:
+        Conflict: The state has changed since it was loaded.
+        StaleToken: The run is over.
+    """
+    while not store.note([save_change(run, loaded, data, result, is_saga=is_saga)], durable=True).done[0]:
+        now = load(store, run[0], loaded.key)
+        if now.result is not None:  # the answer to an earlier call was lost
+            return
+        if now.data != loaded.data:
+            raise Conflict(f"the state of {loaded.key!r} was changed while job {run[0]} ran", run[0])
+        if now.version == loaded.version:
+            raise StaleToken(f"job {run[0]} runs elsewhere by now: its state is not saved")
+        loaded = now  # it was resealed
+
+
+def _result_id(job_id: str) -> str:
+    return f"{job_id} returned"
+
+
+def _put(key: str, data: bytes) -> Put:
+    return Put(STATE, key, data, place=crc32(key.encode(errors="replace")))  # a fixed place, for paging
+
+
+def read(store: NoteStore, key: str) -> dict[str, Any]:
+    """Return the saved state of a key; empty if there is none. Raises CodecError."""
+    (notes,) = store.notes([These(STATE, [key])]).notes
+    return decode_state(key, notes[0].data if notes else b"")
+
+
+def all_states(store: NoteStore) -> Iterator[Note]:
+    """Yield the note of each state, a page at a time and in no useful order. Its id is the key."""
+    first, limit = 0, _PAGE
+    while len(notes := store.notes([InLine(STATE, limit=limit, first=first)]).notes[0]) == limit:
+        first, limit = notes[-1].place, _PAGE if notes[0].place < notes[-1].place else 2 * limit
+        yield from (note for note in notes if note.place < first)
+    yield from notes
+
+
+def forget(store: NoteStore, key: str) -> bool:
+    """Remove a key's state. Return False if it had none."""
+    absent = Change(expects=[Expect(STATE, key, ABSENT)])
+    return not store.note([absent, Change([Drop(STATE, key)])], durable=True).done[0]
+
+
+def reseal(store: NoteStore, note: Note) -> None:
+    """Encrypt a state with the current payload key, unless a job has just written it. Raises CodecError."""
+    decode_state(note.id, note.data)  # what this process can't decrypt must not be written over
+    store.note([Change([_put(note.id, note.data)], [Expect(STATE, note.id, note.version)])], durable=True)

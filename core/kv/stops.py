@@ -1,0 +1,145 @@
+"""Keys that an operator has stopped: a note for each, beside the key's numbers.
+
+A leader that knows no stops must not let such jobs in. So for as long as a stop is kept, each note of numbers that it
+covers is shut: that leader reads "none at once" there, and the true numbers follow where it does not look.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.checks import DELAY_MAX_S
+from callboard.core.codec import encode
+from callboard.core.errors import InvalidArgument
+from callboard.core.kv.admission import (
+    ANEW,
+    GATES,
+    HOLDS,
+    LIMIT,
+    STOP,
+    STOPS,
+    is_shut,
+    limit_in,
+    put_flags,
+    rings_for,
+    stop_in,
+    write_limit,
+)
+from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
+from callboard.core.kv.job_states import IDS_MAX
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.limits.permits import UNTOUCHED, USED, without_leave
+from callboard.core.limits.stops import ends_ms, told_stop
+from callboard.core.limits.wait_lists import about_of
+from callboard.core.messages import Done, StopKey
+from callboard.core.records import KeyStop
+from callboard.core.text.printable import printable, span
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.values import Found, Note
+
+STOPS_MAX: Final = 1_000
+"""Keys and families that are stopped at one time."""
+
+
+def stopped(store: NoteStore) -> dict[str, KeyStop]:
+    """The stops that hold now, by name."""
+    found = store.notes([InLine(STOP, limit=STOPS_MAX)])
+    return _holding(found.notes[0], found.now_ms)
+
+
+def stop_in_force(store: NoteStore, key: str) -> StopKey:
+    """The order that would leave this name as it is now."""
+    found = store.notes([These(STOP, [key])])
+    stop = _holding(found.notes[0], found.now_ms).get(key)
+    if stop is None:
+        return StopKey(key, stopped=False)
+    return StopKey(key, until_ms=stop.until_ms, reason=stop.reason, by=stop.by)
+
+
+def order_stop(store: NoteStore, order: StopKey) -> Done:
+    """Carry out an order that was checked. Its count is 0 if there was no stop to end, or a longer one stays.
+
+    Raises:
+        InvalidArgument: Raised when its end is past or too far, or too many keys are stopped.
+    """
+    if not order.stopped:
+        return _rewrite(store, partial(_start, order.key))
+    done = _rewrite(store, partial(_stop, order))
+    _take_leaves(store, KeyStop(order.key))
+    return done
+
+
+def tidy_stops(store: NoteStore) -> None:
+    """Drop the stops whose time is over, and shut again what an older version has given new numbers."""
+    _rewrite(store, lambda found: (_change(found, _holding(found.notes[1], found.now_ms)), Done()))
+
+
+def _rewrite(store: NoteStore, decide: Callable[[Found], tuple[Change | None, Done]]) -> Done:
+    return decide_and_write(store, [ask_guard(STOPS), InLine(STOP), InLine(LIMIT)], decide, "the stops of keys",
+                            durable=True)
+
+
+def _holding(notes: Sequence[Note], now_ms: int) -> dict[str, KeyStop]:
+    return {stop.key: stop for stop in map(stop_in, notes) if stop.holds(now_ms)}
+
+
+def _stop(order: StopKey, found: Found) -> tuple[Change | None, Done]:
+    """It moves the leader's guard, too: what that has decided and not written yet lets nobody in."""
+    now_ms, until_ms = found.now_ms, order.until_ms
+    if until_ms is not None and until_ms <= now_ms:
+        raise InvalidArgument(f"the stop would have ended {span(now_ms - until_ms)} ago: name a time that is to come")
+    if until_ms is not None and until_ms > now_ms + DELAY_MAX_S * 1000:
+        raise InvalidArgument("a stop ends within ten years: without a time it holds until further notice")
+    stop = KeyStop(order.key, until_ms, order.reason, order.by, now_ms)
+    stops = _holding(found.notes[1], now_ms)
+    if (had := stops.get(stop.key)) is not None and ends_ms(had) > ends_ms(stop) and not order.replace:
+        return None, Done(0, f"key {printable(had.key)} stays {told_stop(had, now_ms)}. A shorter stop does not end "
+                             "that one unless it says replace=True (--replace)")
+    stops[stop.key] = stop
+    if len(stops) > STOPS_MAX:
+        raise InvalidArgument(f"{STOPS_MAX:,} keys are stopped already: start some, or stop their family, as account:*")
+    put = Put(STOP, stop.key, encode([stop.reason, stop.by, now_ms], what="a key's stop"), place=until_ms or 0)
+    return _change(found, stops, put, move_guard(GATES)), Done(1)
+
+
+def _start(key: str, found: Found) -> tuple[Change | None, Done]:
+    stops = _holding(found.notes[1], found.now_ms)
+    stops.pop(key, None)
+    families = ", ".join(stop.key for stop in stops.values() if stop.covers(key))
+    had = any(note.id == key for note in found.notes[1])
+    return _change(found, stops), Done(int(had), families and f"it stays stopped with its family {families}")
+
+
+def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | None:
+    """What leaves these stops alone, and the numbers shut that they cover; None: it is so."""
+    guard, kept, limits = found.notes
+    writes: list[Put | Drop] = [*puts, *(Drop(STOP, note.id) for note in kept if note.id not in stops)]
+    expects = [hold_guard(STOPS, guard)]
+    notes, holding = {note.id: note for note in limits}, list(stops.values())
+    for key in sorted({*notes, *stops}):
+        limit, was_shut = limit_in(notes[key].data) if key in notes else (None, False)
+        if (shut := is_shut(key, limit, holding)) != was_shut:
+            writes.append(write_limit(key, limit, shut=shut))
+            expects.append(Expect(LIMIT, key, notes[key].version if key in notes else ABSENT))
+    if not writes:
+        return None
+    return Change([*writes, move_guard(STOPS) if stops else Drop(GUARD, STOPS)], expects, tells=ANEW)
+
+
+def _take_leaves(store: NoteStore, stop: KeyStop) -> None:
+    """No node starts a job that holds the key, of whatever version it and its leader are.
+
+    Where a note is written meanwhile, a node has taken its leave, or the leader has.
+    """
+    (notes,) = store.notes([InLine(HOLDS)]).notes
+    covered = {about for about in {note.data for note in notes} if any(map(stop.covers, about_of(about).keys))}
+    changes = [Change([put_flags(note.id, without_leave(note.place) | UNTOUCHED * (not note.place & USED))],
+                      [Expect(HOLDS, note.id, note.version)], rings=rings_for(note.place))
+               for note in notes if note.data in covered]
+    for first in range(0, len(changes), IDS_MAX):
+        store.note(changes[first : first + IDS_MAX], durable=True)

@@ -1,0 +1,39 @@
+"""The two store operations on key-value entries ("notes") on which this package is built."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.kv.values import Ask, Change, Found, Noted
+    from callboard.core.records import Epoch
+
+
+class NoteStore(Protocol):
+    """Key-value access, one transaction per call. With an epoch, a call is fenced and may raise StaleEpoch."""
+
+    def notes(
+        self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
+    ) -> Found:
+        """Run queries in one round trip, optionally with the head of the change feed and one kind's list lengths."""
+        ...
+
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+        """Apply the changes whose conditions hold. Writing only entries takes at most two round trips.
+
+        All conditions refer to the state before the transaction. Of two writes to one entry the later wins; of two
+        moves of one job, the first.
+
+        Args:
+            changes: The changes. One call may push jobs or move jobs, but not both.
+            epoch: The leader's epoch.
+            durable: Return only when the changes are on disk, as a push does.
+
+        Raises:
+            InvalidArgument: A name, position or event is not allowed. Nothing was written.
+            QueueFull: The jobs don't fit. Nothing was written.
+            Conflict: Jobs that must be `fresh` already exist. Nothing was written.
+        """
+        ...

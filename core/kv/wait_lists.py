@@ -1,0 +1,43 @@
+"""The store operation that reads the heads of wait lists ("lines"), and the queries built on it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+from callboard.core.checks import check_page
+from callboard.core.records import DueTime, Front
+from callboard.core.storage.wait_lists import LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.records import Lines
+
+
+
+class LineStore(Protocol):
+    """Reading of wait lists; see `core/storage/wait_lists.py`."""
+
+    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
+        """Read the heads of wait lists, and optionally the lengths of all lists of one kind, in one round trip.
+
+        Args:
+            fronts: each of `core.checks.PAGE_MAX` jobs at most.
+            lengths_of: the prefix of a kind, which ends with a space. Its jobs are counted, however many they are.
+        """
+        ...
+
+
+class LineReads(LineStore, Protocol):
+    """Queries built on `LineStore.lines`."""
+
+    def due_times(self, limit: int) -> tuple[DueTime, ...]:
+        """Return the due times of up to 1,000 delayed jobs, earliest first, excluding unroutable ones."""
+        check_page(limit)
+        (first,) = self.lines([Front(LATER, limit)]).fronts
+        return tuple(DueTime(one.queue, one.place) for one in first)
+
+    def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
+        """Return the time (ms) since which each queue's next job has waited, omitting queues with no ready job."""
+        fronts = self.lines([Front(queue, 1) for queue in queues]).fronts
+        return {first[0].queue: first[0].due_ms for first in fronts if first}

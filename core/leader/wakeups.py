@@ -1,0 +1,94 @@
+"""Who is woken when an event has come, or a job has ended that another one runs. Decided by the leader alone."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.kv.events import CHILD, Call, For, awaited_in, put_call, waiter_of
+from callboard.core.kv.runs import AWAITS, EVENT, SAGA_CHECK_MS, WAKES, put_saga
+from callboard.core.kv.values import Change, Drop, Expect, Move, Put, Sweep
+from callboard.core.lifecycle import LIVE, Event
+from callboard.core.limits.wait_lists import Joined
+from callboard.core.records import JobState
+from callboard.core.storage.change_feed import GATE
+from callboard.core.storage.ids import is_member
+from callboard.core.storage.wait_lists import GATE_LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.kv.values import Note
+    from callboard.core.records import News
+
+FIRST_PAUSE_MS: Final = 10
+_DOUBLINGS_MAX: Final = 7
+"""A call for one who runs is put off for longer and longer, up to 1.3 s: it may take long to come to its wait."""
+
+
+class Seen(NamedTuple):
+    """What the store said, after the calls were read.
+
+    Attributes:
+        holders: jobs that were let in, and have their keys.
+    """
+
+    now_ms: int
+    states: Mapping[str, JobState]
+    holders: Collection[str]
+
+
+def calls_for_parents(news: Iterable[News]) -> list[Call]:
+    """Calls for those who ran the workflows that have ended."""
+    ended = [one.job_id for one in news if one.job_id.startswith(CHILD) and one.state not in LIVE]
+    return [Call(box, "") for box in dict.fromkeys(ended) if not is_member(box)]
+
+
+def called(call: Call, waiting: Iterable[Note]) -> list[Note]:
+    """Those at the call's box whom it is for."""
+    def is_meant(note: Note) -> bool:
+        found = awaited_in(note)
+        return found is not None and (found[:2] == (For.EVENT, call.name) if call.name else found.what is For.JOB)
+
+    return list(filter(is_meant, waiting))
+
+
+def is_on_its_way(job_id: str, seen: Seen) -> bool:
+    """Whether it may be falling asleep: it runs, or those who let in have yet to hear of its sleep.
+
+    Woken now, it would be put back by that news, until its deadline.
+    """
+    state = seen.states.get(job_id)
+    return state is JobState.RUNNING or (state is JobState.DELAYED and job_id in seen.holders)
+
+
+def wake_up(note: Note, seen: Seen) -> Change | None:
+    """What wakes the job of this note; None: nothing does now, or it is to run anyway."""
+    job_id = waiter_of(note)
+    writes: list[Put | Drop] = [Drop(AWAITS, note.id), put_saga(job_id, SAGA_CHECK_MS)]
+    state, told = seen.states.get(job_id), (writes, [Expect(AWAITS, note.id, note.version)])
+    if state is JobState.WAITING:  # it has keys or a tenant, and asks to be let in from now on
+        move = Move(job_id, Event.STAND_BACK, needed=True, leaves=GATE_LATER, line=GATE_LATER, place=seen.now_ms)
+        return Change(*told, moves=[move], tells=[(GATE, state, Joined(1, seen.now_ms, GATE_LATER).pack())])
+    if state is JobState.DELAYED and not is_on_its_way(job_id, seen):
+        return Change(*told, moves=[Move(job_id, Event.WAKE, needed=True)])
+    return None
+
+
+def stays(jobs: Sequence[str], refused: Collection[str], seen: Seen) -> bool:
+    """Whether a call is to be seen to again; refused: those whom the store did not wake.
+
+    One that was waiting and has left its line is awake.
+    """
+    return any(is_on_its_way(job_id, seen) or (job_id in refused and seen.states[job_id] is JobState.DELAYED)
+               for job_id in jobs)
+
+
+def settled(note: Note, call: Call, seen: Seen, *, again: bool) -> Change:
+    """What becomes of a call. From now on its event goes with its job; if that is gone, it goes now."""
+    same = [Expect(WAKES, note.id, note.version)]
+    if seen.states.get(call.box, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
+        return Change([Drop(WAKES, note.id), Sweep(EVENT, call.box)], same)
+    if again:
+        pause_ms = FIRST_PAUSE_MS << min(max(call.tries, 0), _DOUBLINGS_MAX)
+        return Change([put_call(call._replace(tries=call.tries + 1), pause_ms)], same)
+    return Change([Drop(WAKES, note.id)], same, owner=call.box if call.name else "")

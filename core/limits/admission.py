@@ -1,0 +1,653 @@
+"""Who is let in next: limits by key, and fair shares between tenants. Decided by the leader alone.
+
+A job with keys or a tenant is pushed into a line, and becomes ready when it is let in. It holds its keys from then on
+until it has ended or waits for another attempt: so never more than a key's number run at once, and a key that has no
+room holds up only those that need it. What is kept in memory here can be read from the store again at any time; a
+leader does so at the beginning of its term, and whenever a step was not carried out.
+
+Under a key whose jobs are brief, some more are let in as successors. They don't hold it yet: see `prefetch.py`.
+
+A job with a serial key needs that key's turn before anything else: see `serial.py`.
+
+Who would only hold its keys, since its queue is paused or no node serves it, waits in a line of that queue.
+
+A tenant's jobs wait in a line of its own. Each queue has some jobs ready (`window.py`), and the next one is always
+that of the tenant who had the least for its weight. Those that lack a key then wait in their tenant's line for that
+key, and the key's room is shared in the same way.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from itertools import islice, pairwise
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.limits.fair_shares import Shares
+from callboard.core.limits.key_spec import pack_about
+from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
+from callboard.core.limits.prefetch import Successors, key_to_hand_over
+from callboard.core.limits.prefetch_routing import LetIn, Whereabouts, spare_room
+from callboard.core.limits.rate_window import Spent
+from callboard.core.limits.reservations import Claims
+from callboard.core.limits.serial import SerialKeys
+from callboard.core.limits.stops import Stops
+from callboard.core.limits.wait_lists import (
+    KEY,
+    NO_TICKET,
+    RESTS,
+    SERIAL,
+    TENANT,
+    about_of,
+    asked_ms_of,
+    key_of_line,
+    line_of,
+    place_of,
+    queue_of_line,
+    serial_of_line,
+)
+from callboard.core.limits.window import Window
+from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
+from callboard.core.storage.wait_lists import GATE_LATER
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+    from callboard.core.limits.key_spec import About
+    from callboard.core.limits.wait_lists import Joined
+    from callboard.core.records import Plan, Survey
+
+BATCH: Final = 200
+"""Jobs of one line that are looked at together."""
+ROUND_MAX: Final = 1_000
+"""Jobs that the keys let in with one act, about: the store has to be done long before the leader's lease ends."""
+_SLOTS: Final = 10
+"""Slots of a queue of which no node tells."""
+_KEEPS_MS: Final = 2_000
+"""Who begins again within this keeps its keys meanwhile, unless somebody waits for one."""
+_RESTS_MS: Final = 1_000
+"""How often a queue that gives nothing away is looked at again, while jobs with keys or tenants wait for it."""
+_ONE: Final = KeyLimit(running=1)
+_RAN: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.DELAYED})
+
+
+def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
+    """A key's numbers: its own, else those of the family with the longest name; without any, one job runs."""
+    row = keys.get(key)
+    if row is not None and row.limit is not None:
+        return row.limit
+    families = [one for one in keys.values() if one.limit is not None and one.key.endswith("*")
+                and key.startswith(one.key[:-1])]
+    best = max(families, key=lambda one: len(one.key), default=None)
+    return _ONE if best is None or best.limit is None else best.limit
+
+
+class Gates:
+    """What one leader knows in its term. Not safe between threads."""
+
+    def __init__(self, view: GateView, *, successors: bool = True) -> None:
+        """As the store has it; `successors`: there are nodes that they can wait on."""
+        self.version = view.version
+        self._keys = {row.key: row for row in view.keys}
+        self._spent = {row.key: Spent.unpack(row.spent) for row in view.keys if row.spent}
+        self.stops = Stops(view.keys)
+        self._changed: set[str] = set()
+        self._lines: Counter[str] = Counter()
+        self._of_key: dict[str, list[str]] = {}  # the lines that wait for it
+        self._open: dict[str, None] = {}  # those keys, without the ones that have no room until a holder leaves
+        self._held: dict[str, set[str]] = {}
+        self._pending: dict[str, set[str]] = {}  # by key: who was let in under a rate, and is not known to have started
+        self._inside: dict[str, About] = {}
+        self.plain: dict[str, GatedRow] = {}
+        """Those whose notes need not be read at their ends: they count for no rate, and take no limit key over."""
+        self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
+        self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
+        self._rests: dict[str, None] = {}  # the lines of queues that give nothing away
+        self._queue_shares: dict[str, Shares] = {}
+        self._key_shares: dict[str, Shares] = {}
+        self._claims = Claims()
+        self._successors = Successors()
+        self.serial = SerialKeys(view.tickets)
+        self._has_nodes = successors
+        self._whereabouts = Whereabouts()
+        self._unplanned: list[LetIn] = []
+        self._slots: Mapping[str, int] = {}
+        self._later_ms: int | None = None
+        self._retried: set[str] = set()  # admitted jobs that were found in a line: their ends may be lost news
+        self.overcounts = True
+        """Lines may be shorter than `lengths` says: see `join` and `seen`."""
+        for line, jobs in sorted(view.lines.items()):
+            self._meet(line, 0, jobs)
+        for row in view.let_in:
+            about = about_of(row.about)
+            self._enter(row.id, about, row.place, place_of(about, 0))
+
+    # What the store is asked for, and told
+
+    def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
+        """Lines to look into, and how many of their first jobs; slots: by queue, of all nodes, 0 of a paused one."""
+        self._slots, self._unplanned = slots, []
+        served = [(line, BATCH) for line in self._rests if self._serves(line[len(RESTS):])]
+        wanted = dict(self._key_turns(now_ms))
+        for line in self._claims.lines.values():  # out of turn: those whose turn it is may be waiting for this one
+            if line in self._lines and self._room(key_of_line(line) or "", now_ms) > 0:
+                wanted.setdefault(line, 1)
+        if self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
+            wanted[GATE_LATER] = BATCH
+        serial = [(SERIAL + key, jobs) for key, jobs in self.serial.wants(self._inside)]
+        return [(line, min(jobs, BATCH)) for line, jobs in (*served, *wanted.items(), *self._turns(now_ms), *serial)
+                if jobs > 0]
+
+    def has_room(self, now_ms: int) -> bool:
+        """Return whether another round might admit more jobs by their limits and tenants."""
+        due = self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms
+        return bool(due or self._rests or self._claims.lines or any(self._key_turns(now_ms)) or self._turns(now_ms))
+
+    @property
+    def resting(self) -> bool:
+        """Jobs wait until somebody serves their queue."""
+        return bool(self._rests) or any(shares.waiting and not self._slots_of(queue)
+                                        for queue, shares in self._queue_shares.items())
+
+    def idle(self) -> list[str]:
+        """Jobs that hold keys which others wait for, and begin nowhere: their queues give nothing away."""
+        return sorted(job_id for queue, job_ids in self._of_queue.items() if not self._serves(queue)
+                      for job_id in job_ids
+                      if any(key in self._of_key and job_id in self._held.get(key, ())
+                             for key in self._inside[job_id].keys))
+
+    def excess(self, now_ms: int) -> list[tuple[int, list[str]]]:
+        """Return for each window that is too full how many jobs to `put_back`, and which may go, the newest first."""
+        return [(jobs, [job_id for job_id in reversed(window.jobs) if not self._inside[job_id].keys])
+                for queue, window in self._windows.items() if (jobs := window.excess(self._slots_of(queue), now_ms))]
+
+    def spent(self) -> dict[str, bytes]:
+        """What is to be kept beside the keys since this was asked last."""
+        changed, self._changed = self._changed, set()
+        return {key: self._spent[key].pack() for key in sorted(changed)}
+
+    def next_ms(self, now_ms: int) -> int | None:
+        """When to look again though there are no news; None: not for their time."""
+        spent = [self._spent[key].next_ms(now_ms) for key in self._open
+                 if key in self._spent and self._rate_room(key, now_ms) <= 1]  # the last one may be kept for somebody
+        stopped = [stop.until_ms or 0 for stop in self.stops.all] if self._of_key else []
+        checks = [window.check_ms or 0 for window in self._windows.values()]
+        instants = [instant for instant in (*spent, *stopped, *checks) if instant > now_ms]
+        if self._lines[GATE_LATER] > 0 and self._later_ms is not None:
+            instants.append(self._later_ms)
+        if self.resting:
+            instants.append(now_ms + _RESTS_MS)
+        return min(instants, default=None)
+
+    # Decisions
+
+    def join(self, new: Joined) -> None:
+        """New jobs stand in a line. They may be counted already: `seen` puts that right."""
+        self._meet(new.line, new.place, new.jobs)
+
+    def seen(self, line: str, asked: int, found: int) -> None:
+        """So many jobs were found in a line, of which so many were asked for.
+
+        A job that ends in a line is counted there until this is told, for no news say where it stood.
+        """
+        if found == 0:
+            self._drop(line)
+        elif found < asked and line in self._lines:
+            self._lines[line] = found
+
+    def heard(self, row: GatedRow, state: JobState, due_ms: int, now_ms: int) -> GateStep | None:
+        """What becomes of a job that holds its keys, and of which there is news; None: nothing.
+
+        Args:
+            row: the job as the store has it now.
+            state: what it became: DELAYED, or it was over.
+            due_ms: for DELAYED: when it may begin.
+            now_ms: the store's clock.
+        """
+        if state is JobState.DELAYED and self._keeps(row, due_ms - now_ms):
+            return None
+        self._count(row, now_ms)
+        self._time(row, state, now_ms)
+        about = about_of(row.about)
+        if about.serial and state is JobState.COMPLETED:
+            self.serial.completed(row.id, about.serial, now_ms)
+        window = self._windows.get(about.queue)
+        if self._has_nodes and window is not None and row.id in window.jobs and state in _RAN:
+            window.ended(now_ms)
+        self._leave(row)
+        if state is not JobState.DELAYED:
+            return GateStep(row, GONE, ticket=self.serial.release(row.id))
+        return self._to_front(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
+
+    def _keeps(self, row: GatedRow, pause_ms: int) -> bool:
+        """Whether a job keeps its keys during a pause. One that is over may have been followed by another by now."""
+        wanted = any(key in self._of_key or self._successors.of(key) for key in about_of(row.about).keys)
+        return pause_ms <= 0 or (pause_ms < _KEEPS_MS and row.place == FREE and not wanted)
+
+    def started(self, row: GatedRow, now_ms: int) -> GateStep | None:
+        """Its node has seen it run: for its rates it started no later than now."""
+        if not row.place & PENDING:
+            return None
+        self._count(row, now_ms)
+        return GateStep(row, LET_IN, row.place & ~PENDING | USED)
+
+    def taken_over(self, rows: Iterable[GatedRow]) -> None:
+        """The store has these so: successors that are none any more hold their keys."""
+        for row in rows:
+            if row.place != SUCCESSOR and (key := self._successors.remove(row.id)) is not None:
+                self._held.setdefault(key, set()).add(row.id)
+
+    def promote(self, rows: Mapping[str, GatedRow], now_ms: int) -> list[GateStep]:
+        """The oldest successors get the room that their keys have: no node has handed it over."""
+        steps = [GateStep(rows[job_id], LET_IN, FREE) for key in self._successors.keys if not self._has_rate(key)
+                 for job_id in islice(self._successors.of(key), max(0, self._room(key, now_ms))) if job_id in rows]
+        self.taken_over(step.row._replace(place=step.place) for step in steps)
+        return steps
+
+    def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
+        """What `decide` makes of a survey; but the successors that were let in last go to the holders of their keys."""
+        let_in, self._unplanned = self._unplanned, []
+        for queue, window in self._windows.items():
+            window.backlog = survey.ready.get(queue, 0) - len(window.jobs)
+        if self.serial.ids:
+            self.serial.spare = spare_room(survey, let_in)
+        if not let_in or not (self._successors.keys or any(one.in_batch for one in let_in)):
+            return decide(survey)
+        lacking = {key: self._whereabouts.lacking(sorted(self._held.get(key, ())), self._successors.of(key))
+                   for key in {one.follows for one in let_in} if key is not None}
+        return self._whereabouts.plan(survey, let_in, lacking, decide)
+
+    def ended_in_line(self, job_id: str) -> None:
+        """A job that held no keys is over."""
+        self._claims.drop(job_id)
+        self.overcounts = True
+
+    def pass_turn(self, job_id: str) -> GateStep | None:
+        """Return the step that drops the ticket of a job which has ended while it was not admitted, if it has one."""
+        ticket = None if job_id in self._inside else self.serial.release(job_id)
+        return ticket and GateStep(GatedRow(job_id, LET_IN, FREE, b""), GONE, ticket=ticket)
+
+    def recount(self, lengths: Mapping[str, int]) -> None:
+        """The store has so many in each line. Where it has more, news of them are on their way."""
+        self.overcounts = False
+        for line, jobs in list(self._lines.items()):
+            self.seen(line, jobs, lengths.get(line, 0))
+
+    @property
+    def lengths(self) -> Mapping[str, int]:
+        """How many jobs each line is taken to have."""
+        return self._lines
+
+    @property
+    def keyed(self) -> bool:
+        """Jobs wait for a key."""
+        return bool(self._of_key)
+
+    @property
+    def keys(self) -> Collection[KeyRow]:
+        """As they were read."""
+        return self._keys.values()
+
+    @property
+    def claimants(self) -> tuple[str, ...]:
+        """The jobs that keys are kept for."""
+        return tuple(self._claims.lines)
+
+    @property
+    def empty(self) -> bool:
+        """Nobody waits, and nobody was let in."""
+        return not self._inside and not self._lines and not self.serial.ids
+
+    @property
+    def lines(self) -> int:
+        """How many lines are taken to have jobs."""
+        return len(self._lines)
+
+    @property
+    def inside(self) -> Collection[str]:
+        """The jobs that were let in."""
+        return self._inside.keys()
+
+    @property
+    def successors(self) -> tuple[str, ...]:
+        """Those of them that are not known to hold their keys."""
+        return tuple(self._successors.ids)
+
+    def stand_back(self, row: GatedRow, now_ms: int) -> GateStep:
+        """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
+        self._take_back(row, now_ms)
+        return self._line_up(row, RESTS + about_of(row.about).queue, 0)
+
+    def put_back(self, row: GatedRow) -> GateStep:
+        """Return a ready job of the `excess` to its position in its tenant's wait list."""
+        about = about_of(row.about)
+        place = self._windows[about.queue].jobs[row.id]
+        self._leave(row)
+        return self._line_up(row, line_of(about, None), place)
+
+    def throttled(self, row: GatedRow, until_ms: int) -> list[str]:
+        """A job was told to come later: nobody needs to try before. Returns who was let in for its keys."""
+        keys = about_of(row.about).keys
+        for key in keys:
+            spent = self._spent.setdefault(key, Spent())
+            spent.until_ms = max(spent.until_ms, until_ms)
+            self._changed.add(key)
+        return [job_id for key in keys for job_id in (*self._held.get(key, ()), *self._successors.of(key))]
+
+    def stopped(self, now_ms: int) -> set[str]:
+        """For `stop`: who holds a key that an operator has stopped, and successors that his numbers allow no more."""
+        keys = [key for key in self._held if self.stops.of(key, now_ms)] if self.stops.all else []
+        unfit = [key for key in self._successors.keys if not self._successors_max(key, now_ms)]
+        return {*(job_id for key in keys for job_id in self._held[key]),
+                *(job_id for key in unfit for job_id in self._successors.of(key))}
+
+    def stop(self, row: GatedRow, now_ms: int, *, ready: bool) -> GateStep:
+        """A job whose key has to wait goes back into its line; if a node has it, it has no leave to start any more."""
+        if not ready:
+            return GateStep(row, LET_IN, without_leave(row.place))
+        self._take_back(row, now_ms)
+        return self._to_front(row, now_ms)
+
+    def admit(self, rows: Iterable[GatedRow], now_ms: int, begun: Collection[str] = ()) -> list[GateStep]:
+        """Decide on the first jobs of a line, in their order; begun: due jobs that go before others of their lines."""
+        steps: list[GateStep] = []
+        for row in rows:
+            if row.line == GATE_LATER and row.place > now_ms:
+                self._later_ms = row.place
+                break
+            if row.id in self._inside:  # it was retried, and the news of its end are yet to be heard
+                self._retried.add(row.id)
+                continue
+            if not self._fits_window(row, now_ms):
+                break
+            step = self._look(row, now_ms, had_turn=row.line != GATE_LATER, begun=row.id in begun)
+            if step.line == row.line:  # it has no room, and so have those behind it
+                break
+            steps.append(step)
+        else:
+            self._later_ms = self._later_ms if self._later_ms is None or self._lines[GATE_LATER] else None
+        return steps
+
+    def give_turn(self, key: str, rows: Sequence[GatedRow], now_ms: int) -> list[GateStep]:
+        """Decide on the first jobs of a serial key's wait list: one gets the turn, and others may follow it."""
+        batch = self.serial.next_batch(key, rows, self._inside)
+        steps = [self._look(row, now_ms)._replace(ticket=ticket) for row, ticket in batch[:1]]
+        for (before, _), (row, ticket) in pairwise(batch):
+            about = about_of(row.about)
+            self._let_in(row, about, SUCCESSOR, now_ms)
+            follower = row._replace(about=pack_about(about._replace(follows=before.id)))
+            steps.append(GateStep(follower, LET_IN, SUCCESSOR, ticket))
+        if len(batch) > 1:
+            self._unplanned[-len(batch):] = [one._replace(in_batch=True) for one in self._unplanned[-len(batch):]]
+        return steps
+
+    def _await_turn(self, row: GatedRow, key: str, asked_ms: int) -> GateStep:
+        """Put a job into its serial key's wait list: by its ticket, or else behind those that came before."""
+        return self._line_up(row, SERIAL + key, self.serial.number_of(row.id, key) or NO_TICKET + asked_ms)
+
+    def _fits_window(self, row: GatedRow, now_ms: int) -> bool:
+        """Narrow the window for a tenant's job with keys: to take that back would break the order of its keys."""
+        about = about_of(row.about)
+        if not about.keys or not row.line.startswith(TENANT):
+            return True
+        self._windows[about.queue].narrow(now_ms)
+        return self._window_room(about.queue, now_ms) > 0
+
+    def _look(self, row: GatedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False) -> GateStep:
+        """Let the job in, or into the line that it has to wait in."""
+        about = about_of(row.about)
+        if about.serial and self.serial.first_of(about.serial) != row.id:
+            return self._await_turn(row, about.serial, row.place if row.line == GATE_LATER else now_ms)
+        place = row.place if had_turn else place_of(about, 0 if begun else now_ms)
+        if about.tenant is not None and not had_turn:
+            return self._line_up(row, line_of(about, None), place)
+        if about.keys and not self._serves(about.queue):
+            self._claims.drop(row.id)
+            return self._line_up(row, RESTS + about.queue, place)
+        if stopped := self.stops.first(about.keys, now_ms):  # that may last: nothing is kept for it meanwhile
+            self._claims.drop(row.id)
+            line = line_of(about, stopped)
+            return GateStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
+        return self._try_keys(row, about, place, now_ms)
+
+    def _try_keys(self, row: GatedRow, about: About, place: int, now_ms: int) -> GateStep:
+        """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
+        lacks = [key for key in about.keys if self._room(key, now_ms) <= self._claims.kept(key, place)]
+        if key_of_line(row.line) in lacks:
+            follows = key_to_hand_over(row.about) is not None and self._room_to_follow(lacks[0], now_ms) > 0
+            return self._let_in(row, about, SUCCESSOR, now_ms) if follows else GateStep(row, row.line, row.place)
+        if lacks:
+            line = line_of(about, lacks[0])
+            self._claim(row, about, line, [key for key in lacks if self._rate_room(key, now_ms) <= 0])
+            return self._line_up(row, line, place)
+        return self._let_in(row, about, PENDING if any(map(self._has_rate, about.keys)) else FREE, now_ms)
+
+    def _let_in(self, row: GatedRow, about: About, flags: int, now_ms: int) -> GateStep:
+        if (key := key_to_hand_over(row.about)) is not None:
+            self._successors.let_in(row.id, now_ms)
+        if about.serial:
+            self.serial.admitted(row.id, about.serial, now_ms)
+        self._unplanned.append(LetIn(row.id, about.queue, row.place, key if flags == SUCCESSOR else None))
+        self._claims.drop(row.id)
+        self._out_of(row, let_in=True)
+        self._enter(row.id, about, flags, row.place if row.line.startswith(TENANT) else None)
+        if flags == FREE or not about.keys:
+            self.plain[row.id] = GatedRow(row.id, LET_IN, flags, row.about)
+        in_turn = row.line.startswith(TENANT) and self._windows[about.queue].keeps_turn(row.id)
+        return GateStep(row, LET_IN, flags, due_ms=asked_ms_of(row.place) if in_turn else 0)
+
+    def _claim(self, row: GatedRow, about: About, line: str, timed: Collection[str]) -> None:
+        """A job lacks a key, and goes to that one's line. If it had its turn at another, its keys are kept for it.
+
+        Not so at its first key, where each begins. While it waits for a time, by the `timed` keys, only these and its
+        other rates are kept. Both would hold up others for nothing.
+        """
+        key = key_of_line(row.line)
+        if row.id in self._claims or (key is not None and key != about.keys[0]):
+            keys = [one for one in about.keys if not timed or one in timed or limit_of(self._keys, one).rate]
+            self._claims.drop(row.id)
+            self._claims.make(row.id, keys, row.place, line)
+
+    def _serves(self, queue: str) -> bool:
+        """Whether jobs of a queue begin anywhere; where no node tells of slots, all wait for the first one."""
+        return not self._slots or self._slots.get(queue, 0) > 0
+
+    def _room(self, key: str, now_ms: int) -> int:
+        """How many more may begin under a key."""
+        limit, room = limit_of(self._keys, key), self._rate_room(key, now_ms)
+        return room if limit.running is None else min(room, limit.running - len(self._held.get(key, ())))
+
+    def _has_rate(self, key: str) -> bool:
+        return limit_of(self._keys, key).rate is not None
+
+    def _successors_max(self, key: str, now_ms: int) -> int:
+        """None under a rate, nor where one job runs, for these keep their order; none while too many run."""
+        running = limit_of(self._keys, key).running or 0
+        fits = running > 1 and not self._has_rate(key) and self._rate_room(key, now_ms) > 0
+        return running if self._has_nodes and fits and self._room(key, now_ms) >= 0 else 0
+
+    def _room_to_follow(self, key: str, now_ms: int) -> int:
+        """How many more successors a key may get. None while it is kept for somebody: it would never be free."""
+        if not self._successors.wanted(key) or self._claims.any_of(key) or self._rate_room(key, now_ms) <= 0:
+            return 0
+        return max(0, self._successors.room(key))
+
+    def _time(self, row: GatedRow, state: JobState, now_ms: int) -> None:
+        """A job gives its key back: how many successors that should have."""
+        key = key_to_hand_over(row.about)
+        if key is None or key not in self._of_key:
+            return
+        if row.place & ASKS:  # it has waited in vain
+            self._successors.want(key, 0)
+            return
+        most = limit_of(self._keys, key).running if self._successors.wanted(key) else self._successors_max(key, now_ms)
+        self._successors.ended(row.id, key, most or 0 if state is JobState.COMPLETED else 0, now_ms)
+
+    def _rate_room(self, key: str, now_ms: int) -> int:
+        """The same by its rate, by what it was told, and by a stop."""
+        if self.stops.all and self.stops.of(key, now_ms):
+            return 0
+        limit, spent = limit_of(self._keys, key), self._spent.get(key)
+        room = limit.rate if spent is None else spent.room(limit, now_ms)
+        return BATCH if room is None else room - len(self._pending.get(key, ()))
+
+    def _key_turns(self, now_ms: int) -> Iterator[tuple[str, int]]:
+        """Whose jobs come next under each key that has room. Those without a tenant are as one tenant."""
+        keys, jobs = list(self._open), 0
+        for at, key in enumerate(keys):
+            if jobs >= ROUND_MAX:  # the next round begins with the others
+                for served in filter(self._open.__contains__, keys[:at]):
+                    self._open[served] = self._open.pop(served)
+                return
+            lines = self._of_key[key]
+            room = max(0, self._room(key, now_ms)) + self._room_to_follow(key, now_ms)
+            if room > 0 and len(lines) > 1:
+                turns = self._key_shares[key].turns(self._lines, room)
+                jobs += turns.total()
+                yield from turns.items()
+            elif room > 0:  # the first of a line may be of a queue that rests, and there may be many
+                jobs += min(room, BATCH, self._lines[lines[0]])
+                yield lines[0], BATCH if self._rests else room
+            elif self._rate_room(key, now_ms) > 0 and not self._successors.wanted(key):
+                del self._open[key]
+
+    def _turns(self, now_ms: int) -> list[tuple[str, int]]:
+        """Whose jobs come next in each queue with tenants."""
+        return [turn for queue, shares in self._queue_shares.items()
+                for turn in shares.turns(self._lines, self._window_room(queue, now_ms)).items()]
+
+    def _window_room(self, queue: str, now_ms: int) -> int:
+        return self._windows[queue].room(self._slots_of(queue), now_ms)
+
+    def _slots_of(self, queue: str) -> int:
+        return self._slots.get(queue, _SLOTS)
+
+    # What is known
+
+    def _to_front(self, row: GatedRow, now_ms: int) -> GateStep:
+        """It was let in, and could not start: it has waited long enough."""
+        about = about_of(row.about)
+        if about.serial and not about.keys:
+            return self._await_turn(row, about.serial, now_ms)
+        key = self.stops.first(about.keys, now_ms) or next(iter(about.keys), None)
+        return self._line_up(row, line_of(about, key), place_of(about, 0))
+
+    def _line_up(self, row: GatedRow, line: str, place: int) -> GateStep:
+        self._out_of(row)
+        self._meet(line, place, 1)
+        return GateStep(row, line, place)
+
+    def _meet(self, line: str, place: int, jobs: int) -> None:
+        """So many join a line, the first at this place."""
+        if jobs <= 0:
+            return
+        if line == GATE_LATER:
+            self._later_ms = place if self._later_ms is None else min(place, self._later_ms)
+        elif (key := serial_of_line(line)) is not None:
+            self.serial.joined(key)
+        elif line not in self._lines:
+            self._begin(line)
+        self._lines[line] += jobs
+
+    def _begin(self, line: str) -> None:
+        """A line that was empty is so no more."""
+        if line.startswith(TENANT):
+            self._queue_shares.setdefault(queue_of_line(line), Shares()).begins(line)
+        elif line.startswith(RESTS):
+            self._rests[line] = None
+        elif (key := key_of_line(line)) is not None:
+            self._of_key.setdefault(key, []).append(line)
+            self._open[key] = None
+            self._key_shares.setdefault(key, Shares()).begins(line)
+
+    def _drop(self, line: str) -> None:
+        """A line is empty."""
+        if self._lines.pop(line, None) is None:
+            return
+        self._rests.pop(line, None)
+        if line.startswith(TENANT):
+            self._queue_shares[queue_of_line(line)].ends(line)
+        elif (key := serial_of_line(line)) is not None:
+            self.serial.emptied(key)
+        elif (key := key_of_line(line)) is not None:
+            self._of_key[key].remove(line)
+            self._key_shares[key].ends(line)
+            if not self._of_key[key]:
+                del self._of_key[key], self._key_shares[key]
+                self._open.pop(key, None)
+                self._successors.want(key, 0)
+
+    def _out_of(self, row: GatedRow, *, let_in: bool = False) -> None:
+        """The job leaves its line. That is a turn of its tenant in its queue; under a key, if it gets the key."""
+        line, key = row.line, key_of_line(row.line)
+        if line.startswith(TENANT) or (let_in and key in self._key_shares):
+            shares = self._queue_shares[queue_of_line(line)] if key is None else self._key_shares[key]
+            tenant = about_of(row.about).tenant
+            shares.had_turn(line, 1.0 if tenant is None or line.startswith(KEY) else tenant.weight)
+        if self._lines[line] <= 1:
+            self._drop(line)
+        else:
+            self._lines[line] -= 1
+
+    def _enter(self, job_id: str, about: About, flags: int, place: int | None) -> None:
+        """Count a job as admitted; place: its position in its tenant's line, None if it comes from another one.
+
+        Those whom a key lets in are not in the window: else they could use up all turns of a queue.
+        """
+        self._inside[job_id] = about
+        self._of_queue.setdefault(about.queue, set()).add(job_id)
+        if place is not None and about.tenant is not None:
+            self._windows[about.queue].jobs[job_id] = place
+        if flags == SUCCESSOR and len(about.keys) == 1:
+            self._successors.add(job_id, about.keys[0])
+            return
+        for key in about.keys:
+            self._held.setdefault(key, set()).add(job_id)
+            if flags & PENDING:
+                self._pending.setdefault(key, set()).add(job_id)
+
+    def _count(self, row: GatedRow, now_ms: int) -> None:
+        """If the job has started under a rate, it has by now."""
+        for key in about_of(row.about).keys if row.place & PENDING else ():
+            limit = limit_of(self._keys, key)
+            if _discard(self._pending, key, row.id) and limit.rate is not None:
+                self._spent.setdefault(key, Spent()).spend(limit, now_ms)
+                self._changed.add(key)
+
+    def _take_back(self, row: GatedRow, now_ms: int) -> None:
+        """A job that is ready gives its keys back. It has not started, unless a node had it."""
+        if row.place & USED and not row.place & UNTOUCHED:
+            self._count(row, now_ms)
+        self._leave(row)
+
+    def _leave(self, row: GatedRow) -> None:
+        """The job has its keys no more."""
+        about = self._inside.pop(row.id, None)
+        if about is None:
+            return
+        self.plain.pop(row.id, None)
+        if row.id in self._retried:
+            self._retried.remove(row.id)
+            self._later_ms = 0
+        self._successors.left(row.id)
+        self._whereabouts.left(row.id)
+        if about.serial:
+            self.serial.left(row.id, about.serial)
+        _discard(self._of_queue, about.queue, row.id)
+        if about.queue in self._windows:
+            self._windows[about.queue].remove(row.id)
+        for key in about.keys:
+            _discard(self._held, key, row.id)
+            _discard(self._pending, key, row.id)
+            if key in self._of_key:
+                self._open[key] = None
+
+
+def _discard(sets: dict[str, set[str]], name: str, job_id: str) -> bool:
+    """Take a job out of a set, and leave no empty one; whether it was in it."""
+    found = sets.get(name)
+    if found is None or job_id not in found:
+        return False
+    found.remove(job_id)
+    if not found:
+        del sets[name]
+    return True

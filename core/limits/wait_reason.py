@@ -1,0 +1,112 @@
+"""What a job that must be let in waits for, in a sentence."""
+
+from __future__ import annotations
+
+import shlex
+from typing import TYPE_CHECKING, NamedTuple
+
+from callboard.core.limits.admission import BATCH, limit_of
+from callboard.core.limits.rate_window import Spent
+from callboard.core.limits.stops import Stops, told_stop
+from callboard.core.limits.wait_lists import key_of_line, resting_queue, serial_of_line, tenant_of_line
+from callboard.core.storage.wait_lists import GATE_LATER
+from callboard.core.text.printable import span
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from callboard.core.records import KeyLimit, KeyRow
+
+
+class InLine(NamedTuple):
+    """Where a job waits to be let in.
+
+    Attributes:
+        line, place: the job's.
+        keys: those that have numbers or a stop, or have spent some.
+        ahead: who is before it in its line, as far as was counted.
+        own: the job's keys, where they are known.
+        turn: the job that has the turn of its serial key; empty: none.
+    """
+
+    line: str
+    place: int
+    keys: Sequence[KeyRow]
+    ahead: int
+    own: Sequence[str] = ()
+    turn: str = ""
+
+
+def told_limit(limit: KeyLimit | None) -> str:
+    """Such as `3 at once, 100 in 60 s`."""
+    if limit is None:
+        return "one at a time"
+    parts = [] if limit.running is None else [f"{limit.running:,} at once"]
+    return ", ".join([*parts, *([] if limit.rate is None else [f"{limit.rate:,} in {limit.per_s:g} s"])])
+
+
+def told_turn(key: str, holder: str) -> str:
+    """Return the sentence for a job that waits for the turn of a serial key."""
+    if not holder:
+        return f"it waits for the turn of serial key {key}, which the leader passes on within a second"
+    return (f"it waits for the turn of serial key {key}, which job {holder} has until it ends "
+            f"(`callboard why {shlex.quote(holder)}`)")
+
+
+def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
+    """A word for scripts, and the sentence."""
+    if serial_of_line(where.line) is not None:
+        return _told_unstopped(where, now_ms)
+    stops, key = Stops(where.keys), key_of_line(where.line)
+    for one in (key, *where.own) if key is not None else where.own:
+        if (stop := stops.last(one)) is None:
+            continue
+        family = "" if stop.key == one else f", with all of {stop.key},"
+        argument = shlex.join(["--", stop.key] if stop.key.startswith("-") else [stop.key])
+        told = f"key {one}{family} is {told_stop(stop, now_ms)}; `callboard key start {argument}` starts it now"
+        if where.line != GATE_LATER or where.place <= now_ms:
+            return "stopped", told
+        return "delayed", f"it may begin in {span(where.place - now_ms)}. Besides, {told}"
+    return _told_unstopped(where, now_ms)
+
+
+def _told_unstopped(where: InLine, now_ms: int) -> tuple[str, str]:
+    line = where.line
+    if line == GATE_LATER and where.place <= now_ms:
+        return "next", "the leader looks within a second whether there is room for it"
+    if line == GATE_LATER:
+        left_ms = where.place - now_ms
+        return "delayed", f"it may begin in {span(left_ms)}, and needs room under its keys then"
+    before = f"{where.ahead:,}{' or more' if where.ahead >= BATCH else ''} wait before it"
+    if (serial := serial_of_line(line)) is not None:
+        return "serial", f"{told_turn(serial, where.turn)}; {before}"
+    tenant = tenant_of_line(line)
+    if tenant is not None:
+        return "tenant", (f"it waits for the turn of tenant {tenant}: the tenants of a queue have equal shares of it, "
+                          f"or shares by their weights; {before}")
+    key = key_of_line(line)
+    if key is None:
+        return "next", f"it waits, without its keys, until queue {resting_queue(line)} gives jobs away; {before}"
+    return "key", f"{_told_key(key, where.keys, now_ms)}; {before}"
+
+
+def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
+    known = {row.key: row for row in keys}
+    limit = limit_of(known, key)
+    spent = Spent.unpack(known[key].spent) if key in known else Spent()
+    if now_ms < spent.until_ms:
+        left_ms = spent.until_ms - now_ms
+        return f"a job of key {key} was told to come later: nothing begins under it for {span(left_ms)}"
+    remedy = f"`callboard limit --key {shlex.quote(key)} --running N` changes that"
+    if 0 in {limit.running, limit.rate}:
+        return f"key {key} lets none begin, for its limit is 0; {remedy}"
+    if limit.rate is not None and spent.room(limit, now_ms) == 0:
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
+                f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
+    if limit.rate is not None:
+        running = "" if limit.running is None else f", and {limit.running:,} run at once"
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; jobs that were let in have that "
+                "room, whether they run or wait for a slot")
+    if limit.running is None:
+        return f"key {key} has room, and the leader looks within a second"
+    return f"key {key} lets {limit.running:,} run at once, and so many do; {remedy}"

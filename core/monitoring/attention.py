@@ -1,0 +1,120 @@
+"""Problems that need an operator, because the cluster can't resolve them itself."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from callboard.core.monitoring.waiting import Stopped, Waits
+
+BURST_JOBS: Final = 10
+BURST_MINUTES: Final = 5
+BURST_TIMES: Final = 4
+"""A burst is BURST_JOBS failures in BURST_MINUTES, at this multiple of the hour's average. A trickle is not."""
+DIED: Final = ("ChildDied", "NodeLost")
+"""The error kinds of processes that died. They carry no exception from the job."""
+REMEDIES: Final = {
+    "unknown_job": "no node knows this job: start one whose app defines it",
+    "no_key": "no node has the payload key that they are sealed with",
+    "not_sealed": "all nodes take only sealed jobs, and these are not",
+    "unserved": "no node serves this queue: start one that does",
+    "stopped": "it is stopped until somebody starts it",
+    "limit": "its limit is 0, so none of them starts",
+    "step": "one before them failed: retry it, or cancel the workflow",
+    "hours": "it is closed, as its opening hours can't be read: set them anew with `callboard limit`",
+}
+
+
+class Stuck(NamedTuple):
+    """Jobs that wait until a person does something.
+
+    Attributes:
+        kind: paused, unserved, hours (unreadable), stopped or limit (their key), step (one failed); or what the nodes
+            lack: unknown_job, no_key, not_sealed, or a description of the function that their arguments need.
+        jobs: Their number, or 0 if unknown.
+        name: The job name, if the problem concerns only that one; otherwise empty.
+        about: The key, or the workflow whose step failed.
+    """
+
+    kind: str
+    queue: str
+    jobs: int
+    name: str = ""
+    about: str = ""
+
+    @property
+    def what(self) -> str:
+        """A headline that names the affected jobs and the problem."""
+        if self.kind == "paused":
+            return f"{self.queue} is paused"
+        if self.kind == "step":
+            return f"steps wait in {self.queue}"
+        wait = f"wait{'s' * (self.jobs == 1)}"
+        if self.about:
+            number = f"{self.jobs:,} " if self.jobs else ""
+            return f"{number}job{'s' * (self.jobs != 1)} in {self.queue} {wait} for {self.about}"
+        return f"{self.jobs:,} {self.name} {wait}" if self.name else (
+            f"{self.jobs:,} job{'s' * (self.jobs != 1)} {wait} in {self.queue}")
+
+    @property
+    def text(self) -> str:
+        """The problem's extent or remedy."""
+        if self.kind == "paused":
+            return f"{self.jobs:,} job{'s' * (self.jobs != 1)} wait{'s' * (self.jobs == 1)}"
+        return REMEDIES.get(self.kind) or f"no node has {self.kind}: start one with such code, or cancel them"
+
+
+class Counted(Protocol):
+    """A queue's counts, from a store or a Status."""
+
+    @property
+    def queue(self) -> str:
+        """Its name."""
+        ...
+
+    @property
+    def ready(self) -> int:
+        """Jobs that could start."""
+        ...
+
+    @property
+    def delayed(self) -> int:
+        """Jobs whose time has not come."""
+        ...
+
+    @property
+    def paused(self) -> bool:
+        """True if the queue is paused."""
+        ...
+
+
+def stuck(counts: Iterable[Counted], unserved: Mapping[str, int], unknown: Iterable[Stuck]) -> list[Stuck]:
+    """List paused queues with waiting jobs, unserved queues and unroutable jobs, largest first."""
+    paused = [Stuck("paused", one.queue, one.ready + one.delayed) for one in counts
+              if one.paused and one.ready + one.delayed]
+    names = {one.queue for one in paused}
+    alone = [Stuck("unserved", queue, jobs) for queue, jobs in unserved.items() if queue not in names]
+    return sorted([*paused, *alone, *unknown], key=lambda one: -one.jobs)
+
+
+def held_up(queue: str, waits: Waits, stopped: Iterable[Stopped]) -> list[Stuck]:
+    """List a queue's jobs that are blocked indefinitely by a key or a failed step."""
+    jobs = waits.limit.jobs if len(waits.keys) == 1 and not waits.limit.at_least else 0
+    found = [Stuck("limit" if one.by_limit else "stopped", queue, jobs, about=one.key)
+             for one in stopped if one.until_ms is None][:1]
+    return [*found, Stuck("step", queue, 0, about=waits.failed_flow)] if waits.failed_flow else found
+
+
+def most_telling(found: Sequence[Stuck], most: int) -> list[Stuck]:
+    """Select up to `most` problems, in order. Those that an operator caused, and may have forgotten, come first."""
+    kept = set(sorted(found, key=lambda one: one.kind not in {"paused", "stopped", "limit"})[:most])
+    return [one for one in found if one in kept]
+
+
+def burst(failures: Sequence[int]) -> bool:
+    """Return True if an hour's per-minute failure counts contain a burst."""
+    most = max((sum(failures[at : at + BURST_MINUTES]) for at in range(len(failures))), default=0)
+    usual = sum(failures) * BURST_MINUTES / max(1, len(failures))
+    return most >= BURST_JOBS and most >= BURST_TIMES * usual

@@ -1,0 +1,240 @@
+"""Grouping of failed jobs by cause: the same job name, error type and location in the app's code.
+
+Failed jobs are counted in slices. New failures appear only at the head, so they are counted once. Slices from which
+jobs were removed are recounted. `core/kv/causes.py` reads the jobs and stores the count.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from collections import Counter
+from heapq import nlargest
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.error_record import decode_error
+from callboard.core.errors import CodecError
+from callboard.core.monitoring.minutes import MINUTE_MS
+from callboard.core.records import ErrorRecord
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+    from callboard.core.records import JobRecord, Token
+
+PAST_MINUTES: Final = 60
+"""Failures are kept by the minute for so long."""
+SLICES_MAX: Final = 48
+CAUSES_MAX: Final = 150
+"""The number of causes, the largest, that a slice keeps apart. The rest are merged."""
+OTHERS: Final = ""
+"""The key of the merged causes."""
+_FRAME: Final = re.compile(r'^\s*File "([^"]+)", line \d+, in (.+)$', re.MULTILINE)
+_OTHERS: Final = re.compile(r"/(?:site|dist)-packages/|/lib(?:64)?/python\d|/callboard/(?:core|backends|actors)/|^<")
+_VARYING: Final = re.compile(r"\d+|(?<=did not complete, first )[^\s;]+")  # the second: the id of a workflow's job
+_TEXT_MAX: Final = 200
+
+
+class Cause(NamedTuple):
+    """The properties by which failed jobs are grouped.
+
+    Attributes:
+        place: The file and function of the app's innermost frame or, without one, the message with digits removed.
+        in_code: True if `place` is a location in the code.
+    """
+
+    name: str
+    kind: str
+    place: str
+    in_code: bool = False
+
+    @property
+    def key(self) -> str:
+        """A digest that identifies the cause in counts and commands without revealing error text."""
+        return hashlib.sha256(repr(tuple(self)).encode("utf-8", "surrogatepass")).hexdigest()[:32]
+
+
+class Failure(NamedTuple):
+    """The fields of a failed job that an admin command needs."""
+
+    id: str
+    token: Token | None
+    finished_ms: int
+
+
+class Group(NamedTuple):
+    """Failed jobs of one cause.
+
+    Attributes:
+        message: of the newest, in one line.
+        jobs: how many.
+        minutes: how many failed in each of the last minutes, the newest at the end.
+    """
+
+    cause: Cause
+    message: str
+    jobs: int
+    newest: Failure
+    oldest_ms: int
+    minutes: tuple[int, ...]
+
+
+class Count(NamedTuple):
+    """Statistics of one cause's failed jobs, without any error text.
+
+    Attributes:
+        newest: The id of the newest job.
+        minutes: Recent failures per minute, keyed by minutes since 1970.
+    """
+
+    jobs: int
+    newest: str
+    newest_ms: int
+    oldest_ms: int
+    minutes: Mapping[int, int]
+
+
+class Slice(NamedTuple):
+    """A range of the failed jobs, extending to the start of the next slice.
+
+    Attributes:
+        top: Its start, as a `place_in_list` value.
+        counts: The counts by cause key.
+    """
+
+    top: tuple[int, int]
+    counts: Mapping[str, Count]
+
+    @property
+    def jobs(self) -> int:
+        """The number of jobs over all causes."""
+        return sum(one.jobs for one in self.counts.values())
+
+
+class Counted(NamedTuple):
+    """All failed jobs, counted by cause.
+
+    Attributes:
+        slices: the newest first.
+        unread: jobs that the store counts, and does not give: their rows are damaged.
+    """
+
+    slices: tuple[Slice, ...] = ()
+    unread: int = 0
+
+    @property
+    def jobs(self) -> int:
+        """The number of jobs counted."""
+        return sum(one.jobs for one in self.slices)
+
+
+def place_in_list(job: JobRecord) -> tuple[int, int]:
+    """Return a failed job's sort key. The highest comes first."""
+    return job.finished_ms or 0, job.ref
+
+
+def counts_of(jobs: Iterable[JobRecord], now_ms: int) -> dict[str, Count]:
+    """Count failed jobs, given newest first, by cause."""
+    keys: dict[tuple[str, bytes | None], str] = {}
+    alike: dict[str, list[JobRecord]] = {}
+    for job in jobs:
+        if (job.name, job.error) not in keys:
+            keys[job.name, job.error] = cause_of(job.name, error_of(job)).key
+        alike.setdefault(keys[job.name, job.error], []).append(job)
+    first = now_ms // MINUTE_MS - PAST_MINUTES
+    return {key: Count(len(some), some[0].id, some[0].finished_ms or 0, some[-1].finished_ms or 0,
+                       Counter(minute for job in some if (minute := (job.finished_ms or 0) // MINUTE_MS) > first))
+            for key, some in alike.items()}
+
+
+def added(parts: Iterable[Mapping[str, Count]]) -> dict[str, Count]:
+    """Merge counts, given newest first."""
+    alike: dict[str, list[Count]] = {}
+    for part in parts:
+        for key, one in part.items():
+            alike.setdefault(key, []).append(one)
+    return {key: _sum(some) for key, some in alike.items()}
+
+
+def _sum(some: Sequence[Count]) -> Count:
+    if len(some) == 1:
+        return some[0]
+    minutes: Counter[int] = Counter()
+    for one in some:
+        minutes.update(one.minutes)
+    newest = max(some, key=lambda one: one.newest_ms)
+    return Count(sum(one.jobs for one in some), newest.newest, newest.newest_ms, min(one.oldest_ms for one in some),
+                 {minute: minutes[minute] for minute in nlargest(PAST_MINUTES, minutes)})
+
+
+def slice_of(top: tuple[int, int], parts: Iterable[Mapping[str, Count]]) -> Slice:
+    """Merge counts into a slice with at most CAUSES_MAX causes."""
+    counts = added(parts)
+    named = [key for key in counts if key != OTHERS]
+    if len(named) <= CAUSES_MAX:
+        return Slice(top, counts)
+    most = nlargest(CAUSES_MAX, named, key=lambda key: (counts[key].jobs, counts[key].newest_ms))
+    kept = {key: counts.pop(key) for key in most}
+    return Slice(top, {**kept, OTHERS: _sum([*counts.values()])})
+
+
+def fewer(slices: Iterable[Slice]) -> tuple[Slice, ...]:
+    """Drop empty slices, and merge the smallest neighbours until at most SLICES_MAX remain."""
+    found = [one for one in slices if one.counts]
+    while len(found) > SLICES_MAX:
+        sizes = [one.jobs for one in found]
+        _, at = min((sizes[at] + sizes[at + 1], at) for at in range(len(found) - 1))
+        found[at : at + 2] = [slice_of(found[at].top, (found[at].counts, found[at + 1].counts))]
+    return tuple(found)
+
+
+def group_of(count: Count, newest: JobRecord, now_ms: int) -> Group:
+    """Combine a count with its newest job's error."""
+    error, last = error_of(newest), now_ms // MINUTE_MS
+    return Group(cause_of(newest.name, error), " ".join(error.message.split())[:_TEXT_MAX], count.jobs,
+                 Failure(newest.id, newest.token, count.newest_ms), count.oldest_ms,
+                 tuple(count.minutes.get(minute, 0) for minute in range(last - PAST_MINUTES + 1, last + 1)))
+
+
+def error_of(job: JobRecord) -> ErrorRecord:
+    """Return a job's error, or a placeholder if it is unreadable."""
+    if job.error is None:
+        return ErrorRecord("", "")
+    try:
+        return decode_error(job.error)
+    except CodecError:
+        return ErrorRecord("Unknown", "what it failed of can't be read")
+
+
+def cause_of(name: str, error: ErrorRecord) -> Cause:
+    """Return the cause under which a failed job is grouped."""
+    place = place_of(error.traceback)
+    return Cause(name, error.kind, place or _VARYING.sub("", error.message)[:_TEXT_MAX], in_code=bool(place))
+
+
+def place_of(traceback: str) -> str:
+    """Return the file and function of the app's innermost frame, or an empty string."""
+    frames = [(found[1], found[2]) for found in _FRAME.finditer(traceback) if is_own(found[1])]
+    if not frames:
+        return ""
+    path, function = frames[-1]
+    return f"{path.rpartition('/')[2]}, {function[:_TEXT_MAX]}"
+
+
+def is_own(path: str) -> bool:
+    """Return True if a traceback's file belongs to the app rather than a library, Python or callboard."""
+    return not _OTHERS.search(path)
+
+
+def own_lines(traceback: str) -> list[tuple[str, bool]]:
+    """Return a traceback's lines, each flagged True if it belongs to the app's code."""
+    lines: list[tuple[str, bool]] = []
+    own = False
+    for line in traceback.rstrip().splitlines():
+        frame = _FRAME.match(line)
+        if frame is not None:
+            own = is_own(frame[1])
+        elif not line.startswith("    "):
+            own = False
+        lines.append((line, own))
+    return lines

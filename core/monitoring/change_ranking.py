@@ -1,0 +1,105 @@
+"""Ranking of recent changes by how likely each is to have caused an anomaly. It is a heuristic, not proof."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.kv.changes import DEPLOY, LEADER
+from callboard.core.monitoring.anomalies import FAILED_MIN, TIMES, Sort
+from callboard.core.monitoring.minutes import OTHERS
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from callboard.core.kv.changes import Changed
+    from callboard.core.monitoring.anomalies import Trouble
+    from callboard.core.monitoring.rollups import NodeRuns
+
+BACK_MS: Final = 3 * 3_600_000
+"""The look-back window for changes."""
+LIKELY: Final = 0.2
+"""The weight from which a change is shown beside the anomaly."""
+_HALF_MS: Final = 15 * 60_000
+"""The age at which a change's weight is halved."""
+_POINTS: Final = 3.0
+_POINTS_AWAY: Final = 0.2
+_RUNS_MIN: Final = 20
+_WEIGHTS: Final = {
+    #                 piles, slows, stands, fails
+    DEPLOY:          (0.5, 1.0, 0.5, 1.0),
+    LEADER:          (0.1, 0.05, 0.15, 0.05),
+    "SetPaused":     (1.0, 0.1, 1.0, 0.1),
+    "SetHours":      (0.6, 0.05, 0.8, 0.05),
+    "StopKey":       (0.8, 0.1, 0.8, 0.1),
+    "SetKeyLimit":   (0.7, 0.6, 0.7, 0.6),
+    "Scale":         (0.7, 0.3, 0.7, 0.3),
+    "DrainNode":     (0.6, 0.1, 0.6, 0.1),
+    "AdoptCluster":  (0.3, 0.1, 0.5, 0.1),
+    **dict.fromkeys(("RetryAllFailed", "RetryJobs", "RunSchedule"), (0.5, 0.2, 0.05, 0.4)),
+}
+_OTHERS: Final = (0.05,) * len(Sort)
+
+
+class Suspect(NamedTuple):
+    """A change before a minute.
+
+    Attributes:
+        weight: the greater, the likelier; 0 where nothing broke.
+        sign: what speaks for or against it, as a sentence; may be empty.
+    """
+
+    change: Changed
+    weight: float = 0.0
+    sign: str = ""
+
+
+def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: Trouble | None,
+             nodes: Mapping[str, NodeRuns]) -> list[Suspect]:
+    """Rank changes, most likely first or, without an anomaly, newest first.
+
+    Args:
+        changes: The changes, oldest first.
+        then_ms: The start of the minute or step in question.
+        until_ms: Its end. Changes within it count as earlier.
+        trouble: The anomaly that began then.
+        nodes: Each node's executions during the anomaly.
+    """
+    before = [one for one in changes if then_ms - BACK_MS <= one.at_ms < until_ms]
+    if trouble is None:
+        return [Suspect(one) for one in reversed(before)]
+    newest = {one.subject: one for one in before if one.at_ms < then_ms}
+    found: list[Suspect] = []
+    for one in reversed(before):
+        factor, sign = _of_deploy(one, nodes) if one.what == DEPLOY and trouble.sort is Sort.FAILS else (
+            _of_order(one, trouble), "")
+        replaced = one.at_ms < then_ms and newest[one.subject] is not one
+        weight = _WEIGHTS.get(one.what, _OTHERS)[trouble.sort] * factor * (_POINTS_AWAY if replaced else 1.0)
+        found.append(Suspect(one, weight / (1 + max(0, then_ms - one.at_ms) / _HALF_MS), sign))
+    return sorted(found, key=lambda one: -one.weight)
+
+
+def _of_order(one: Changed, trouble: Trouble) -> float:
+    """Return a command's weight factor, by whether it concerns the affected queue, and restricts or releases."""
+    frees = any(one.fields.get(name) is False for name in ("paused", "draining", "stopped"))
+    queue = one.fields.get("queue")
+    factor = 1.0 if queue is None else _POINTS if queue in trouble.queues else _POINTS_AWAY / 2
+    return factor * (_POINTS_AWAY if frees and trouble.sort in {Sort.STANDS, Sort.PILES} else 1.0)
+
+
+def _of_deploy(one: Changed, nodes: Mapping[str, NodeRuns]) -> tuple[float, str]:
+    """Return a deploy's weight factor and evidence, by comparing failures on its nodes with those elsewhere.
+
+    It is neutral unless all nodes are known by name.
+    """
+    there, elsewhere = ([runs for node, runs in nodes.items() if (node in one.nodes) is new] for new in (True, False))
+    ended, raised = sum(runs.ended for runs in there), sum(runs.raised for runs in there)
+    others, others_raised = sum(runs.ended for runs in elsewhere), sum(runs.raised for runs in elsewhere)
+    if one.number > len(one.nodes) or OTHERS in nodes or min(ended, others) < _RUNS_MIN:
+        return 1.0, ""
+    if raised >= FAILED_MIN and raised * others >= TIMES * others_raised * ended:
+        if not others_raised:
+            return _POINTS, "Only jobs that ran there fail."
+        return _POINTS, f"Jobs fail there {raised * others / (others_raised * ended):,.0f} times as often as elsewhere."
+    if raised * others <= others_raised * ended:
+        return _POINTS_AWAY, "Jobs fail on the other nodes no less."
+    return 1.0, ""

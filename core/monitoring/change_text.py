@@ -1,0 +1,129 @@
+"""Descriptions of audit log entries for the dashboard and `callboard changes`. Their stored fields are untrusted."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.kv.changes import API_PUSH, API_REVOKE, API_SEND, DEPLOY, LEADER, SAVED
+from callboard.core.text.printable import printable
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from callboard.core.kv.changes import Changed
+
+    Fields = Mapping[str, Any]
+
+_OF_JOBS: Final = {
+    "CancelJob": "cancelled {}", "RetryFailed": "retried {}", "RetryJobs": "retried {}", "RetryAllFailed": "retried {}",
+    "ForgetFailed": "forgot {} that had failed", "PruneFinished": "removed {} that had ended",
+    "PurgeQueue": "forgot the {} that waited", "PurgeTenant": "forgot {} of a tenant",
+    "RunEdited": "edited and pushed {}", API_PUSH: "pushed {}", API_SEND: "sent an event to {}"}
+_SWITCHES: Final = {
+    "SetPaused": ("paused", "paused {}", "resumed {}"),
+    "PauseSchedule": ("paused", "paused the cron entry {}", "resumed the cron entry {}"),
+    "StopKey": ("stopped", "stopped the key {}", "started the key {} again"),
+    "DrainNode": ("draining", "drained {}", "gave {} jobs again")}
+"""For each on/off command: its field, and the wording for true and for false."""
+
+
+class Words(NamedTuple):
+    """A sentence in parts: `who`, then `did`, in which `{}` stands for `about`, once at most."""
+
+    who: str
+    did: str
+    about: str = ""
+
+    @property
+    def parts(self) -> tuple[str, str, str, str]:
+        """The actor, the text before the subject, the subject, and the rest."""
+        ahead, named, behind = self.did.partition("{}")
+        return printable(self.who), printable(ahead), printable(self.about) if named else "", printable(behind)
+
+    @property
+    def text(self) -> str:
+        """The whole sentence."""
+        who, *rest = self.parts
+        return f"{who} {''.join(rest)}".strip()
+
+
+def words_of(one: Changed) -> Words:
+    """Describe a change and who made it."""
+    if one.what == DEPLOY:
+        return Words(f"Version {one.fields.get('version')} came", f"on {some(one.nodes, one.number)}")
+    if one.what == LEADER:
+        return Words(str(one.fields.get("leader")), "leads")
+    if one.what in _OF_JOBS:
+        jobs = _OF_JOBS[one.what].format(f"{one.number:,} job{'s' * (one.number != 1)}")
+        return Words(one.by, jobs + (" in {}" if one.about else ""), one.about)
+    reason = f": {one.fields['reason']}" if one.fields.get("reason") else ""
+    return Words(one.by, did_of(one.what, one.fields) + reason, one.about)
+
+
+def did_of(what: str, fields: Fields) -> str:
+    """Describe a command with these fields. `{}` stands for its subject."""
+    if what in _SWITCHES:
+        name, true, false = _SWITCHES[what]
+        return true if fields.get(name) else false
+    value = value_of(what, fields)
+    where = f"on {fields.get('node') or 'each node'}"
+    known = {
+        "Scale": f"set {{}} to {value} {where}" if value else
+                 f"lifted the order to scale {{}}{f' {where}' if fields.get('node') else ''}",
+        "SetLimits": f"limited {{}} to {value}" if value else "lifted the limits of {}",
+        "SetKeyLimit": f"let {{}} have {value}" if value else "took the numbers of the key {} away",
+        "SetHours": f"set the opening hours of {{}} to {value}" if value else "lifted the opening hours of {}",
+        SAVED: f"saved the cron entry {{}} with {value}",
+        API_REVOKE: "revoked the tokens named {}",
+        "ForgetState": "forgot the state of {}",
+        "RunSchedule": "ran the cron entry {}",
+        "RemoveSchedule": "removed the cron entry {}",
+        "AdoptCluster": f"had the store obey the cluster backend {fields.get('backend')}"}
+    return known.get(what, f"gave the order {what}{' for {}' if fields else ''}")
+
+
+def value_of(what: str, fields: Fields) -> str:
+    """Format the setting in these fields, such as `30 in 10 s`. Empty if nothing is set."""
+    get = fields.get
+    match what:
+        case "Scale":
+            parts = [(get("slots"), f"{_number(get('slots'))} slot{'s' * (get('slots') != 1)}")]
+        case "SetLimits":
+            parts = [(get("max_depth"), f"{_number(get('max_depth'))} waiting"),
+                     (get("aging_s"), f"aging after {_number(get('aging_s'))} s")]
+        case "SetKeyLimit":
+            parts = [(get("running"), f"{_number(get('running'))} at once"),
+                     (get("rate"), f"{_number(get('rate'))} in {_number(get('per_s'))} s")]
+        case "SetHours":
+            parts = [(get("open"), f"{get('open')} {get('zone')}")]
+        case _ if what == SAVED:
+            parts = [(get("cron"), f"{get('cron')} {get('zone')}")]
+        case _:
+            parts = [(get("version"), str(get("version")))]
+    return printable(", ".join(text for value, text in parts if value is not None))
+
+
+def was_of(one: Changed, when: Callable[[int], str]) -> str:
+    """Describe the previous setting and since when it applied. Empty if that is unknown or obvious."""
+    if one.before is None or (one.what in _SWITCHES and one.since_ms is None):
+        return ""
+    if one.what == LEADER:
+        was = f"{printable(one.before.get('leader'))} led"
+    elif one.what in _SWITCHES:
+        name = _SWITCHES[one.what][0]
+        was = f"was {'' if one.before.get(name) else 'not '}{name}"
+    else:
+        was = f"was {value_of(one.what, one.before) or 'not set'}"
+    return was if one.since_ms is None else f"{was}, since {when(one.since_ms)}"
+
+
+def some(names: Sequence[str], number: int, shown: int = 2) -> str:
+    """Abbreviate a list of `number` names: `a`, `a and b`, or `a, b and 4 more`."""
+    named = list(names[:shown + 1] if number == shown + 1 else names[:shown])
+    if number > len(named):
+        named.append(f"{number - len(named):,} more")
+    return " and ".join(filter(None, (", ".join(named[:-1]), *named[-1:])))
+
+
+def _number(value: object) -> str:
+    return f"{value:,}" if isinstance(value, int) else f"{value:,g}" if isinstance(value, float) else str(value)

@@ -1,0 +1,100 @@
+"""Parent and child jobs as people see them: a child's progress, and the remedy for a failure among them."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.kv.events import CHILD
+from callboard.core.monitoring.causes import error_of
+from callboard.core.records import JobState
+from callboard.core.storage.ids import FLOW_NAME
+
+if TYPE_CHECKING:
+    from callboard.core.records import JobRecord
+
+_CHILD_ID: Final = re.compile(re.escape(CHILD) + r"[0-9A-Za-z-]{1,64}")
+_NAMED_MAX: Final = 10
+
+
+@dataclass(frozen=True, slots=True)
+class ChildView:
+    """A job or workflow that a job has started with `job.run` or `job.wait_first`.
+
+    Attributes:
+        id: The id for `queue.cancel`, `queue.result` and `queue.steps`. A single job runs as a workflow of one step.
+        name: The name that the parent gave it; `NAME/KEY` for a choice of `wait_first`.
+        state: As `JobView.state`, or `gone` if it was pruned, purged or forgotten before the parent took a result. A
+            workflow is `waiting` while its steps run.
+        jobs: The number of its jobs in all steps. Like `done` and `failed`, it is 0 once the child is pruned.
+        done: The number of its jobs that completed.
+        failed: The number of its jobs that failed or were cancelled.
+        job_id: The id of its job if it has only one, else None.
+        progress: That job's last progress report, as `JobView.progress`.
+    """
+
+    id: str
+    name: str
+    state: str
+    jobs: int = 0
+    done: int = 0
+    failed: int = 0
+    job_id: str | None = None
+    progress: tuple[float | None, str] | None = None
+
+
+class Remedy(NamedTuple):
+    """The way to recover a failed job.
+
+    Attributes:
+        retry: The job to retry: the topmost parent that has failed with it, else the job itself.
+        compensated: A job whose compensations have begun, so that no retry helps: itself, or a parent or child.
+        undo: The workflow that runs those compensations; empty if its id is encrypted.
+        cause: The child or step whose own failure has made this job fail.
+    """
+
+    retry: JobRecord
+    compensated: str = ""
+    undo: str = ""
+    cause: str = ""
+
+
+def children_in_error(job: JobRecord) -> list[str]:
+    """Return the ids of the child workflows that a job's error names. Only that text says which one ended it."""
+    error = error_of(job)
+    return list(dict.fromkeys(_CHILD_ID.findall(f"{error.message} {error.traceback}")))[:_NAMED_MAX]
+
+
+def failed_with_child(job: JobRecord) -> bool:
+    """Return True if a child's failure has ended the job, or may have: its error is encrypted."""
+    return job.state is JobState.FAILED and (bool(children_in_error(job)) or error_of(job).kind == "Unsealed")
+
+
+def repeats_failure(job: JobRecord) -> bool:
+    """Return True if a failed job has no error of its own, only that of a child or step."""
+    error = error_of(job)
+    passed_on = error.kind == "JobFailed" or (error.kind == "ExceptionGroup" and "(1 sub-exception)" in error.message)
+    return job.name == FLOW_NAME or (passed_on and bool(children_in_error(job)))
+
+
+def describe_progress(child: ChildView, *, with_message: bool = False) -> str:
+    """Return how far a child is, such as `12 of 80 jobs done`; empty if that is not known."""
+    if child.jobs > 1:
+        return f"{child.done:,} of {child.jobs:,} jobs done" + f", {child.failed:,} did not complete" * bool(
+            child.failed)
+    fraction, message = child.progress or (None, "")
+    return f"{'' if fraction is None else f'{fraction:.0%}'} {message * with_message}".strip()
+
+
+def describe_remedy(job_id: str, remedy: Remedy) -> str:
+    """Return the advice for a failed job, with the command to type."""
+    if remedy.compensated:
+        whose = "its compensations" if remedy.compensated == job_id else f"compensations of job {remedy.compensated}"
+        shows = f"; `callboard job {shlex.quote(remedy.undo)}` shows them" if remedy.undo else ""
+        return f"no retry helps, as {whose} have begun: push a new job{shows}"
+    command = f"`callboard failed retry {remedy.retry.id}`"
+    if remedy.retry.id != job_id:
+        return f"job {remedy.retry.id} failed with it; {command} retries both"
+    return f"{command} makes it ready again" + f", and job {remedy.cause}, which failed first" * bool(remedy.cause)

@@ -1,0 +1,112 @@
+"""A job's durable steps and received events, merged into one chronological list."""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from callboard.core.errors import CodecError, ResultLost
+from callboard.core.lifecycle import LIVE
+from callboard.core.storage.ids import FLOW_NAME, is_member
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from callboard.core.execution.memory import Did
+    from callboard.core.kv.events import Answer
+    from callboard.core.records import JobRecord
+
+_OPEN_STATES: Final = {"event": "awaited", "first": "awaited", "undo": "registered", "step": "retrying"}
+
+
+class Entry(NamedTuple):
+    """One entry of a job's history.
+
+    Attributes:
+        at_ms: The time by the store's clock; None if none was stored, as for a failure.
+        what: step, sleep, run, event, first (`wait_first`) or undo (a compensation).
+        state: For a step: done. For a sleep: begun. For a run: begun, done. For an event: awaited, came, missed (the
+            deadline passed), unawaited (it came, but the job has not asked for it), shared (it came to a workflow). For
+            a first: awaited, done, missed. For an undo: registered. Also: caught (a failure that the job handled),
+            retrying (a step with its own attempts).
+        until_ms: The end of a sleep, or an event's deadline.
+        child: The id of the child that it runs.
+        value: The value of an event that was sent.
+        attempts, error, winner: As in `Did`.
+    """
+
+    at_ms: int | None
+    what: str
+    name: str
+    state: str
+    until_ms: int | None = None
+    child: str = ""
+    value: Any = None
+    attempts: int = 0
+    error: tuple[str, str] | None = None
+    winner: str = ""
+
+    @property
+    def has_value(self) -> bool:
+        """True if the entry carries an event's value, which may be None."""
+        return self.state in {"came", "unawaited", "shared"}
+
+
+class History(NamedTuple):
+    """A job's history, oldest first.
+
+    Attributes:
+        left_out: what is missing, and why, in sentences.
+    """
+
+    entries: tuple[Entry, ...]
+    left_out: tuple[str, ...]
+
+
+def history_of(job: JobRecord, did: Sequence[Did] | None, answers: Sequence[Answer]) -> History:
+    """Build the history of a job or workflow. `did` is None if its steps are unreadable."""
+    entries = [_entry(one) for one in did or ()]
+    awaited = {one.name for one in did or () if one.what == "event"}
+    other = "shared" if is_member(job.id) or job.name == FLOW_NAME else "came" if did is None else "unawaited"
+    left_out: list[str] = []
+    for answer in answers:
+        try:
+            value = answer.value()
+        except (CodecError, ResultLost) as error:
+            left_out.append(f"the event {answer.name!r} can't be read: {error.message}")
+            continue
+        state = "missed" if answer.result is None else "came" if answer.name in awaited else other
+        entries.append(Entry(answer.at_ms, "event", answer.name, state, value=value))
+    # An entry without a time stays behind the one that was stored before it.
+    known_ms: list[int] = [one.at_ms or 0 for one in entries]
+    times_ms: Iterable[int] = accumulate(known_ms, lambda before_ms, at_ms: at_ms or before_ms)
+    timed = sorted(zip(times_ms, entries, strict=True), key=lambda pair: pair[0])
+    return History(tuple(entry for _, entry in timed), tuple(left_out))
+
+
+def _entry(did: Did) -> Entry:
+    if did.done:
+        state = "missed" if did.winner is None else "done"
+    else:
+        state = "caught" if did.error else _OPEN_STATES.get(did.what, "begun")
+    return Entry(did.begun.since_ms or None, did.what, did.name, state, did.begun.until_ms, did.begun.child,
+                 attempts=did.attempts, error=did.error, winner=did.winner or "")
+
+
+def told_entry(entry: Entry, job: JobRecord, until: str) -> str:
+    """Describe an entry in a few words. `until` is its `until_ms`, formatted for the reader."""
+    if entry.what == "sleep":
+        return f"until {until}"
+    if entry.error is not None:
+        return f"failed, and the job caught {entry.error[0]}"
+    if entry.winner:
+        return f"{entry.winner} came first"
+    return {
+        "done": f"done at attempt {entry.attempts + 1:,}" if entry.attempts else "done",
+        "retrying": f"attempt {entry.attempts:,} failed" + f"; the next one is due {until}" * (job.state in LIVE),
+        "registered": "registered as a compensation",
+        "awaited": "awaited, without a deadline" if entry.until_ms is None else f"awaited until {until}",
+        "missed": "none came in time",
+        "unawaited": "came, and is not awaited so far" if job.state in LIVE else "came, and was never awaited",
+        "shared": "came to the workflow",
+    }.get(entry.state, entry.state)

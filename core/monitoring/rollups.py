@@ -1,0 +1,260 @@
+"""Rollups ("stretches"): the cluster's statistics for one or more minutes, built from minute reports and encoded."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar, cast
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.monitoring.minutes import (
+    NOTE_MAX_BYTES,
+    OTHERS,
+    Waiting,
+    leaders_minute,
+    pool_minute,
+    rows_in,
+)
+from callboard.core.monitoring.runs import BUCKET_MAX, Runs, all_runs, commonest, grouped, weightiest
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping, Sequence
+
+    from callboard.core.monitoring.runs import JobKey
+    from callboard.core.records import MinuteNote
+
+Row = TypeVar("Row", bound=tuple[float, ...])
+
+NAMES_MAX: Final = 100
+"""The most job types, queues, keys and nodes, each, that one entry lists. Fewer if their names are very long."""
+_LOOSE_BYTES: Final = 1 << 30
+_POOLS_JOBS: Final = 5
+"""The index of the job types in a pool's report, after all fields that older versions read."""
+KEYS_PART: Final = "keys"
+"""The reporter name for key usage. Older versions take it for a pool with an unreadable report, and skip it."""
+
+
+class KeyUse(NamedTuple):
+    """The usage of a key or prefix: the jobs admitted, and the most that were waiting at a minute's end."""
+
+    began: int = 0
+    waiting: int = 0
+
+
+class NodeRuns(NamedTuple):
+    """The executions that ended on a node, and those of them that failed, permanently or not."""
+
+    ended: int = 0
+    raised: int = 0
+
+
+@dataclass(slots=True)
+class Stretch:
+    """A rollup. Readers share it and must not change it. In each mapping, OTHERS merges all unlisted names.
+
+    Attributes:
+        minutes: The number of minutes with data; 0 if no node ran or the data has expired.
+        led: The number of those with a leader's report. If it is 0, `waiting` is unknown.
+        jobs: Statistics by queue and job name.
+        waiting: The peak counts at a minute's end, for each non-empty queue.
+    """
+
+    minutes: int = 0
+    led: int = 0
+    jobs: dict[JobKey, Runs] = field(default_factory=dict[tuple[str, str], Runs])
+    waiting: dict[str, Waiting] = field(default_factory=dict[str, Waiting])
+    keys: dict[str, KeyUse] = field(default_factory=dict[str, KeyUse])
+    nodes: dict[str, NodeRuns] = field(default_factory=dict[str, NodeRuns])
+
+    def runs(self, *, name: str | None = None, queue: str | None = None) -> Runs:
+        """Sum the statistics, optionally for one job type, one queue or both."""
+        return all_runs(runs for key, runs in self.jobs.items() if queue in {None, key[0]} and name in {None, key[1]})
+
+    def by_name(self) -> dict[str, Runs]:
+        """Sum the statistics by job type, over all queues."""
+        return grouped((name, runs) for (_, name), runs in self.jobs.items())
+
+    def by_queue(self) -> dict[str, Runs]:
+        """Sum the statistics by queue, over all job types."""
+        return grouped((queue, runs) for (queue, _), runs in self.jobs.items())
+
+    def queues_of(self, name: str) -> list[str]:
+        """Return the queues in which a job type ran, busiest first."""
+        found = [(-runs.ended, queue) for (queue, one), runs in self.jobs.items() if one == name and queue != OTHERS]
+        return [queue for _, queue in sorted(found)]
+
+    def a_minute(self, number: float) -> float:
+        """Convert a total over this rollup to a rate per minute."""
+        return number / self.minutes if self.minutes else 0.0
+
+
+def joined(stretches: Iterable[Stretch]) -> Stretch:
+    """Merge consecutive rollups."""
+    many = list(stretches)
+    whole = Stretch(sum(one.minutes for one in many), sum(one.led for one in many),
+                    grouped(row for one in many for row in one.jobs.items()))
+    for one in many:
+        for queue, seen in one.waiting.items():
+            most = whole.waiting.get(queue, seen)
+            whole.waiting[queue] = Waiting(max(most.ready, seen.ready), max(most.delayed, seen.delayed),
+                                           max(most.running, seen.running), max(most.wait_s, seen.wait_s))
+        for key, use in one.keys.items():
+            before = whole.keys.get(key, KeyUse())
+            whole.keys[key] = KeyUse(before.began + use.began, max(before.waiting, use.waiting))
+        for node, runs in one.nodes.items():
+            _add_node(whole, node, runs)
+    return whole
+
+
+def _add_node(whole: Stretch, node: str, runs: NodeRuns) -> None:
+    before = whole.nodes.get(node, NodeRuns())
+    whole.nodes[node] = NodeRuns(before.ended + runs.ended, before.raised + runs.raised)
+
+
+# Minute reports -------------------------------------------------------------------------------------------------------
+
+
+def by_minute(notes: Iterable[MinuteNote]) -> tuple[dict[int, Stretch], int]:
+    """Aggregate the reports of pools and leaders by minute, and count the unreadable ones."""
+    found: dict[int, Stretch] = {}
+    unreadable = 0
+    for note in notes:
+        minute = found.get(note.minute) or Stretch(minutes=1)
+        try:
+            {"": _add_leaders, KEYS_PART: _add_keys}.get(note.part, _add_pools)(minute, note.data)
+        except CodecError:
+            unreadable += 1
+        else:
+            found[note.minute] = minute
+    return found, unreadable
+
+
+def _add_pools(minute: Stretch, data: bytes) -> None:
+    pool, more = pool_minute(data), decode(data, max_bytes=NOTE_MAX_BYTES)[_POOLS_JOBS:]
+    jobs = _jobs_in(more[0]) if more else {(queue, OTHERS): Runs(one.completed, one.failed, one.retried, one.lost)
+                                           for queue, one in pool.ended.items()}
+    for key, runs in jobs.items():
+        if minute.jobs.setdefault(key, runs) is not runs:
+            minute.jobs[key].join(runs)
+    _add_node(minute, pool.node, NodeRuns(sum(runs.ended for runs in jobs.values()),
+                                          sum(runs.raised for runs in jobs.values())))
+
+
+def _add_leaders(minute: Stretch, data: bytes) -> None:
+    minute.led, minute.waiting = 1, dict(leaders_minute(data))
+
+
+def _add_keys(minute: Stretch, data: bytes) -> None:
+    match decode(data, max_bytes=NOTE_MAX_BYTES):
+        case [keys, *_]:
+            minute.keys = _named(keys, KeyUse._make, len(KeyUse._fields))
+        case _:
+            raise CodecError("not the keys of a minute")
+
+
+def with_jobs(pools_note: bytes, jobs: Mapping[JobKey, Runs]) -> bytes:
+    """Append per-job-type statistics to a pool's minute report."""
+    said = decode(pools_note)
+    return _fitting(lambda most: [*said, _job_rows(jobs, most)])
+
+
+def keys_note(keys: Mapping[str, KeyUse]) -> bytes:
+    """Encode the leader's minute report on keys and key prefixes."""
+    return _fitting(lambda most: [_greatest(keys, most)])
+
+
+# Stored rollups -------------------------------------------------------------------------------------------------------
+
+
+def pack(one: Stretch) -> bytes:
+    """Encode a rollup within NAMES_MAX and NOTE_MAX_BYTES, preserving its totals."""
+    return _fitting(lambda most: [_bounded(one.minutes), _bounded(one.led), _job_rows(one.jobs, most),
+                                  _most_waiting(one.waiting, most), _greatest(one.keys, most),
+                                  _greatest(one.nodes, most)])
+
+
+def unpack(data: bytes) -> Stretch:
+    """Decode a rollup. Raises CodecError."""
+    match decode(data, max_bytes=NOTE_MAX_BYTES):
+        case [minutes, led, jobs, waiting, keys, nodes, *_] if _are_counts([minutes, led]):
+            return Stretch(minutes, led, _jobs_in(jobs), _named(waiting, Waiting._make, len(Waiting._fields)),
+                           _named(keys, KeyUse._make, len(KeyUse._fields)),
+                           _named(nodes, NodeRuns._make, len(NodeRuns._fields)))
+        case _:
+            raise CodecError("not a note of the history")
+
+
+def _fitting(value: Callable[[int], object]) -> bytes:
+    """Encode a value, halving the number of names until it fits."""
+    most = NAMES_MAX
+    while most:
+        if len(data := encode(value(most), max_bytes=_LOOSE_BYTES, flat=True)) <= NOTE_MAX_BYTES:
+            return data
+        most //= 2
+    return encode(value(0), max_bytes=NOTE_MAX_BYTES, what="a note of the history")
+
+
+def _greatest(rows: Mapping[str, Sequence[float]], most: int) -> dict[str, list[int]]:
+    """Keep the `most` largest rows, and sum the rest into OTHERS."""
+    names = sorted((name for name in rows if name != OTHERS), key=lambda name: (-sum(rows[name]), name))
+    found = {name: [_bounded(number) for number in rows[name]] for name in names[:most]}
+    if rest := [row for name, row in rows.items() if name not in found]:
+        found[OTHERS] = [_bounded(sum(column)) for column in zip(*rest, strict=True)]
+    return found
+
+
+def _most_waiting(waiting: Mapping[str, Waiting], most: int) -> dict[str, list[int]]:
+    found = _greatest(waiting, most)
+    if OTHERS in found:  # waits don't add up
+        found[OTHERS][Waiting._fields.index("wait_s")] = _bounded(max(
+            one.wait_s for queue, one in waiting.items() if queue == OTHERS or queue not in found))
+    return found
+
+
+def _bounded(number: float) -> int:
+    """Round and cap a number. Sums of untrusted values may exceed what msgpack can encode."""
+    return min(round(number), 1 << 62)
+
+
+def _job_rows(jobs: Mapping[JobKey, Runs], most: int) -> list[list[object]]:
+    return [[queue, name, [*map(_bounded, (one.completed, one.failed, one.retried, one.lost, one.took_s * 1000))],
+             [_bounded(number) for pair in sorted(one.buckets.items()) for number in pair],
+             *({kind: _bounded(runs) for kind, runs in commonest(kinds).items()}
+               for kinds in (one.errors, one.failures))]
+            for (queue, name), one in weightiest(jobs, most).items()]
+
+
+def _jobs_in(rows: Any) -> dict[JobKey, Runs]:
+    if not isinstance(rows, list):
+        raise CodecError("not the job types of a note")
+    return dict(map(_job_in, cast("list[object]", rows)))
+
+
+def _job_in(row: Any) -> tuple[JobKey, Runs]:
+    match row:
+        case [str(queue), str(name), [completed, failed, retried, lost, took_ms, *_], [*pairs], errors, failures,
+              *_] if _are_counts([completed, failed, retried, lost, took_ms, *pairs]) and not len(pairs) % 2:
+            buckets = dict(zip(pairs[::2], pairs[1::2], strict=True))
+            if max(buckets, default=0) <= BUCKET_MAX:
+                return (queue, name), Runs(completed, failed, retried, lost, took_ms / 1000, buckets,
+                                           _kinds_in(errors), _kinds_in(failures))
+        case _:
+            pass
+    raise CodecError("not the numbers of a job type")
+
+
+def _kinds_in(found: Any) -> dict[str, int]:
+    kinds = cast("dict[Any, Any]", found)
+    if not (isinstance(found, dict) and all(isinstance(kind, str) for kind in kinds) and _are_counts(kinds.values())):
+        raise CodecError("not the kinds of a job type's errors")
+    return kinds
+
+
+def _are_counts(numbers: Iterable[object]) -> bool:
+    return all(type(one) is int and one >= 0 for one in numbers)
+
+
+def _named(found: Any, make: Callable[[Sequence[int]], Row], columns: int) -> dict[str, Row]:
+    if not isinstance(found, dict):
+        raise CodecError("not numbers by name")
+    return {name: make(row) for name, row in rows_in(cast("dict[object, object]", found), columns)}

@@ -1,0 +1,233 @@
+"""A queue's waiting jobs and their age, by reason: a slot, a limit, or other steps.
+
+A store counts every job that is not ready as delayed. Jobs that wait for their due time are not a backlog. The rest are
+classified here from the heads of the wait lists (`core/storage/wait_lists.py`), which `core/kv/waits.py` reads.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.kv.opening_hours import Opening, waiting_since
+from callboard.core.limits.wait_lists import asked_ms_of, key_of_line
+from callboard.core.ports.board import WAITING_MAX
+from callboard.core.storage.ids import flow_of
+from callboard.core.storage.wait_lists import FLOW, FOR_GATE, GATE_LATER, LATER, STEP
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Mapping, Sequence
+
+    from callboard.core.records import QueueCounts, Waiter, WaitingCount
+
+TIMED_MAX: Final = 1_000
+"""The number of jobs read from a wait list that is sorted by due time."""
+KEYS_MAX: Final = 20
+"""The maximum number of keys listed per queue."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wait:
+    """Jobs of a queue that wait for one thing.
+
+    Attributes:
+        since_ms: of the one that has waited longest, by the store's clock; None: none waits, or that is not known.
+        at_least: there may be more than were counted.
+    """
+
+    jobs: int = 0
+    since_ms: int | None = None
+    at_least: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Waits:
+    """A queue's jobs that wait for something other than their due time.
+
+    Attributes:
+        slot: Ready jobs.
+        limit: Jobs that wait for capacity under a key, for their tenant's turn, or, without holding their keys, for
+            their queue.
+        step: Jobs that wait for other jobs: workflow steps, and workflows' own jobs.
+        keys: The keys seen among `limit`, most jobs first.
+        failed_flow: A workflow whose steps wait here for a failed one; empty if none was seen.
+    """
+
+    slot: Wait = field(default_factory=Wait)
+    limit: Wait = field(default_factory=Wait)
+    step: Wait = field(default_factory=Wait)
+    keys: tuple[str, ...] = ()
+    failed_flow: str = ""
+
+    @property
+    def jobs(self) -> int:
+        """The total number of waiting jobs."""
+        return self.slot.jobs + self.limit.jobs + self.step.jobs
+
+    @property
+    def since_ms(self) -> int | None:
+        """The start of the longest wait, for any reason."""
+        return earliest((self.slot.since_ms, self.limit.since_ms, self.step.since_ms))
+
+    @property
+    def due(self) -> int:
+        """The backlog. It excludes workflow steps, which may wait for days and be on time."""
+        return self.slot.jobs + self.limit.jobs
+
+    @property
+    def due_since_ms(self) -> int | None:
+        """The start of the longest wait in the backlog."""
+        return earliest((self.slot.since_ms, self.limit.since_ms))
+
+    @property
+    def at_least(self) -> bool:
+        """True if there may be more jobs than were counted."""
+        return self.limit.at_least or self.step.at_least
+
+    @property
+    def limits(self) -> str:
+        """The text that follows "they wait for", for the jobs in `limit`."""
+        return "a limit" if not self.keys else self.keys[0] + " and other keys" * (len(self.keys) > 1)
+
+
+@dataclass(frozen=True, slots=True)
+class Stopped:
+    """A key under which nothing begins.
+
+    Attributes:
+        until_ms: when it starts again by itself, by the store's clock; None: when somebody says so.
+        by_limit: nobody stopped it, but its limit is 0.
+    """
+
+    key: str
+    until_ms: int | None = None
+    by_limit: bool = False
+
+
+class Seen(NamedTuple):
+    """The data read from the wait lists.
+
+    Attributes:
+        counted: The result of `BoardStore.waiting`.
+        fronts: The head of each wait list.
+        later: The length of GATE_LATER, or None if unknown.
+        shelved: The number of unroutable jobs, by queue.
+        failed_flows: The failed workflows among those with steps in `fronts`.
+    """
+
+    now_ms: int
+    counted: Sequence[WaitingCount]
+    fronts: Mapping[str, Sequence[Waiter]]
+    later: int | None
+    shelved: Mapping[str, int]
+    failed_flows: Collection[str]
+
+
+def earliest(instants: Iterable[int | None]) -> int | None:
+    """Return the earliest known time, or None."""
+    return min((one for one in instants if one is not None), default=None)
+
+
+def is_cut(numbers: Iterable[int]) -> bool:
+    """Return True if these counts may have reached the store's counting limit."""
+    return sum(numbers) >= WAITING_MAX
+
+
+def waits_of(counts: Iterable[QueueCounts], seen: Seen) -> dict[str, Waits]:
+    """Return the waits of each queue that has waiting jobs."""
+    lines = _Lines(seen)
+    found = {one.queue: lines.waits(one) for one in counts if one.ready or one.delayed}
+    return {queue: waits for queue, waits in found.items() if waits.jobs}
+
+
+def within_hours(found: Mapping[str, Waits], hours: Mapping[str, Opening]) -> dict[str, Waits]:
+    """Adjust waits for opening hours: ages count from the opening, and a closed queue has none."""
+
+    def opened(queue: str, wait: Wait) -> Wait:
+        if wait.since_ms is None or queue not in hours:
+            return wait
+        return replace(wait, since_ms=waiting_since({queue: wait.since_ms}, hours).get(queue))
+
+    return {queue: replace(one, slot=opened(queue, one.slot), limit=opened(queue, one.limit),
+                           step=opened(queue, one.step)) for queue, one in found.items()}
+
+
+def as_backlogs(counts: Iterable[QueueCounts], found: Mapping[str, Waits]) -> list[QueueCounts]:
+    """Convert counts for the history, in which jobs that wait for a limit count as ready."""
+    held = {queue: waits.limit.jobs for queue, waits in found.items()}
+    return [one._replace(ready=one.ready + held.get(one.queue, 0), delayed=max(0, one.delayed - held.get(one.queue, 0)))
+            for one in counts]
+
+
+def _asked_ms(one: Waiter) -> int | None:
+    """Return the time at which a job requested admission. The position of a job moved to the head lacks it."""
+    return asked_ms_of(one.place) or one.due_ms or None
+
+
+class _Lines:
+    """The heads of the wait lists, grouped by queue."""
+
+    def __init__(self, seen: Seen) -> None:
+        self._seen = seen
+        self._counted = {one.queue: one for one in seen.counted}
+        self._steps_cut = is_cut(one.others for one in seen.counted)
+        self._limits_cut = is_cut(one.lines for one in seen.counted)
+        self._timed = Counter(one.queue for one in seen.fronts.get(LATER, ()))
+        self._early: Counter[str] = Counter()  # they have keys, and their time has not come
+        self._asked: dict[str, list[int | None]] = {}
+        self._keys: dict[str, Counter[str]] = {}
+        for line, front in seen.fronts.items():
+            if line.startswith(FOR_GATE):
+                self._meet(line, front)
+
+    def _meet(self, line: str, front: Sequence[Waiter]) -> None:
+        key = key_of_line(line)
+        for one in front:
+            if line == GATE_LATER and one.place > self._seen.now_ms:
+                self._early[one.queue] += 1
+                continue
+            self._asked.setdefault(one.queue, []).append(one.place if line == GATE_LATER else _asked_ms(one))
+            if key is not None:
+                self._keys.setdefault(one.queue, Counter())[key] += 1
+
+    def waits(self, counts: QueueCounts) -> Waits:
+        queue, fronts = counts.queue, self._seen.fronts
+        step = self._step(counts)
+        failed = (flow for one in fronts.get(STEP + queue, ()) if (flow := flow_of(one.id)) in self._seen.failed_flows)
+        keys = self._keys.get(queue, Counter()).most_common(KEYS_MAX)
+        slot = Wait(counts.ready, earliest(one.due_ms for one in fronts.get(queue, ()))) if counts.ready else Wait()
+        return Waits(slot, self._limit(counts, step), step, tuple(key for key, _ in keys), next(failed, ""))
+
+    def _untimed(self, counts: QueueCounts) -> int | None:
+        """Count the jobs that wait for other jobs or admission, by subtraction. None if too many wait for a time."""
+        if self._timed.total() >= TIMED_MAX:
+            return None
+        return counts.delayed - self._timed[counts.queue] - self._seen.shelved.get(counts.queue, 0)
+
+    def _step(self, counts: QueueCounts) -> Wait:
+        queue, counted = counts.queue, self._counted.get(counts.queue)
+        front = [one for line in (STEP, FLOW) for one in self._seen.fronts.get(line + queue, ())]
+        jobs, at_least = max(len(front), counted.others if counted else 0), False
+        if front and self._steps_cut:
+            rest = self._untimed(counts)
+            at_least = rest is None or (self._limits_cut and (queue in self._asked or queue in self._early))
+            if rest is not None and not at_least:
+                jobs = max(jobs, rest - (counted.lines if counted else 0))
+        return Wait(jobs, earliest(one.place for one in front), at_least)
+
+    def _limit(self, counts: QueueCounts, step: Wait) -> Wait:
+        queue, counted = counts.queue, self._counted.get(counts.queue)
+        asked, jobs, at_least = self._asked.get(queue, ()), counted.lines if counted else 0, False
+        if self._limits_cut:
+            rest = self._untimed(counts)
+            at_least = rest is None or step.at_least
+            if rest is not None and not at_least:
+                jobs = rest - step.jobs
+        early, read = self._early[queue], len(self._seen.fronts.get(GATE_LATER, ()))
+        if read >= TIMED_MAX and self._seen.later is None:
+            jobs, at_least = 0, True
+        elif read >= TIMED_MAX:  # extrapolate from the jobs that were read
+            early += ((self._seen.later or 0) - read) * early // read
+        jobs = max(len(asked), jobs - early)
+        return Wait(jobs, earliest(asked), at_least and jobs > 0)

@@ -1,0 +1,413 @@
+"""One-sentence explanations of why a job is waiting, from the stored state of the job, its queue and the nodes."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from callboard.core.definitions.signature_compat import in_words
+from callboard.core.error_record import decode_error
+from callboard.core.errors import CodecError
+from callboard.core.kv import debounce
+from callboard.core.leader.isolation import ALONE_S
+from callboard.core.leader.unroutable import missing, serves, shelf_line, shelved, takes
+from callboard.core.leader.unroutable_reason import awaited
+from callboard.core.lifecycle import LIVE, Event, isolated
+from callboard.core.limits.wait_lists import resting_queue
+from callboard.core.limits.wait_reason import told_in_line
+from callboard.core.monitoring.family import Remedy, describe_remedy
+from callboard.core.monitoring.sleepers import told_asleep, told_steps_asleep
+from callboard.core.records import JobState, Shelf, Shelves
+from callboard.core.storage.ids import FLOW_NAME, flow_of
+from callboard.core.text.printable import first_line, span
+from callboard.core.workflows.wait_reason import told_waiting
+
+if TYPE_CHECKING:
+    from callboard.core.kv.opening_hours import Opening
+    from callboard.core.leader.unroutable import Missing
+    from callboard.core.limits.wait_reason import InLine
+    from callboard.core.monitoring.sleepers import Sleeper
+    from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
+    from callboard.core.workflows.plan import FlowPlan
+
+SOON_MS: Final = 2_000
+"""Within this the cluster moves a job on its own: the leader's slow poll is a second at most."""
+_NAMES_MAX: Final = 3
+_HELD_MAX: Final = 1 << 31
+_MESSAGE_MAX: Final = 200
+_STOPS: Final = 2
+"""Any job may be cut off once; from then on it may be longer than every grace period."""
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """The state on which a job's wait depends, read at one time.
+
+    Attributes:
+        now_ms: The store's clock.
+        counts: The counts of the job's queue.
+        sessions: The live sessions.
+        shelves: For an unroutable job, the job names that each node defines.
+        stepped_down: If there is no leader, the last elected node and why it stepped down, if a node reports that.
+        plan: For a job that waits for other jobs, its workflow's plan; None if that is gone.
+        line: The job's wait list, if it waits for admission.
+        ends_ms: The estimated time to finish the queue's ready jobs; None if unknown.
+        hours: The queue's opening hours, if any.
+        asleep: The job itself, if it sleeps or waits for an event or a job.
+        steps_asleep: For a workflow, its jobs that do so.
+        parent: The id of the job that started it, or its workflow, as a child.
+        remedy: The way to recover it or its workflow from a failure, or a cancelled job's compensations.
+        follows: The key for which the job was prefetched and which it does not hold yet; otherwise empty.
+    """
+
+    now_ms: int
+    fence: FenceView
+    counts: QueueCounts
+    sessions: tuple[SessionView, ...]
+    shelves: Shelves = field(default_factory=Shelves)
+    stepped_down: str = ""
+    ends_ms: float | None = None
+    plan: FlowPlan | None = None
+    line: InLine | None = None
+    hours: Opening | None = None
+    asleep: Sleeper | None = None
+    steps_asleep: tuple[Sleeper, ...] = ()
+    parent: str = ""
+    follows: str = ""
+    remedy: Remedy | None = None
+
+
+class Reason(NamedTuple):
+    """The reason for a job's current state.
+
+    Attributes:
+        code: a word for scripts; a new version may know more of them.
+        sentence: for a person; ends with the remedy where there is one.
+    """
+
+    code: str
+    sentence: str
+
+
+def why(job: JobRecord, around: Surroundings) -> Reason:
+    """Explain what a job is waiting for, or that it is not waiting."""
+    reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
+    reason = _prefetched(job, around, reason)
+    besides = told_steps_asleep(around.steps_asleep, around.now_ms)
+    if around.parent and (around.remedy is None or around.remedy.retry.id != around.parent):
+        besides += f". Job {around.parent} started {'this workflow' if job.name == FLOW_NAME else 'it'}"
+    reason = reason._replace(sentence=reason.sentence + besides)
+    closed = _outside_hours(job, around) if job.state in {JobState.WAITING, JobState.DELAYED, JobState.READY} else None
+    if closed is not None and reason.code != closed.code:
+        reason = reason._replace(sentence=f"{reason.sentence}. Besides, {closed.sentence}")
+    stops = _cut_off(job) if job.state in LIVE else 0
+    if stops < _STOPS:
+        return reason
+    told = (f"Stops of its nodes have cut it off {stops} times, and it began anew each time: give nodes a longer "
+            "--stop-grace, or let it keep what it has when `current_job().stopping`")
+    return reason._replace(sentence=f"{reason.sentence}. {told}")
+
+
+def _prefetched(job: JobRecord, around: Surroundings, reason: Reason) -> Reason:
+    """Name the key that a prefetched job waits for. A start takes precedence, as the handover is stored late."""
+    if not around.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
+        return reason
+    told = f"was sent ahead of key {around.follows}, and starts when a job that holds that key ends"
+    if reason.code == "taken":
+        return reason._replace(sentence=f"it waits on node {job.node} for its key: it {told}, or has started just now")
+    return reason if reason.code == "running" else reason._replace(sentence=f"{reason.sentence}. Besides, it {told}")
+
+
+def _cut_off(job: JobRecord) -> int:
+    """Count the retained executions that a shutdown interrupted since the job last slept or an operator retried it."""
+    count = 0
+    for run in job.history:
+        if run.end in {Event.OPERATOR_RETRY.value, Event.SLEEP.value}:
+            count = 0
+        elif run.end == Event.HAND_BACK.value and run.error is not None:
+            with suppress(CodecError):
+                count += decode_error(run.error).kind == "Interrupted"
+    return count
+
+
+def _ended(job: JobRecord, around: Surroundings) -> Reason:
+    when, remedy = _ago(job.finished_ms, around), around.remedy or Remedy(job)
+    advice = f"; {describe_remedy(job.id, remedy)}" if job.state is JobState.FAILED or remedy.compensated else ""
+    told = {
+        JobState.COMPLETED: f"it completed {when}, at attempt {job.attempts}",
+        JobState.FAILED: f"it failed for good {when}{_because(job)}",
+        JobState.CANCELLED: f"it was cancelled {when}{_because(job)}",
+    }
+    how = told.get(job.state, "an operator purged or forgot it")
+    return Reason(job.state.name.lower(), f"it does not wait: {how}{advice}")
+
+
+def _delayed(job: JobRecord, around: Surroundings) -> Reason:
+    if shelved(job.line):
+        return _shelved(job, around)
+    left_ms = job.due_ms - around.now_ms
+    if left_ms > 0:
+        if job.history and job.history[-1].end == Event.SNOOZE.value:
+            return Reason("snoozed", f"it snoozed, and runs again in {span(left_ms)}")
+        if job.attempts:
+            return Reason("retry", f"attempt {job.attempts} failed{_because(job)}; the next one is in {span(left_ms)}")
+        return Reason("delayed", f"it was pushed {_how_delayed(job)}, and is due in {span(left_ms)}"
+                                 f"{_unless_full(job, around.counts)}")
+    if left_ms > -SOON_MS:
+        return Reason("due", "it is due just now; the leader moves it to the ready ones within a second")
+    return _no_leader(job, around) or Reason(
+        "due", f"it has been due for {span(-left_ms)} and the leader has not moved it yet: many due jobs are before "
+               "it, or the leader is stuck; see `callboard status`")
+
+
+def _how_delayed(job: JobRecord) -> str:
+    if job.line != debounce.LINE:
+        return "with a delay"
+    return f"to be debounced (a further push of this job with the key {job.unique} takes its place)"
+
+
+def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
+    """Mention a full queue for a debounced job. The leader keeps postponing it, so its due time alone misleads."""
+    if job.line != debounce.LINE or counts.max_depth is None or counts.delayed + counts.ready < counts.max_depth:
+        return ""
+    return (f"; but queue {job.queue} is full (--max-depth {counts.max_depth}), and it is put off until there is "
+            "room")
+
+
+def _asleep(one: Sleeper, around: Surroundings) -> Reason:
+    reason = Reason(*told_asleep(one, around.now_ms))
+    return (_no_leader(one.job, around) if one.answered or one.is_due(around.now_ms) else None) or reason
+
+
+def _waiting(job: JobRecord, around: Surroundings) -> Reason:
+    if around.line is not None and resting_queue(around.line.line) is not None:
+        return _BY_STATE[JobState.READY](job, around)  # nothing but its queue is in its way
+    if around.line is None:
+        remedy, flow = around.remedy, flow_of(job.id)
+        beyond_flow = remedy is not None and (remedy.compensated or flow_of(remedy.retry.id) != flow)
+        told = told_waiting(job.id, around.plan, describe_remedy(flow, remedy) if remedy and beyond_flow else "")
+    else:
+        told = told_in_line(around.line, around.now_ms)
+    return _no_leader(job, around) or Reason(*told)
+
+
+def _shelved(job: JobRecord, around: Surroundings) -> Reason:
+    """Explain an unroutable job, which waits for a node that defines it."""
+    serving = [view for view in around.sessions if serves(view, job.queue)]
+    if not serving:
+        reason = _unserved(job, around)
+        if reason is not None:
+            return reason
+    need = awaited(job)
+    shelf = Shelf(job.queue, job.name, job.line, 1, need=need)
+    knowing = [view for view in serving if takes(around.shelves, view.session, shelf)]
+    if not knowing:
+        return _missing(job, missing(around.shelves, serving, shelf), _nodes(serving), need)
+    for look in (_paused, _outside_hours, _no_leader):
+        reason = look(job, around)
+        if reason is not None:
+            return reason
+    if all(view.draining for view in knowing):
+        return Reason("draining", f"every node that knows job {job.name} is draining ({_nodes(knowing)})")
+    fault = ("does not know" if job.line == shelf_line(job.queue, job.name) else
+             "has another form of" if need else "has not the payload key for")
+    return Reason("known_elsewhere", f"a node that it was given to {fault} job {job.name}; {_nodes(knowing)} "
+                                     f"{'does' if len(knowing) == 1 else 'do'}: the leader assigns it there within "
+                                     "seconds, if there is room")
+
+
+def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
+    """Explain why no node can run a job."""
+    if what == "unfit":
+        return Reason(what, f"no node that serves queue {job.queue} has a function for job {job.name} that "
+                            f"{in_words(need)} (serving it: {serving}): start one with such code, or `callboard cancel "
+                            f"{job.id}`; the job was handed back before any of it ran, uncharged")
+    if what == "unknown_job":
+        told = f"knows job {job.name} (serving it: {serving}): start one whose app defines it"
+    elif what == "no_key":
+        told = (f"has the payload key that this job {job.name} is sealed with (serving it: {serving}): give that key, "
+                "too, to one in CALLBOARD_PAYLOAD_KEY, and restart it")
+    else:
+        told = (f"takes job {job.name} (serving it: {serving}), for it is not sealed: let CALLBOARD_PAYLOAD_KEY of one "
+                "end with ,plain, and restart it")
+    return Reason(what, f"no node that serves queue {job.queue} {told}; the job was tried, uncharged, and is not tried "
+                        "again until then")
+
+
+def _ready(job: JobRecord, around: Surroundings) -> Reason:
+    for look in (_paused, _outside_hours, _unserved, _no_leader, _closed):
+        reason = look(job, around)
+        if reason is not None:
+            return reason
+    nodes = _open_nodes(job, around)
+    return _isolated(job, nodes) if isolated(job.losses) else _crowded(job, around, nodes)
+
+
+def _paused(job: JobRecord, around: Surroundings) -> Reason | None:
+    if not around.counts.paused:
+        return None
+    return Reason("paused", f"queue {job.queue} is paused; `callboard resume {job.queue}` lets it go on")
+
+
+def _outside_hours(job: JobRecord, around: Surroundings) -> Reason | None:
+    if around.hours is None or not around.hours.closed:
+        return None
+    return Reason("closed", f"queue {job.queue} is {around.hours.told(job.queue)}")
+
+
+def _unserved(job: JobRecord, around: Surroundings) -> Reason | None:
+    if not around.sessions:
+        return Reason("no_node", "no node is running; start one: `callboard node --app ...`")
+    served = sorted({share.queue for view in around.sessions for pool in view.pools for share in pool.report.queues})
+    if job.queue in served:
+        return None
+    return Reason("queue_not_served", f"no node serves queue {job.queue} (served: {_list(served) or 'none'}); start "
+                                      f"one with `--queue {job.queue}`")
+
+
+def _no_leader(_job: JobRecord, around: Surroundings) -> Reason | None:
+    if not around.fence.epoch:
+        return Reason("no_leader", "no node has led this store yet, and only a leader assigns; is a node running?")
+    if all(view.info.boot_id != around.fence.owner for view in around.sessions):
+        told = f": {around.stepped_down}" if around.stepped_down else (
+            "; that takes a lease's time to live, if a node is running")
+        return Reason("no_leader", f"the node that led last is gone, and no other one leads yet{told}")
+    return None
+
+
+def _closed(job: JobRecord, around: Surroundings) -> Reason | None:
+    """Return a reason if no node that serves the queue accepts new jobs."""
+    queue = job.queue
+    serving = [view for view in around.sessions if _slots(view, queue) is not None]
+    nodes = _open_nodes(job, around)
+    if not nodes:
+        return Reason("draining", f"every node that serves queue {queue} is draining ({_nodes(serving)}); "
+                                  f"`callboard drain {serving[0].info.node} --off` gives it jobs again")
+    if not any(_slots(view, queue) for view in nodes):
+        return Reason("no_slots", f"queue {queue} has 0 slots on {_nodes(nodes)}, which stops, or was scaled to 0; "
+                                  f"`callboard scale {queue} N` opens some")
+    return None
+
+
+def _open_nodes(job: JobRecord, around: Surroundings) -> list[SessionView]:
+    return [view for view in around.sessions if not view.draining and _slots(view, job.queue) is not None]
+
+
+def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
+    free = [view for view in nodes if not view.held]
+    if free:
+        return _soon(job)
+    held = ", ".join(f"{view.info.node} holds {view.held:,}" for view in nodes[:_NAMES_MAX])
+    return Reason("isolated", f"{job.losses} nodes died under it, so it runs alone on a node at first, and no node is "
+                              f"empty now ({held}): one takes nothing else for {ALONE_S:g} s at most, unless another "
+                              "job of this kind runs there")
+
+
+def _crowded(job: JobRecord, around: Surroundings, nodes: list[SessionView]) -> Reason:
+    """Explain a ready job that waits for capacity or is next."""
+    queue = job.queue
+    alone = [view for view in nodes if view.isolating and view.held == 1]
+    room = [view for view in nodes if view not in alone and _free(view, queue) > 0]
+    if room:
+        ahead = around.counts.ready - 1
+        if ahead > 0:
+            return Reason("queued", f"it is one of {ahead + 1:,} ready jobs of queue {queue}, and nodes have room: "
+                                    "they go by priority, then by age; jobs that have woken up lead their priority")
+        return _soon(job)
+    if alone and len(alone) == len(nodes):
+        return Reason("node_isolating", f"each node that serves queue {queue} runs a job that must run alone "
+                                        f"({_nodes(alone)}), as two nodes died under that; others join it after "
+                                        f"{ALONE_S:g} s at most")
+    spoiled = [view for view in nodes if view.held > _HELD_MAX]
+    if spoiled:
+        return Reason("spoiled_count", f"the store says that {_nodes(spoiled)} has {spoiled[0].held:,} jobs, which "
+                                       "can't be: another program changed its row; start that node again, and it "
+                                       "counts anew")
+    slots = sum(_slots(view, queue) or 0 for view in nodes)
+    return Reason("no_room", f"all {slots:,} slots that serve queue {queue} are taken ({_nodes(nodes)}), and "
+                             f"{around.counts.ready:,} jobs of it are ready, this one among them; they go by priority, "
+                             f"then by age. {_until(around)}; `callboard scale {queue} N` adds slots")
+
+
+def _until(around: Surroundings) -> str:
+    if around.ends_ms is None:
+        return "When it starts can't be told: too few jobs have ended lately, or more come than end"
+    return f"At this pace all of them have had their turn in {span(around.ends_ms)}"
+
+
+def _soon(job: JobRecord) -> Reason:
+    return Reason("next", f"nothing is in its way: the leader assigns it within a second; if `callboard why {job.id}` "
+                          f"still says so then, a node is being emptied for a job that must run alone ({ALONE_S:g} s "
+                          "at most), or the leader is in trouble: look at `callboard status` and `callboard events`")
+
+
+def _assigned(job: JobRecord, around: Surroundings) -> Reason:
+    since = _ago(job.assigned_ms, around)
+    if all(view.info.node != job.node for view in around.sessions):
+        return Reason("node_gone", f"it was given to node {job.node}, which is gone: it goes back, uncharged, as soon "
+                                   "as the leader ends that session")
+    return Reason("assigned", f"it was given to node {job.node} {since}, which has not taken it yet")
+
+
+def _running(job: JobRecord, around: Surroundings) -> Reason:
+    if all(view.info.node != job.node for view in around.sessions):
+        return Reason("node_gone", f"node {job.node} had it and is gone: it goes back as soon as the leader ends that "
+                                   "session")
+    if job.started_ms is None:
+        return Reason("taken", f"node {job.node} took it {_ago(job.taken_ms, around)}, and starts it when one of its "
+                               "children is free, or has started it just now")
+    told = f"; it says {job.progress.message or 'how far it is'}" if job.progress else ""
+    if job.progress is not None and job.progress.fraction is not None:
+        told += f" ({job.progress.fraction:.0%})"
+    return Reason("running", f"it does not wait: it has run on node {job.node} for "
+                             f"{span(around.now_ms - job.started_ms)} (attempt {job.attempts + 1}){told}")
+
+
+def _slots(view: SessionView, queue: str) -> int | None:
+    """Return the slots of the session's pool that serves the queue, or None if no pool does."""
+    for pool in view.pools:
+        if any(share.queue == queue for share in pool.report.queues):
+            return pool.report.slots
+    return None
+
+
+def _free(view: SessionView, queue: str) -> int:
+    return sum(pool.report.capacity - pool.held for pool in view.pools
+               if any(share.queue == queue for share in pool.report.queues))
+
+
+def _because(job: JobRecord) -> str:
+    if job.error is None:
+        return ""
+    try:
+        error = decode_error(job.error)
+    except CodecError:
+        return " (its error can't be read)"
+    return f" with {error.kind}: {first_line(error.message, _MESSAGE_MAX)}"
+
+
+def _nodes(views: list[SessionView]) -> str:
+    return _list([view.info.node for view in views])
+
+
+def _list(names: list[str]) -> str:
+    more = len(names) - _NAMES_MAX
+    return ", ".join(names[:_NAMES_MAX]) + (f" and {more:,} more" if more > 0 else "")
+
+
+def _ago(then_ms: int | None, around: Surroundings) -> str:
+    return "at an unknown time" if then_ms is None else f"{span(max(0, around.now_ms - then_ms))} ago"
+
+
+_BY_STATE: Final = {
+    JobState.WAITING: _waiting,
+    JobState.DELAYED: _delayed,
+    JobState.READY: _ready,
+    JobState.ASSIGNED: _assigned,
+    JobState.RUNNING: _running,
+    JobState.COMPLETED: _ended,
+    JobState.FAILED: _ended,
+    JobState.CANCELLED: _ended,
+    JobState.FORGOTTEN: _ended,
+}

@@ -1,0 +1,38 @@
+"""Records for reading wait lists ("lines"); see `core/storage/wait_lists.py`."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+
+class Front(NamedTuple):
+    """A request for the head of a wait list."""
+
+    line: str
+    limit: int
+
+
+class Waiter(NamedTuple):
+    """A job in a wait list.
+
+    Attributes:
+        due_ms: 0 if it has no due time.
+        gate: As in `NewJob`.
+    """
+
+    id: str
+    queue: str
+    place: int
+    due_ms: int
+    gate: bytes | None
+
+
+class Lines(NamedTuple):
+    """The result of reading wait lists.
+
+    Attributes:
+        fronts: The head of each requested list, sorted by position and then by push order.
+        lengths: The length of each non-empty list.
+    """
+
+    fronts: tuple[tuple[Waiter, ...], ...]
+    lengths: Mapping[str, int]

@@ -1,0 +1,50 @@
+"""Why a job's run ended of which nobody says it: its node is gone, or its time was up."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from callboard.core.error_record import encode_error
+from callboard.core.lifecycle import Event
+from callboard.core.records import ErrorRecord, OutcomeKind
+from callboard.core.storage.history import may_have_run, runs_in
+
+EXPIRED: Final = encode_error(ErrorRecord("Expired", "no node had got it when its time was up (`expires`)"))
+"""Why a job was cancelled that expired."""
+BEGUN_EXPIRED: Final = encode_error(ErrorRecord(
+    "Expired", "its time was up (`expires`) while it waited to run again; a part of its work may be done"))
+"""The same of a job that slept, or waited for another attempt."""
+FLOW_EXPIRED: Final = encode_error(ErrorRecord("Expired", "its steps were not all done by its deadline (`expires`)"))
+"""The same of a workflow."""
+CLOSED: Final = "it closed its session with the job still running"
+"""Why a job was lost whose node said that it ends."""
+PROCESS_ENDED: Final = "its process has ended"
+"""Why a job was lost whose node is proven to be dead."""
+_LOST: Final = encode_error(ErrorRecord("NodeLost", "the process that ran the job vanished"))
+_SNOOZED_ONCE: Final = encode_error(ErrorRecord(
+    "Snooze", "it asked to be run again later, but it starts at most once (`at_most_once`)"))
+_FINAL: Final = frozenset({Event.QUARANTINE, Event.LOSE_ONCE, Event.LOSE_ONCE_TO_HOOK, Event.FAIL, Event.FAIL_TO_HOOK})
+
+
+def expiry_error(history: bytes | None, *, flow: bool) -> bytes:
+    """Return the error of a job, or a workflow, that expires with this history."""
+    if flow:
+        return FLOW_EXPIRED
+    return BEGUN_EXPIRED if may_have_run(runs_in(history)) else EXPIRED
+
+
+def node_lost(node: str, reason: str) -> bytes:
+    """Why a run ended whose session did."""
+    return encode_error(ErrorRecord("NodeLost", f"node {node} was lost: {reason}"))
+
+
+def node_stopped(node: str) -> bytes:
+    """The same of a node that was stopping."""
+    return encode_error(ErrorRecord("Interrupted", f"node {node} stopped before the job was done"))
+
+
+def error_at_end(event: Event, kind: OutcomeKind, error: bytes | None) -> bytes | None:
+    """The error of a run that ended so: what its node says, or where it says nothing and the job fails, why."""
+    if error is not None or event not in _FINAL:
+        return error
+    return {OutcomeKind.LOST: _LOST, OutcomeKind.SNOOZED: _SNOOZED_ONCE, OutcomeKind.ASLEEP: _SNOOZED_ONCE}.get(kind)

@@ -1,0 +1,216 @@
+"""A workflow's plan and its encoding: the steps, their dependencies, and the state of each job.
+
+Steps are in topological order. A step has one job, `FLOW~step`, or a list of jobs, `FLOW~step~0` and so on. The plan
+stores one byte per job.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from enum import IntEnum
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.checks import DELAY_MAX_S
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.storage.ids import LONE, MEMBER, id_in_step
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+STEPS_MAX: Final = 1_000
+"""Steps of one workflow."""
+JOBS_MAX: Final = 10_000
+"""Jobs in the lists of one workflow, at its push."""
+JOBS_EVER_MAX: Final = 2 * JOBS_MAX
+"""The maximum number of jobs in a workflow, including those that running jobs add."""
+MORE: Final = ","
+"""The separator after the original's name in the name of a step that extends it. User-given names can't contain it."""
+STEP_NAME_MAX: Final = 100
+"""Characters of a step's name."""
+PLAN_MAX_BYTES: Final = 1 << 20
+_VERSION: Final = 1
+
+
+class At(IntEnum):
+    """A job's state within a plan. The numbers are stored, so they never change."""
+
+    WAITS = 0
+    OPEN = 1  # it may run, runs, or will run again
+    DONE = 2
+    FAILED = 3  # permanently, unless an operator retries it
+    NEVER = 4  # it was cancelled, has expired, or is gone
+    STOPS = 5  # open, and asked to end
+    AGAIN = 6  # failed, and is to be retried
+
+
+class Root(IntEnum):
+    """The state of the workflow's own job. The numbers are stored, so they never change."""
+
+    OPEN = 0
+    DONE = 1
+    FAILED = 2
+    CANCELLED = 3
+    GONE = 4
+
+
+@dataclass(slots=True)
+class StepPlan:
+    """One step of a plan.
+
+    Attributes:
+        after: The names of the steps that it depends on.
+        always: It begins however those ended.
+        many: It has a list of jobs, whose ids include their index even if there is only one. The list may be empty.
+        delay_s: Each job's delay in seconds from when the step begins.
+        jobs: Each job's state (`At`).
+        each: It is a column of parallel chains: each job depends on the job at the same index in the first step of
+            `after`, rather than on that whole step.
+        may_fail: The number (int) or fraction (float) of jobs that may fail while the step still counts as done.
+        start_s: For a first step, the workflow's own delay.
+        anew: It is marked for rerun; see `core/workflows/rerun.py`.
+    """
+
+    name: str
+    after: tuple[str, ...]
+    always: bool
+    many: bool
+    delay_s: float
+    jobs: bytearray
+    each: bool = False
+    may_fail: float = 0
+    start_s: float = 0.0
+    anew: bool = False
+
+    @property
+    def family(self) -> str:
+        """Its name, or that of the step to which it was added."""
+        return self.name.partition(MORE)[0]
+
+    def job_id(self, flow: str, place: int) -> str:
+        """Return the id of the job at an index."""
+        return id_in_step(f"{flow}{MEMBER}{self.name}", place if self.many else LONE)
+
+    def count(self, *places: At) -> int:
+        """Count the jobs in these states."""
+        return sum(self.jobs.count(at) for at in places)
+
+    def places(self, *which: At) -> Iterator[int]:
+        """Yield the indexes of the jobs in these states."""
+        return (place for place, at in enumerate(self.jobs) if at in which)
+
+
+@dataclass(slots=True)
+class FlowPlan:
+    """A workflow's steps, and the state of its own job."""
+
+    steps: list[StepPlan] = field(default_factory=list)
+    root: Root = Root.OPEN
+    _named: dict[str, StepPlan] = field(default_factory=dict)
+
+    def step(self, name: str) -> StepPlan | None:
+        """Return the step with this name, or None."""
+        if len(self._named) != len(self.steps):
+            self._named = {step.name: step for step in self.steps}
+        return self._named.get(name)
+
+    def place(self, job_id: str) -> tuple[StepPlan, int] | None:
+        """Return the step and index for a job id, or None if the plan has no such job."""
+        _, _, rest = job_id.partition(MEMBER)
+        name, _, number = rest.partition(MEMBER)
+        step = self.step(name)
+        if step is None or step.many is not bool(number) or not (number or "0").isdecimal():
+            return None
+        place = int(number or 0)
+        return (step, place) if place < len(step.jobs) else None
+
+    @property
+    def last(self) -> StepPlan | None:
+        """The step whose result is the workflow's: the one added last, `always` ones aside."""
+        return next((step for step in reversed(self.steps) if not step.always), None)
+
+
+def pack_steps(steps: Sequence[StepPlan]) -> list[list[object]]:
+    """Convert steps to plain data. All jobs of a step must be in the same state."""
+    return [[step.name, list(step.after), step.always, step.many, step.delay_s, len(step.jobs),
+             step.jobs[0] if step.jobs else 0, *_pack_more(step)] for step in steps]
+
+
+def _pack_more(step: StepPlan) -> list[object]:
+    """Return a step's optional fields. They are omitted if unused, so that every version can read most plans."""
+    more: list[object] = [step.each, step.may_fail, step.start_s, step.anew]
+    return more if any(more) else []
+
+
+def _with_more(step: StepPlan, more: Sequence[Any]) -> StepPlan:
+    match more:
+        case []:
+            return step
+        case [bool(each), float() | int() as may_fail, float() | int() as start_s, bool(anew), *_] if (
+                may_fail >= 0 and 0 <= start_s <= DELAY_MAX_S):
+            return replace(step, each=each, may_fail=may_fail, start_s=float(start_s), anew=anew)
+        case _:
+            raise CodecError("a step of a workflow can't be read")
+
+
+def unpack_steps(found: object, before: Sequence[StepPlan] = ()) -> list[StepPlan]:
+    """Reverse `pack_steps`. `before` has other steps that these may depend on.
+
+    Raises:
+        CodecError: Raised when it is something else, or beyond the limits.
+    """
+    if not isinstance(found, list) or len(found) > STEPS_MAX:  # pyright: ignore[reportUnknownArgumentType]
+        raise CodecError("the steps of a workflow can't be read")
+    return _checked([_unpack_step(one) for one in found], before)  # pyright: ignore[reportUnknownVariableType]
+
+
+def _unpack_step(found: Any) -> StepPlan:
+    match found:
+        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, int(count), int(at),
+              *more] if 0 <= count <= JOBS_EVER_MAX and at in set(At):
+            jobs = bytearray([at]) * count
+            return _with_more(StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), jobs), more)
+        case _:
+            raise CodecError("a step of a workflow can't be read")
+
+
+def _checked(steps: list[StepPlan], before: Sequence[StepPlan] = ()) -> list[StepPlan]:
+    """Check the limits, and that steps depend only on earlier ones. Raises CodecError."""
+    names: set[str] = set()
+    jobs = {step.name: len(step.jobs) for step in before}
+    for step in steps:
+        if step.name in names or not jobs.keys() >= set(step.after) or not 0 < len(step.name) <= STEP_NAME_MAX:
+            raise CodecError("a workflow's steps wait for each other in a circle, or for none of its own")
+        if step.each and (not step.after or jobs[step.after[0]] != len(step.jobs)):
+            raise CodecError("a column of a workflow has not as many jobs as the one before it")
+        names.add(step.name)
+        jobs.setdefault(step.name, len(step.jobs))
+    if len(steps) > STEPS_MAX or sum(len(step.jobs) for step in steps) > JOBS_EVER_MAX:
+        raise CodecError("a workflow has more steps or jobs than any has")
+    return steps
+
+
+def encode_plan(plan: FlowPlan) -> bytes:
+    """Encode a plan."""
+    steps = [[step.name, list(step.after), step.always, step.many, step.delay_s, bytes(step.jobs), *_pack_more(step)]
+             for step in plan.steps]
+    return encode([_VERSION, int(plan.root), steps], max_bytes=PLAN_MAX_BYTES, what="a workflow's plan", flat=True)
+
+
+def decode_plan(data: bytes) -> FlowPlan:
+    """Decode a plan. Raises CodecError if it is malformed."""
+    match decode(data, max_bytes=PLAN_MAX_BYTES):
+        case [1, int(root), list(steps)] if root in set(Root):
+            return FlowPlan(_checked([_decode_step(one) for one in steps]), Root(root))
+        case _:
+            raise CodecError("not a workflow's plan")
+
+
+def _decode_step(found: Any) -> StepPlan:
+    match found:
+        case [str(name), list(after), bool(always), bool(many), float() | int() as delay_s, bytes(jobs), *more] if (
+                set(jobs) <= set(At)):
+            step = StepPlan(name, tuple(map(str, after)), always, many, float(delay_s), bytearray(jobs))
+            return _with_more(step, more)
+        case _:
+            raise CodecError("a step of a workflow can't be read")

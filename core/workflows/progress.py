@@ -1,0 +1,209 @@
+"""Workflow progress: from a plan and its jobs' changes ("news") to the next plan and a store update ("move").
+
+Only the leader decides this, one workflow at a time. It may safely decide twice, because the store applies an update
+only if the workflow is unchanged since it was read. See `docs/internals/workflows.md`.
+
+A step begins when all its dependencies are done; an `always` step begins when they have ended in any way. Dependents of
+a failed step don't begin, and other steps continue. The workflow ends when no step can continue.
+"""
+
+from __future__ import annotations
+
+from types import MappingProxyType
+from typing import TYPE_CHECKING, Any, Final
+
+from callboard.core.codec import decode, encode
+from callboard.core.errors import CodecError
+from callboard.core.lifecycle import LIVE
+from callboard.core.records import FlowMove, FlowNews, FlowRow, JobState, News
+from callboard.core.storage.ids import flow_of, is_member
+from callboard.core.workflows import rerun
+from callboard.core.workflows.mover import AGAIN_S, LOOK_ENDED_S, LOOK_S, Mover
+from callboard.core.workflows.plan import PLAN_MAX_BYTES, At, FlowPlan, Root, StepPlan, decode_plan
+from callboard.core.workflows.plan import pack_steps as _pack
+from callboard.core.workflows.plan import unpack_steps as _unpack
+from callboard.core.workflows.stages import Stage, ahead, behind, stages
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping, Sequence
+
+__all__ = ["AGAIN_S", "LOOK_ENDED_S", "LOOK_S", "Stage", "all_to_look_at", "first_plan", "flows_of", "move_of",
+           "moves_of", "pack_addition", "pack_body", "plan_of", "stages", "to_look_at"]
+
+_NOTHING: Final[Mapping[str, Any]] = MappingProxyType({})
+_STEPS: Final = "w"
+"""Key of the steps in the body of a workflow's job; see `core/body.py`."""
+
+
+def pack_body(steps: Sequence[StepPlan], name: str = "", more: Mapping[str, Any] = _NOTHING) -> bytes:
+    """Encode the body of a workflow's own job, with its name as an argument. For `more`, see `encode_body`."""
+    return encode({"a": {"name": name} if name else {}, _STEPS: _pack(steps), **more}, what="a workflow", flat=True)
+
+
+def pack_addition(steps: Sequence[StepPlan]) -> bytes:
+    """Encode steps that a running job adds."""
+    return encode(_pack(steps), max_bytes=PLAN_MAX_BYTES, what="the steps that are added", flat=True)
+
+
+def first_plan(body: bytes) -> FlowPlan:
+    """Decode the initial plan from the body of a workflow's own job. Raises CodecError."""
+    found: Any = decode(body)
+    return FlowPlan(_unpack(found.get(_STEPS) if isinstance(found, dict) else None))  # pyright: ignore[reportUnknownArgumentType, reportUnknownMemberType]
+
+
+def plan_of(row: FlowRow) -> FlowPlan:
+    """Return a row's plan. An unreadable row gives a plan without steps that is marked as gone. Never raises."""
+    try:
+        if row.version:
+            return decode_plan(row.plan)
+        if row.body is not None:
+            return first_plan(row.body)
+    except CodecError:
+        pass
+    return FlowPlan([], Root.GONE)
+
+
+def move_of(row: FlowRow, news: Sequence[News], limit: int, *, more: bool = False,
+            states: Mapping[str, JobState] | None = None, fit: Mapping[str, bool] = _NOTHING) -> FlowMove:
+    """Compute the next update of one workflow.
+
+    Args:
+        row: The workflow.
+        news: Its change-feed entries, oldest first.
+        limit: The maximum number of jobs to begin, retry or cancel. The rest follow in the next update, at once.
+        more: The feed has unread entries, so no decision may be based on a failure.
+        states: The states of the jobs from `to_look_at`, if the plan is to be reconciled with them.
+        fit: True for each job that can be rerun. The update lists missing ones in `asks`.
+    """
+    plan = plan_of(row)
+    failed = rerun.reported(plan)
+    for one in news:
+        _hear(plan, one)
+    found = () if states is None else _compare(plan, row, states)
+    rerun.after_retries(plan, failed)
+    heard = tuple(one.n for one in news)
+    keep = tuple((one.n, one.job_id) for one in news if one.state is JobState.COMPLETED and is_member(one.job_id))
+    move = Mover(row, plan, limit, more=more, looked=states is not None, fit=fit).move()
+    return move._replace(heard=heard, keep=keep, found=found, rests=move.rests or states is not None)
+
+
+def moves_of(found: FlowNews, states: Mapping[str, JobState], limit: int, least: int = 1,
+             fit: Mapping[str, bool] = _NOTHING) -> list[FlowMove]:
+    """Compute the next update of each workflow that was read.
+
+    Args:
+        found: The change-feed entries and the workflows.
+        states: The states of the jobs from `all_to_look_at`, without those that are gone.
+        limit: The maximum number of jobs to begin, retry or cancel, over all workflows.
+        least: The number of jobs that a workflow may begin even if others used up the limit.
+        fit: As for `move_of`.
+    """
+    news, left = flows_of(found.news), limit
+    moves: list[FlowMove] = []
+    for row in found.flows:
+        looks = row.flow in found.looks and row.flow not in news
+        move = move_of(row, news.get(row.flow, ()), max(least, left), more=found.more, states=states if looks else None,
+                       fit=fit)
+        left -= len(move.begin) + len(move.retry) + len(move.cancel) + len(move.anew)
+        moves.append(move)
+    return moves
+
+
+def all_to_look_at(found: FlowNews) -> list[str]:
+    """Apply `to_look_at` to the workflows due for a check, except those with new changes, as more may follow."""
+    looks = found.looks - flows_of(found.news).keys()
+    return [job_id for row in found.flows if row.flow in looks for job_id in to_look_at(row)]
+
+
+def to_look_at(row: FlowRow) -> list[str]:
+    """Return the jobs whose states reveal a missed change: the workflow's own, and those that have begun."""
+    plan = plan_of(row)
+    return [row.flow, *(step.job_id(row.flow, place) for step in plan.steps
+                        for place in step.places(At.OPEN, At.STOPS, At.FAILED))]
+
+
+def _hear(plan: FlowPlan, news: News) -> None:
+    if not is_member(news.job_id):
+        if news.state is JobState.RUNNING:
+            rerun.order(plan, (news.data or b"").decode(errors="replace"))
+        plan.root = _root(plan, news.state)
+        return
+    found = plan.place(news.job_id)
+    if found is None:
+        return
+    step, place = found
+    if news.state is JobState.RUNNING:
+        _add(plan, step, news.data or b"")
+    else:
+        step.jobs[place] = _at(At(step.jobs[place]), news.state)
+
+
+def _root(plan: FlowPlan, state: JobState | None) -> Root:
+    """Return the plan's new root state, given the state of the workflow's own job."""
+    if state is JobState.WAITING and plan.root is Root.FAILED:  # an operator retries all that failed
+        found = stages(plan)
+        for step in plan.steps:
+            if found[step.name] is not Stage.DONE:  # else its failures are tolerated, and others have gone on
+                step.jobs = step.jobs.replace(bytes([At.FAILED]), bytes([At.AGAIN]))
+        return Root.OPEN
+    if state is JobState.WAITING and plan.root is Root.DONE:  # its end was processed after it was reopened
+        return Root.OPEN
+    if state is None or state is JobState.FORGOTTEN:
+        return Root.GONE
+    return {JobState.CANCELLED: Root.CANCELLED, JobState.COMPLETED: Root.DONE, JobState.FAILED: Root.FAILED}.get(
+        state, plan.root)
+
+
+def _at(before: At, state: JobState) -> At:
+    """Return a job's plan state after a change. DONE and NEVER are final."""
+    if before in (At.DONE, At.NEVER):
+        return before
+    if state in LIVE:
+        return At.OPEN if before in (At.FAILED, At.AGAIN) else before
+    return {JobState.COMPLETED: At.DONE, JobState.FAILED: At.FAILED}.get(state, At.NEVER)
+
+
+def _add(plan: FlowPlan, by: StepPlan, data: bytes) -> None:
+    """Insert steps that a running job adds, and make its step's dependents depend on them. Skip existing ones."""
+    try:
+        steps = _unpack(decode(data, max_bytes=PLAN_MAX_BYTES), plan.steps)
+    except CodecError:
+        return
+    new = [step for step in steps if plan.step(step.name) is None]
+    names = tuple(step.name for step in new)
+    for step in new:  # new steps also depend on additions to their dependencies
+        step.after += tuple(one.name for one in plan.steps if one.family in step.after and one.name not in step.after)
+    before = ahead(plan, (name for step in new for name in step.after))
+    for step in plan.steps:
+        if by.name in step.after and step.name not in before:
+            step.after += names
+    later = {step.name for step in behind(plan, names)}
+    at = 1 + max(at for at, step in enumerate(plan.steps) if step is by or step.name in before)
+    head = plan.steps[:at]
+    plan.steps[:at] = [*(step for step in head if step.name not in later), *new,
+                       *(step for step in head if step.name in later)]
+
+
+def _compare(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tuple[str, ...]:
+    """Reconcile a plan with its jobs' states, and return the jobs found completed.
+
+    This catches what the change feed lacks: pruning, and outcomes and retries from before a migration.
+    """
+    plan.root = _root(plan, states.get(row.flow))
+    found: list[str] = []
+    for step in plan.steps:
+        for place in list(step.places(At.OPEN, At.STOPS, At.FAILED)):
+            job_id = step.job_id(row.flow, place)
+            step.jobs[place] = at = _at(At(step.jobs[place]), states.get(job_id, JobState.FORGOTTEN))
+            if at is At.DONE:
+                found.append(job_id)
+    return tuple(found)
+
+
+def flows_of(news: Iterable[News]) -> dict[str, list[News]]:
+    """Group change-feed entries by workflow, keeping their order."""
+    found: dict[str, list[News]] = {}
+    for one in news:
+        if flow := flow_of(one.job_id):
+            found.setdefault(flow, []).append(one)
+    return found

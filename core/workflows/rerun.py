@@ -1,0 +1,56 @@
+"""The choice of steps to rerun: on an operator's command, or because they reported a failure that is being retried.
+
+Such steps are marked (`StepPlan.anew`). None of their jobs starts, and once none is running, the leader resets the
+finished ones to waiting.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from callboard.core.workflows.plan import At, Root
+from callboard.core.workflows.stages import BEGUN, behind, tolerated
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from callboard.core.workflows.plan import FlowPlan, StepPlan
+
+ENDED: Final = (At.DONE, At.FAILED, At.NEVER, At.AGAIN)
+"""The states of jobs that a rerun resets."""
+
+
+def following(plan: FlowPlan, name: str) -> list[StepPlan]:
+    """Return the named step with its additions, or the named nested workflow, and all their dependents."""
+    named = [step.name for step in plan.steps if step.family == name]
+    return behind(plan, named or (step.name for step in plan.steps if step.name.startswith(f"{name}/")))
+
+
+def order(plan: FlowPlan, name: str) -> None:
+    """Mark a step for rerun on an operator's command, whose transaction has already reopened the workflow's job."""
+    if plan.root in (Root.DONE, Root.FAILED):
+        plan.root = Root.OPEN
+    _mark(plan, following(plan, name))
+
+
+def reported(plan: FlowPlan) -> list[tuple[StepPlan, list[int]]]:
+    """Return, by step, the failed jobs that an `always` step may have reported."""
+    if not any(step.always and step.count(*BEGUN) for step in plan.steps):
+        return []
+    lenient = tolerated(plan)
+    return [(step, list(step.places(At.FAILED))) for step in plan.steps
+            if At.FAILED in step.jobs and step.name not in lenient]
+
+
+def after_retries(plan: FlowPlan, failed: Sequence[tuple[StepPlan, list[int]]]) -> None:
+    """Mark for rerun the started `always` steps that depend on a failed job which has since been retried."""
+    retried = {step.name for step, places in failed
+               if any(step.jobs[place] in (At.OPEN, At.AGAIN, At.DONE) for place in places)}
+    if retried:
+        later = behind(plan, (step.name for step in plan.steps if not retried.isdisjoint(step.after)))
+        _mark(plan, behind(plan, (step.name for step in later if step.always and step.count(*BEGUN))))
+
+
+def _mark(plan: FlowPlan, steps: Iterable[StepPlan]) -> None:
+    for step in steps if plan.root in (Root.OPEN, Root.FAILED) else ():
+        step.anew = True
