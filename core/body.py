@@ -11,7 +11,7 @@ Plain arguments are `{"a": {name: value}}`. Everything else has its own key, whi
 | `i` | a Job's constructor arguments, as a nested body, if its `__post_init__` changed them |
 | `r` | arguments that are results of workflow steps (`core/workflows/inputs.py`) |
 | `p` | a Celery or Django task's positional parameter names, by which the dashboard masks `args` |
-| `T` | a workflow's encrypted tags (`backends/store/sealedtags.py`) |
+| `T` | a workflow's encrypted tags (`backends/store/encrypted.py`) |
 
 The rest are options (`core/definitions/options.py`).
 """

@@ -6,6 +6,7 @@ The decisions are in `core/kv/leases.py` and `broadcasts.py`. This module has th
 from __future__ import annotations
 
 import logging
+import math
 import random
 import secrets
 import time
@@ -21,7 +22,6 @@ from callboard.core.records import LockToken, Term
 
 from .base import ClusterBase, guarded, too_many_locks, too_many_nodes
 from .checks import LOCKS_MAX, NODES_MAX
-from .kept import Kept
 from .node_info import by_name, pack_info, unpack_info
 
 if TYPE_CHECKING:
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Ask, Change, Found, Note, Noted
     from callboard.core.records import NodeInfo
 
+_SHARE: Final = 1 / 3
+"""The fraction of the membership's TTL for which a renewal replaces a registration."""
 _LOG: Final = logging.getLogger(__name__)
 TIMEOUT_S: Final = 2.0
 """The timeout for a database reply. It is well below a term's TTL."""
@@ -50,6 +52,26 @@ _FIRST_MEMBERS: Final = InLine(MEMBER, limit=8)
 _TIDY_MAX: Final = 1_000
 _MEMBERS: Final = InLine(MEMBER, limit=2 * NODES_MAX)
 """All members. A joining node removes the expired ones."""
+
+
+class Kept:
+    """This process's last registration."""
+
+    def __init__(self, info: NodeInfo | None = None, ttl_s: float = 0.0, version: int = 0) -> None:
+        """Record a registration and the version of its entry. Without `info`, there is none."""
+        self.version = version
+        self._registered = info
+        self.ttl_s = ttl_s
+        self._renewed_s = -math.inf
+        self.boot_id = "" if info is None else info.boot_id
+
+    def renewed(self, version: int, started_s: float) -> None:
+        """Record that a renewal begun at `started_s` has extended the membership."""
+        self.version, self._renewed_s = version, started_s
+
+    def covers(self, info: NodeInfo, ttl_s: float) -> bool:
+        """Return True if a recent renewal makes this registration unnecessary."""
+        return (info, ttl_s) == (self._registered, self.ttl_s) and time.monotonic() - self._renewed_s < _SHARE * ttl_s
 
 
 class _Read(NamedTuple):

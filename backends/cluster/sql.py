@@ -17,7 +17,7 @@ from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.backends.store.sql.sqlite.schema import prepare
 from callboard.backends.store.sql.sqlite.store import SqliteStore
 from callboard.backends.store.sql.statements import PREFIX
-from callboard.backends.store.sql.store_row import StoreRowReader
+from callboard.backends.store.sql.tx import StoreRowReader
 from callboard.backends.system import boot_id
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import Characteristics
@@ -27,8 +27,7 @@ from .kv import BOUNDS, TIMEOUT_S, NotesCluster
 from .subscriptions import Follower
 
 if TYPE_CHECKING:
-    from callboard.backends.store.sql.store_row import StoreRow
-    from callboard.backends.store.sql.tx import Tx
+    from callboard.backends.store.sql.tx import StoreRow, Tx
     from callboard.core.ports import Clock
 
 _LOG: Final = logging.getLogger(__name__)

@@ -22,8 +22,8 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.extras import not_installed
-from callboard.backends.store.sealedtags import open_tags, seal_tags
-from callboard.core.codec import SEALED
+from callboard.core.body import may_have_tags
+from callboard.core.codec import FRAME_MAX_BYTES, SEALED, decode, encode
 from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError
 from callboard.core.kv.cron import DEBOUNCED
@@ -56,8 +56,13 @@ if TYPE_CHECKING:
         Tick,
         Token,
     )
+    from callboard.core.storage.key_fingerprints import Sealing
     from callboard.core.storage.payload_keys import PayloadKeys
 
+_PLAIN: Final = "t"
+_SEALED: Final = "T"
+"""Their keys in a body."""
+_WHAT: Final = "tags"
 _KEY_ID, _SALT, _TAG = KEY_ID_BYTES, 16, 16
 _HEAD: Final = len(SEALED) + _KEY_ID + _SALT
 _NONCE: Final = bytes(12)
@@ -65,6 +70,33 @@ _KINDS: Final = frozenset({*OF_USERS, DEBOUNCED})
 """Of notes whose data are sealed."""
 _NAMED: Final = b"name"
 """A random salt begins so once in four billion times."""
+
+
+def seal_tags(sealing: Sealing, flow_id: str, body: bytes) -> bytes:
+    """A workflow's body for the store. Raises CodecError, PayloadTooLarge."""
+    if not (sealing.seals and may_have_tags(body)):
+        return body
+    found: dict[str, Any] = decode(body)
+    if _PLAIN not in found:
+        return body
+    found[_SEALED] = sealing.seal(encode(found.pop(_PLAIN)), _WHAT, flow_id)
+    return encode(found, what="a workflow", flat=True)
+
+
+def open_tags(sealing: Sealing, flow_id: str, body: bytes) -> bytes:
+    """The body as it was pushed; as it is stored, without tags, for who can't open them."""
+    if encode(_SEALED) not in body:
+        return body
+    try:
+        found: Any = decode(body)
+        match found:
+            case {"T": bytes(piece)}:
+                tags = decode(sealing.open(piece, _WHAT, flow_id))
+            case _:
+                return body
+    except CodecError:
+        return body
+    return encode({**found, _PLAIN: tags, _SEALED: None}, max_bytes=2 * FRAME_MAX_BYTES, flat=True)
 
 
 class OtherKey(CodecError):

@@ -18,7 +18,7 @@ from callboard.core.errors import (
     TermRefused,
 )
 from callboard.core.records import JobState, PoolView, QueueLimits
-from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.placement import AGING_STRICT_S
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -5,8 +5,8 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.celery.kept import CHILDREN, keep
 from callboard.celery.result import ids_of
+from callboard.celery.result_meta import CHILDREN, save
 from callboard.connections import default_queue
 from callboard.core.errors import PayloadTooLarge, QueueError
 from callboard.core.job import current_job
@@ -31,4 +31,4 @@ def keep_children(task: Any, request: Context) -> None:
 
 
 def _keep(request: Context, value: Any) -> None:
-    keep(default_queue().store, current_job().job_id, CHILDREN, {str(request.id): value}, durable=False)
+    save(default_queue().store, current_job().job_id, CHILDREN, {str(request.id): value}, durable=False)

@@ -34,7 +34,7 @@ def say_own(context: JobContext, state: str, meta: Any) -> None:
 def keep_own(context: JobContext, state: str, meta: Any, *, ignored: bool = False) -> None:
     """Store this run's full state. `ignored` marks it as the task's final state. Raises as `aside.keep`."""
     said = {"state": state, "meta": _plain(meta), "token": list(context.token), "ignored": ignored}
-    ask_store(context, lambda store: result_meta.keep(store, context.job_id, result_meta.STATE, said, context))
+    ask_store(context, lambda store: result_meta.save_status(store, context.job_id, result_meta.STATE, said, context))
 
 
 def say_of(task_id: str, state: str, meta: Any) -> None:
@@ -47,7 +47,7 @@ def say_of(task_id: str, state: str, meta: Any) -> None:
     record = store.job(job_id)
     said = {"state": state, "meta": _plain(meta), "ended_ms": None if record is None else record.finished_ms}
     by = job_here() if record is None else job_id
-    if by is None or not result_meta.keep(store, job_id, result_meta.STATE, said, by):
+    if by is None or not result_meta.save_status(store, job_id, result_meta.STATE, said, by):
         raise Unsupported(f"update_state(task_id={task_id!r}) can't be kept: no task has this id; push it first")
 
 

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from callboard.celery import states
-from callboard.celery.kept import TASK, kept
 from callboard.celery.remote import Meta, job_id_of, meta_of
+from callboard.celery.result_meta import TASK, load
 from callboard.core.errors import NotFound, ResultTimeout
 from callboard.core.kv.events import For, awaited_by
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
@@ -33,7 +33,7 @@ _UNKNOWN_S: Final = 0.1
 
 def job_of(queue: Queue, task_id: str) -> str:
     """Return a task's job id. It is the task's id, unless that was set on a signature in a chain, group or chord."""
-    found = kept(queue.store, TASK, task_id)
+    found = load(queue.store, TASK, task_id)
     return found if isinstance(found, str) else job_id_of(task_id)
 
 

@@ -54,7 +54,7 @@ def meta_of(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
 
     job_id = job_id_of(task_id)
     record = queue.store.job(job_id)
-    kept = result_meta.kept(queue.store, job_id)  # after the job: a run writes them before it ends
+    kept = result_meta.load_status(queue.store, job_id)  # after the job: a run writes them before it ends
     if record is None:
         return _by_hand(kept.state, None) or Meta(states.PENDING)
     view = view_of(record)

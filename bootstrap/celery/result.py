@@ -13,10 +13,10 @@ from callboard.celery.current import get_current_app
 from callboard.celery.custom_states import say_of
 from callboard.celery.exceptions import IncompleteStream, Unsupported
 from callboard.celery.exceptions import TimeoutError as TaskTimeout
-from callboard.celery.kept import CHILDREN, GROUP, drop, keep, kept
 from callboard.celery.lookup import await_end, job_of, look
 from callboard.celery.queue_names import theirs
 from callboard.celery.remote import IGNORED, Meta, exception_of, meta_of
+from callboard.celery.result_meta import CHILDREN, GROUP, drop, load, save
 from callboard.celery.routes import DEFAULT
 from callboard.celery.values import original
 from callboard.celery.waiting import allow_join_result as allow_join_result  # noqa: PLC0414 - where Celery has it
@@ -241,7 +241,7 @@ class AsyncResult:
     def children(self) -> list[Any]:
         """The results of the tasks that it pushed, and of its links. Known once it has ended."""
         queue = default_queue()
-        found = kept(queue.store, CHILDREN, self.id)
+        found = load(queue.store, CHILDREN, self.id)
         if isinstance(found, str):
             raise Unsupported(found)
         return [result_from_tuple(one, self._app) for one in found] if isinstance(found, list) else []
@@ -531,7 +531,7 @@ class GroupResult(ResultSet):
         del backend
         queue = default_queue()
         for task_id in (*reversed(self.as_list()), str(self.id)):
-            if keep(queue.store, flow_of(job_of(queue, task_id)), GROUP, {str(self.id): ids_of(self)}):
+            if save(queue.store, flow_of(job_of(queue, task_id)), GROUP, {str(self.id): ids_of(self)}):
                 return self
         raise Unsupported("GroupResult.save keeps a group with its tasks, and the store has none of them: push first")
 
@@ -544,7 +544,7 @@ class GroupResult(ResultSet):
     def restore(cls, id: str, backend: Any = None, app: Any = None) -> Any:  # noqa: A002 - Celery's name
         """Return the group that was saved with this id, or None."""
         del backend
-        found = kept(default_queue().store, GROUP, str(id))
+        found = load(default_queue().store, GROUP, str(id))
         return None if found is None else result_from_tuple(found, app)
 
     def __bool__(self) -> bool:

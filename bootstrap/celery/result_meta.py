@@ -1,25 +1,78 @@
-"""Data stored beside a task's job and deleted with it: its full exception, and a custom state.
+"""The data that Celery's result backend stores beside results: exceptions, states, task ids, children, groups.
 
-Both are key-value entries of the kind that a payload key encrypts.
+Each is a key-value entry of the kind `data`, which a payload key encrypts. It is deleted with the job that owns it.
+
+| id | owner | data |
+|---|---|---|
+| `celery task` and a digest of a task's id | its workflow | the id of its job |
+| `celery children` and that of a job's id | the job | the results of what it pushed, as tuples |
+| `celery group` and that of a group's id | its last job, or that job's workflow | its results, as a tuple |
+| `celery error` or `celery state`, and that of a job's id | the job | its full exception, or a custom state |
 """
 
 from __future__ import annotations
 
+import json
+import zlib
 from hashlib import sha256
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.codec import decode, encode
-from callboard.core.errors import CodecError
+from callboard.core.errors import CodecError, PayloadTooLarge
+from callboard.core.kv.large_results import EXPIRING, PART_BYTES
 from callboard.core.kv.runs import DATA
-from callboard.core.kv.values import Change, Put, These
+from callboard.core.kv.values import Change, Drop, Put, These
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from callboard.core.context import JobContext
     from callboard.core.ports import JobStore
 
+TASK: Final = "task"
+CHILDREN: Final = "children"
+GROUP: Final = "group"
+_AT_ONCE: Final = 500
+_TEXT_MAX_BYTES: Final = 16 << 20
+_PLACE: Final = EXPIRING + 1  # entries at earlier positions are swept with the owner's large result
 ERROR: Final = "error"
 STATE: Final = "state"
 MAX_BYTES: Final = 256 << 10
+
+
+def _id(what: str, name: str) -> str:
+    """Return an entry id of fixed length, whatever characters the name has."""
+    return f"celery {what} {sha256(name.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"
+
+
+def _packed(what: str, name: str, value: Any) -> bytes:
+    text = json.dumps(value).encode()
+    data = zlib.compress(text)
+    if len(data) > PART_BYTES or len(text) > _TEXT_MAX_BYTES:
+        raise PayloadTooLarge(f"the {what} of {name} can't be kept: there is room for about 20,000 ids")
+    return data
+
+
+def save(store: JobStore, owner: str, what: str, values: Mapping[str, Any], *, durable: bool = True) -> bool:
+    """Store named values for as long as a job exists. Return False if it does not. Raises PayloadTooLarge."""
+    puts = [Put(DATA, _id(what, name), _packed(what, name, value), owner, _PLACE) for name, value in values.items()]
+    return all(store.note([Change(puts[at : at + _AT_ONCE], owner=owner)], durable=durable).done[0]
+               for at in range(0, len(puts), _AT_ONCE))
+
+
+def load(store: JobStore, what: str, name: str) -> Any:
+    """Return the value stored under a name, or None. Raises CodecError."""
+    (found,) = store.notes([These(DATA, [_id(what, name)])]).notes
+    try:
+        return json.loads(zlib.decompressobj().decompress(found[0].data, _TEXT_MAX_BYTES)) if found else None
+    except (zlib.error, ValueError, RecursionError) as error:
+        raise CodecError(f"what is kept as {what} of {name} can't be read: another program has written it, or it is "
+                         "sealed with another payload key") from error
+
+
+def drop(store: JobStore, what: str, name: str) -> None:
+    """Delete the value stored under a name."""
+    store.note([Change([Drop(DATA, _id(what, name))])], durable=True)
 
 
 class Aside(NamedTuple):
@@ -29,7 +82,7 @@ class Aside(NamedTuple):
     state: dict[str, Any]
 
 
-def keep(store: JobStore, job_id: str, what: str, value: dict[str, Any], by: JobContext | str) -> bool:
+def save_status(store: JobStore, job_id: str, what: str, value: dict[str, Any], by: JobContext | str) -> bool:
     """Store plain data, replacing the previous value. Return False if the run has ended or the job is gone.
 
     Args:
@@ -43,20 +96,16 @@ def keep(store: JobStore, job_id: str, what: str, value: dict[str, Any], by: Job
         PayloadTooLarge: The data exceeds 256 KiB.
     """
     data = encode(value, max_bytes=MAX_BYTES, what=f"a task's {what}")
-    put = Put(DATA, _note_id(job_id, what), data, by if isinstance(by, str) else by.job_id)
+    put = Put(DATA, _id(what, job_id), data, by if isinstance(by, str) else by.job_id)
     change = Change([put], owner=by) if isinstance(by, str) else Change([put], run=(by.job_id, by.token))
     return store.note([change], durable=True).done[0]
 
 
-def kept(store: JobStore, job_id: str) -> Aside:
+def load_status(store: JobStore, job_id: str) -> Aside:
     """Read a job's exception and state in one call."""
-    ids = [_note_id(job_id, what) for what in (ERROR, STATE)]
+    ids = [_id(what, job_id) for what in (ERROR, STATE)]
     try:
         found = {note.id: decode(note.data, max_bytes=MAX_BYTES) for note in store.notes([These(DATA, ids)]).notes[0]}
     except CodecError:  # encrypted or foreign: fall back to the job's own record
         found = {}
     return Aside(*(cast("dict[str, Any]", one) if isinstance(one := found.get(name), dict) else {} for name in ids))
-
-
-def _note_id(job_id: str, what: str) -> str:
-    return f"celery {what} {sha256(job_id.encode('utf-8', 'surrogatepass')).hexdigest()[:32]}"

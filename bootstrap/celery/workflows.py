@@ -4,7 +4,7 @@ A task that waits for one step gets what that returned as its first argument, by
 chains it waits for several, and reads their results itself: which ones stands in `more["takes"]`.
 
 A task's id is that of its job, `FLOW~step`. The last one has the workflow's instead, and one whose signature has an id
-keeps it: that stands in `more["id"]`, and `kept.py` leads from it to the job.
+keeps it: that stands in `more["id"]`, and `result_meta.py` leads from it to the job.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from callboard.celery.canvas import chord, group, is_empty, listed, uuid
 from callboard.celery.chord_errors import ChordErrors
 from callboard.celery.current import running_request
 from callboard.celery.exceptions import InvalidTaskError, NotKept
-from callboard.celery.kept import TASK, keep
 from callboard.celery.publish import Call, family, prepared, push_with_retries
 from callboard.celery.remote import job_id_of
 from callboard.celery.result import AsyncResult, GroupResult
+from callboard.celery.result_meta import TASK, save
 from callboard.celery.values import plain
 from callboard.connections import default_queue
 from callboard.core.definitions.options import parse_options
@@ -121,7 +121,7 @@ class Flow:
 
     def pushed(self) -> None:
         """Store the mapping from task ids to jobs, and send the publish signals."""
-        if self._jobs and not keep(default_queue().store, self._id, TASK, self._jobs):
+        if self._jobs and not save(default_queue().store, self._id, TASK, self._jobs):
             warnings.warn(f"the ids of the tasks of {self._id} can't be kept, as the store does not have it: push it "
                           "outside of a transaction, or once that is committed", NotKept, stacklevel=4)
         for call in self._calls:

@@ -36,7 +36,7 @@ def send(job_id: str, name: str, value: str, *, as_json: bool, **flags: Any) -> 
     VALUE is JSON, and true unless given. Only the first event of a name counts, and none after the wait for it has
     timed out. The command fails if the job does not exist or has ended.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
-    from callboard.control.sending import send_event  # noqa: PLC0415 - as in options.client_of
+    from callboard.client import send_event  # noqa: PLC0415 - as in options.client_of
 
     given = _value(value)
     sent = send_event(client_of(Config(flags)).queue, job_id, name, given)

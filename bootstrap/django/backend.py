@@ -17,7 +17,7 @@ from callboard.core.kv.debounce import find_job
 from callboard.django.task_api import BaseTaskBackend, TaskResultDoesNotExist, base, signals
 from callboard.django.task_jobs import OPTIONS, Task, as_json, job_of, known_job
 from callboard.django.task_results import BACKEND, ENQUEUED_AT, PRIORITY, RUN_AFTER, TaskResult, changed, result_from
-from callboard.pushes.ids import new_job_id
+from callboard.pushes.job_template import new_job_id
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

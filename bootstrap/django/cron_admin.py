@@ -29,7 +29,7 @@ from callboard.django.cron_calls import Call, call_of, callable_names, job_for
 from callboard.django.cron_form import EntryForm, initial_of, is_staffs, misfit_message
 from callboard.django.models import CronEntry
 from callboard.pushes.cron_entries import push_due
-from callboard.pushes.ids import new_job_id
+from callboard.pushes.job_template import new_job_id
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection

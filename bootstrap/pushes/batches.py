@@ -17,8 +17,7 @@ from callboard.core.definitions.snapshots import as_yielded
 from callboard.core.errors import InvalidArgument, QueueFull
 from callboard.core.records import NewJobs, NewPack
 from callboard.core.storage.batch_split import cut_into_packs
-from callboard.pushes.ids import new_job_ids, new_pack_ids
-from callboard.pushes.job_template import id_of, refuse_debounced
+from callboard.pushes.job_template import id_of, new_job_ids, new_pack_ids, refuse_debounced
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

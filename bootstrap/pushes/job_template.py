@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import time
 from dataclasses import fields
 from functools import cached_property
 from types import MappingProxyType
@@ -17,8 +19,7 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.limits.key_spec import About, pack_about
 from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
 from callboard.core.storage.batches import SHARES_MAX_BYTES, packable
-from callboard.core.storage.ids import FLOW_NAME
-from callboard.pushes.ids import new_job_id
+from callboard.core.storage.ids import COUNTS, FLOW_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -30,6 +31,37 @@ if TYPE_CHECKING:
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.definitions.options import JobOptions
     from callboard.core.ports import JobStore
+
+_RANDOM_BYTES = 10
+_HEAD_BYTES = 8
+
+
+def new_job_id() -> str:
+    """Return 32 hex digits: 12 of milliseconds since 1970, then 20 random ones not starting with the batch marker."""
+    digits = os.urandom(_RANDOM_BYTES).hex()
+    while digits[0] == COUNTS:
+        digits = os.urandom(_RANDOM_BYTES).hex()
+    return _moment() + digits
+
+
+def new_job_ids(count: int) -> list[str]:
+    """Return `count` ids with one timestamp, sorted: appending to an index halves the database's work."""
+    moment, step = _moment(), 2 * _RANDOM_BYTES
+    ids: list[str] = []
+    while len(ids) < count:
+        digits = os.urandom(_RANDOM_BYTES * (count - len(ids))).hex()
+        ids += [moment + digits[at : at + step] for at in range(0, len(digits), step) if digits[at] != COUNTS]
+    return sorted(ids)
+
+
+def new_pack_ids(count: int) -> list[str]:
+    """Return the sorted first ids of `count` job batches, each with its own 60 random bits."""
+    moment = _moment()
+    return sorted([f"{moment}{COUNTS}{os.urandom(_HEAD_BYTES).hex()[1:]}0000" for _ in range(count)])
+
+
+def _moment() -> str:
+    return (time.time_ns() // 1_000_000).to_bytes(6).hex()  # twice as fast as a format string
 
 
 def job_of_spec(spec: JobSpec, arguments: Mapping[str, Any], given: Mapping[str, Any],

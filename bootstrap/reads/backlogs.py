@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.kv.waits import read_waits
-from callboard.core.limits.held import Why
+from callboard.core.kv.waits import read_keys, read_waits
+from callboard.core.limits.wait_reason import Why
 from callboard.core.monitoring.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
 from callboard.core.monitoring.minutes import MINUTE_MS, History
 from callboard.core.monitoring.waiting import Stopped, Waits, within_hours
-from callboard.reads.key_waits import read_keys
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence

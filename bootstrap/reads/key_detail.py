@@ -5,17 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
+from callboard.core.kv.waits import key_waits, read_keys
 from callboard.core.limits.tenants import narrowed
 from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_line
 from callboard.core.records import Front, JobState, KeyStop
 from callboard.reads.key_usage import bare_view, key_uses
-from callboard.reads.key_waits import key_waits, read_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.limits.held import Keys
     from callboard.core.limits.tenants import TenantWait
+    from callboard.core.limits.wait_reason import Keys
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, Waiter
     from callboard.reads.key_usage import KeyUses, KeyView

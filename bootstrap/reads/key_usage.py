@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.admission import HOLDS
 from callboard.core.kv.values import InLine
+from callboard.core.kv.waits import key_waits, read_keys
 from callboard.core.limits.admission import limit_of
 from callboard.core.limits.permits import uses_key
 from callboard.core.limits.wait_lists import about_of, key_of_line
 from callboard.core.limits.wait_reason import told_limit
 from callboard.core.limits.waiter_counts import Names
 from callboard.core.records import JobState, KeyStop
-from callboard.reads.key_waits import key_waits, read_keys
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.core.limits.held import Keys
+    from callboard.core.kv.waits import KeyWaits
+    from callboard.core.limits.wait_reason import Keys
     from callboard.core.ports import JobStore
     from callboard.core.records import KeyLimit
-    from callboard.reads.key_waits import KeyWaits
 
 VIEWS_MAX: Final = 50
 """The maximum keys and prefixes listed."""

@@ -10,6 +10,7 @@ from callboard.core.errors import CodecError, QueueError
 from callboard.core.kv.events import For
 from callboard.core.kv.opening_hours import openings
 from callboard.core.kv.turns import job_with_turn
+from callboard.core.kv.waits import read_keys
 from callboard.core.leader.unroutable import shelved
 from callboard.core.lifecycle import LIVE
 from callboard.core.limits.admission import BATCH
@@ -28,7 +29,6 @@ from callboard.core.workflows.progress import plan_of
 from callboard.reads.backlogs import backlogs_s
 from callboard.reads.family import parent_id, remedy_of, with_progress
 from callboard.reads.histories import read_deeds
-from callboard.reads.key_waits import read_keys
 from callboard.reads.sleepers import sleeper_of, sleepers_in
 
 if TYPE_CHECKING:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import inspect
 from functools import partial
+from importlib.resources import files
+from pathlib import PurePosixPath
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import parse_qsl
 
@@ -38,7 +40,6 @@ from callboard.web.axis import marks_of_minutes
 from callboard.web.bulk import Tasks
 from callboard.web.commands import is_sure, order_of
 from callboard.web.export import KINDS, export
-from callboard.web.files import Files
 from callboard.web.installation import UNNAMED, Installation, installation_of
 from callboard.web.jobs import ElsewhereError
 from callboard.web.page_context import Links, Look, Times
@@ -56,10 +57,12 @@ if TYPE_CHECKING:
     from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
     from callboard.web.signin import Passwords
-
     Who = tuple[str, str] | None
     Login = Callable[[Request], Who | Awaitable[Who]]
 
+_KINDS: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+_OF_ALL: Final = ("board", "axis", "jobtypes")
+"""Names of what each page has."""
 PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
     "": ("Board", "board.html", board.page),
     "queue": ("Queues", "queue.html", queues.page),
@@ -82,6 +85,29 @@ _NO_HOST: Final = ("no such host is served here: {!r}. If browsers call the boar
 _CONFLICT: Final = "it has run again since, or another job holds its unique key"
 """The store names that key, which is made of arguments."""
 _STATUS: Final = {NotFound: 404, InvalidArgument: 400, Unavailable: 503}
+
+
+class Files:
+    """Read once.
+
+    Attributes:
+        version: changes with any of them, and stands in their links, so that browsers may keep them.
+    """
+
+    def __init__(self) -> None:
+        """Read them."""
+        found = sorted((files("callboard.web") / "static").iterdir(), key=lambda one: one.name)
+        self._bytes = {one.name: one.read_bytes() for one in found if PurePosixPath(one.name).suffix in _KINDS}
+        self.version = hashlib.sha256(b"".join(self._bytes.values())).hexdigest()[:12]
+
+    def get(self, name: str) -> tuple[bytes, str] | None:
+        """A file and its media type; None where there is no such one."""
+        return (self._bytes[name], _KINDS[PurePosixPath(name).suffix]) if name in self._bytes else None
+
+    def of(self, template: str, suffix: str) -> list[str]:
+        """The names of a page's styles (`.css`) or scripts (`.js`): those of all pages, then its own."""
+        names = dict.fromkeys(f"{stem}{suffix}" for stem in (*_OF_ALL, PurePosixPath(template).stem))
+        return [name for name in names if name in self._bytes]
 
 
 def app(  # noqa: PLR0913 - the board's settings, each by its name

@@ -11,8 +11,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.control.sending import send_event
+from callboard.client import send_event
+from callboard.core.cluster.command_check import FORGET_MAX
 from callboard.core.errors import InvalidArgument, NotFound, QueueError
+from callboard.core.kv.causes import failed_for
 from callboard.core.messages import (
     CancelJob,
     DrainNode,
@@ -20,14 +22,16 @@ from callboard.core.messages import (
     PurgeQueue,
     RemoveSchedule,
     RetryFailed,
+    RetryJobs,
     Scale,
     SetLimits,
     SetPaused,
 )
+from callboard.reads.family import remedies
 from callboard.reads.sleepers import sleeper_of
 from callboard.web.access import Role
+from callboard.web.bulk import Task
 from callboard.web.job_commands import cancel, forget, retry, retry_steps
-from callboard.web.therest import retry_the_rest
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -35,11 +39,30 @@ if TYPE_CHECKING:
     from callboard.core.messages import Message
     from callboard.web.failed import Group
     from callboard.web.page_context import Links, Look
-
     Fields = Mapping[str, str]
+    from collections.abc import Iterator
 
 ANSWERS: Final = {"yes": True, "no": False}
 """The buttons for an event, and the values that they send."""
+
+
+def retry_the_rest(look: Look, key: str, until_ms: int, jobs: int) -> None:
+    """So many at most, of those that had failed for the cause of this key by then. They are looked for meanwhile."""
+    store = look.client.store
+    parts = failed_for(store, key, min(until_ms, store.store_now_ms()), jobs)
+    task, seen = Task("Retry", look.person.name, jobs), set[str]()
+
+    def orders() -> Iterator[tuple[Message, int]]:
+        for failed in parts:
+            tops = {one.retry.id: one.retry for one in remedies(store, failed).values()}
+            found = [job for job in tops.values() if job.id not in seen]
+            seen.update(tops)
+            task.total -= len(failed) - len(found)  # one retry of a parent does for all its children
+            for at in range(0, len(found), FORGET_MAX):
+                some = found[at : at + FORGET_MAX]
+                yield RetryJobs(tuple(job.id for job in some), tuple(job.token for job in some)), len(some)
+
+    look.tasks.begin(task, orders())
 
 
 class Ask(NamedTuple):

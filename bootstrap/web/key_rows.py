@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.held import Why
+from callboard.core.limits.wait_reason import Why
 from callboard.core.monitoring.change_text import some
 from callboard.core.monitoring.forecast import growth, minutes_left
 from callboard.core.monitoring.key_rates import key_pace
@@ -17,7 +17,7 @@ from callboard.web.periods import period_of
 if TYPE_CHECKING:
     from markupsafe import Markup
 
-    from callboard.core.limits.held import Keys
+    from callboard.core.limits.wait_reason import Keys
     from callboard.core.records import KeyStop
     from callboard.reads.key_usage import KeyView
     from callboard.web.commands import Ask

@@ -17,8 +17,7 @@ from callboard.core.records import RESULT_TTL_S, JobState
 from callboard.core.workflows.plan import Root
 from callboard.core.workflows.progress import first_plan, plan_of
 from callboard.pushes.hooks import within_hooks
-from callboard.pushes.ids import new_job_id
-from callboard.pushes.job_template import JobsTogether
+from callboard.pushes.job_template import JobsTogether, new_job_id
 from callboard.queue import Queue, bound_job
 from callboard.reads.results import returned_by
 from callboard.reads.workflows import flow_result, step_result

@@ -9,15 +9,35 @@ from callboard.core.limits.wait_lists import first_line
 from callboard.core.records import JobState
 from callboard.core.storage.history import is_woken
 from callboard.core.storage.ids import FLOW_NAME, is_member
-from callboard.core.storage.rank import rank, woken_rank
 from callboard.core.storage.wait_lists import ALONE, FLOW, GATE_LATER, LATER, STEP
 
 if TYPE_CHECKING:
     from callboard.core.records import NewJob
 
+AGING_STRICT_S: Final = 100 * 365 * 86_400.0
+"""Aging that no job lives to see: strict priority."""
 UNBEGUN_MS: Final = 10**14
 """Added to when a job expires whose step has not begun, so that no time reaches it: some 3,000 years."""
 _BACK_IN: Final = {Event.REOPEN: FLOW, Event.RESUME: FLOW, Event.RERUN: STEP}
+
+
+def rank(priority: int, due_ms: int, aging_s: float = AGING_STRICT_S) -> int:
+    """The rank of a job; it never changes while the job waits, so an index keeps the order.
+
+    Args:
+        priority: -100 to 100; higher goes first.
+        due_ms: when it was or will be due.
+        aging_s: seconds of waiting that make up for one step of priority; 0 is first come, first served.
+    """
+    return due_ms - priority * round(aging_s * 1000)
+
+
+def woken_rank(priority: int, due_ms: int, pushed_ms: int, aging_s: float) -> int:
+    """Return the rank of a job that woke up at `due_ms`: half a priority higher, and no worse than at its push.
+
+    The push matters only with aging, where half a priority may be less than the age of the backlog.
+    """
+    return rank(priority, min(pushed_ms, due_ms - round(aging_s * 1000) // 2), aging_s)
 
 
 class Spot(NamedTuple):

@@ -11,7 +11,7 @@ import pytest
 from dayskit import DAY_S, Days
 
 import callboard
-from callboard.actors.wakeups import wake
+from callboard.actors.workflows import wake
 from callboard.backends.executors.durable import job_waits
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import StaleEpoch

@@ -9,14 +9,14 @@ from test_store_gates import Leader, limited
 from test_store_gates_stops import stop
 
 from callboard.actors import waiter_counts
-from callboard.core.limits.held import Why
+from callboard.core.kv import waits as keywaits
+from callboard.core.kv.waits import key_waits, read_keys
 from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.wait_reason import Why
 from callboard.core.monitoring.periods import HOUR
 from callboard.core.records import KeyLimit
-from callboard.reads import key_waits as keywaits
 from callboard.reads.key_detail import one_key
 from callboard.reads.key_usage import key_uses
-from callboard.reads.key_waits import key_waits, read_keys
 from callboard.reads.periods import read_period
 
 if TYPE_CHECKING:

@@ -13,8 +13,7 @@ from mutantkit import Patch, Plant, expect_caught, pairs
 
 from callboard.backends.store.memory import MemoryStore, kv, nodes, table
 from callboard.backends.store.memory.rows import JobRow, QueueRow
-from callboard.backends.store.memory.table import Table
-from callboard.backends.store.memory.unique import UniqueKeys
+from callboard.backends.store.memory.table import Table, UniqueKeys
 from callboard.core.lifecycle import HELD, Event
 from callboard.core.records import JobState, OutcomeKind, TermClaim, UniqueUntil
 

@@ -12,7 +12,7 @@ from dayskit import DAY_S, Days
 import callboard
 from callboard import Workflow, chain, chord, result
 from callboard.backends.result_files import result_files
-from callboard.core.kv import largeends
+from callboard.core.kv import large_results
 from callboard.core.kv.large_results import files_of
 from callboard.core.kv.runs import DATA
 
@@ -64,8 +64,8 @@ def prune(days: Days, after_s: float) -> None:
     days.rig.clock.advance(after_s)
     store = days.rig.store
     store.prune(days.rig.epoch, 100)
-    if over := largeends.look(store, days.rig.epoch).over:
-        largeends.remove_files(store, files_of(store), over)
+    if over := large_results.look(store, days.rig.epoch).over:
+        large_results.remove_files(store, files_of(store), over)
 
 
 def test_the_next_step_and_who_waits_get_what_was_returned(days: Days, tmp_path):

@@ -11,7 +11,7 @@ import callboard
 from callboard.backends.result_files import result_files
 from callboard.core.errors import CodecError, StaleToken
 from callboard.core.execution.result import reference_in
-from callboard.core.kv import largeends
+from callboard.core.kv import large_results
 from callboard.core.kv.large_results import LARGE, PART_BYTES, files_of, put_aside, whole
 from callboard.core.kv.runs import DATA
 from callboard.core.kv.values import Change, Put
@@ -73,8 +73,8 @@ def notes(days: Days, kind: str = DATA) -> int:
 def tidy(days: Days, after_s: float) -> None:
     days.rig.clock.advance(after_s)
     store = days.rig.store
-    if over := largeends.look(store, days.rig.epoch).over:
-        largeends.remove_files(store, files_of(store), over)
+    if over := large_results.look(store, days.rig.epoch).over:
+        large_results.remove_files(store, files_of(store), over)
 
 
 def test_a_large_result_lies_in_parts_until_its_result_ttl_is_over(days: Days):

@@ -19,7 +19,8 @@ from test_store_concurrent import Act, before_commit, heard, sql
 from test_store_races_moving import behind
 from test_store_sql_rows import select
 
-from callboard.backends.store.sql import assign, changes, node, producer, prune, range_cuts, tx_retry
+from callboard.backends.store.sql import assign, changes, node, producer, prune, range_cuts
+from callboard.backends.store.sql import tx as tx_retry
 from callboard.backends.store.sql.claims import Choice
 from callboard.backends.store.sql.job_locks import Finding
 from callboard.backends.store.sql.lock_sizing import FIRST_ROWS, Fronts

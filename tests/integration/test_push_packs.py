@@ -24,7 +24,7 @@ from callboard.core.storage.ids import ids_from, split_id
 from callboard.core.storage.payload_keys import PayloadKeys
 from callboard.pushes import job_template
 from callboard.pushes.batches import BATCH
-from callboard.pushes.ids import new_job_id, new_job_ids, new_pack_ids
+from callboard.pushes.job_template import new_job_id, new_job_ids, new_pack_ids
 
 
 @callboard.job

@@ -9,7 +9,7 @@ import pytest
 from kit import in_child
 from sqlitekit import WAIT_S, check_counters, job, opened
 
-from callboard.backends.store.sql.sqlite import locks as sqlite_locks
+from callboard.backends.store.sql.sqlite import database as sqlite_locks
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import JobState
 

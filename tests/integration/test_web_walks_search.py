@@ -13,7 +13,7 @@ from kit import eventually
 from callboard.core.body import encode_body
 from callboard.core.kv import output, tags
 from callboard.core.records import NewJob, NewJobs, NewPack
-from callboard.pushes.ids import new_pack_ids
+from callboard.pushes.job_template import new_pack_ids
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]  # a browser on a busy machine
 APP = """

@@ -29,7 +29,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.storage.options import PackOptions
+from callboard.core.storage.batches import PackOptions
 
 LARGE = 2**62
 BODIES = {

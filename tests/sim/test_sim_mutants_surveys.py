@@ -6,8 +6,7 @@ from simmutants import each, expect_caught
 
 from callboard.actors import session_cache
 from callboard.backends.store.memory import operators
-from callboard.backends.store.memory.changes import Changes
-from callboard.backends.store.memory.table import Table
+from callboard.backends.store.memory.table import Changes, Table
 
 
 def _unnoted(patch, owner, name):

@@ -22,7 +22,7 @@ PARTS = [ROOT / "tests" / "unit", ROOT / "tests" / "portable", *EXECUTORS]
 
 
 def test_it_is_imitated():
-    asks = "from callboard.runtime.hosts import host_class; print(host_class().__name__); open('/proc/self/stat')"
+    asks = "from callboard.runtime.node import host_class; print(host_class().__name__); open('/proc/self/stat')"
     done = subprocess.run([sys.executable, "-c", asks], env=os.environ | LIKE, capture_output=True, text=True,
                           check=False)
     assert done.stdout == "SpawnHost\n"

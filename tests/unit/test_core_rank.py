@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from callboard.core.checks import DELAY_MAX_S
-from callboard.core.storage.rank import AGING_STRICT_S, rank
+from callboard.core.storage.placement import AGING_STRICT_S, rank
 
 NOW_MS = 1_700_000_000_000
 PRIORITIES = st.integers(-100, 100)

@@ -23,7 +23,7 @@ from callboard.backends.store.migration.jobs import (
 from callboard.core.error_record import decode_error
 from callboard.core.kv.runs import progress_in
 from callboard.core.records import JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storage.options import PackOptions
+from callboard.core.storage.batches import PackOptions
 from callboard.core.storage.placement import Spot
 
 NOW, DUE, PUSHED, RANK = 9_000, 2_000, 1_000, -77

@@ -7,8 +7,8 @@ import logging
 import pytest
 
 from callboard.backends.clock import SystemClock
-from callboard.runtime.log_fallback import logged_as_events
 from callboard.runtime.logs import EventLog
+from callboard.runtime.serve import logged_as_events
 
 
 def alone(name: str) -> logging.Logger:

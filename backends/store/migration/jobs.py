@@ -29,12 +29,11 @@ from callboard.core.lifecycle import (
 )
 from callboard.core.limits.wait_lists import KEY, RESTS, TENANT
 from callboard.core.records import ErrorRecord, JobState, RunRecord, Step, Token, UniqueUntil
+from callboard.core.storage.batches import PackOptions
 from callboard.core.storage.change_feed import GATE, tells
 from callboard.core.storage.end_errors import node_lost, node_stopped
 from callboard.core.storage.ids import FLOW_NAME, is_member
-from callboard.core.storage.options import PackOptions
-from callboard.core.storage.placement import Placed, Spot, ready_spot
-from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.placement import AGING_STRICT_S, Placed, Spot, ready_spot
 from callboard.core.storage.wait_lists import FLOW, GATE_LATER, LATER, STEP, state_in
 
 if TYPE_CHECKING:

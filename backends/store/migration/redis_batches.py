@@ -9,9 +9,9 @@ from callboard.backends.store.redis.part import pack_arguments
 from callboard.backends.store.redis.values import INLINE_MAX_BYTES
 from callboard.core.kv.values import Put
 from callboard.core.storage.assignments import parts_of
+from callboard.core.storage.batches import pack_options
 from callboard.core.storage.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storage.ids import split_id
-from callboard.core.storage.options import pack_options
 from callboard.core.storage.placement import Spot
 from callboard.core.storage.wait_lists import FOR_GATE, LATER
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storage.options import PackOptions
+from callboard.core.storage.batches import PackOptions
 
 from .jobs import PROGRESS_MAX, LastRun, Life, OldGate, OldJob, mended, with_sound_texts
 from .redis_keys import of_lua, text

@@ -12,10 +12,9 @@ from callboard.core.kv.values import Put
 from callboard.core.lifecycle import stops
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
 from callboard.core.storage.assignments import parts_of
-from callboard.core.storage.batches import ref_of
+from callboard.core.storage.batches import PackOptions, pack_options, ref_of
 from callboard.core.storage.change_feed import GATE
 from callboard.core.storage.history import add_run
-from callboard.core.storage.options import PackOptions, pack_options
 from callboard.core.storage.placement import Spot
 
 from .entries import JOBS

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.placement import AGING_STRICT_S
 from callboard.core.storage.retention import Retention
 
 if TYPE_CHECKING:

@@ -12,10 +12,9 @@ from callboard.core.kv.runs import progress_in
 from callboard.core.lifecycle import attempt_number
 from callboard.core.records import Hand, JobRecord, JobState, RunRecord, Step, TakenJob, Token
 from callboard.core.storage.assignments import HAND_PLACES, token_of
-from callboard.core.storage.batches import ref_of, split_pieces
+from callboard.core.storage.batches import PackOptions, ref_of, split_pieces, unpack_options
 from callboard.core.storage.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storage.ids import split_id
-from callboard.core.storage.options import PackOptions, unpack_options
 from callboard.core.storage.placement import known_expiry_ms
 
 from .values import ID_AT, part_of, shown_text, span_of

@@ -8,9 +8,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.records import NewPack, UniqueUntil
 from callboard.core.storage.assignments import HAND_PLACES
-from callboard.core.storage.batches import join_pieces
+from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import COUNTS, HEAD, MEMBER, split_id
-from callboard.core.storage.options import options_of, pack_options, shared_of
 from callboard.core.storage.placement import pushed_expiry_ms, pushed_spot
 
 if TYPE_CHECKING:

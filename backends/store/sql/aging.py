@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.checks import seconds
-from callboard.core.storage.placement import Placed, ready_spot
-from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.placement import AGING_STRICT_S, Placed, ready_spot
 from callboard.core.storage.wait_lists import ALONE
 
 from .columns import storable

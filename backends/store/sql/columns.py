@@ -12,8 +12,8 @@ from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import attempt_number
 from callboard.core.records import PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
 from callboard.core.storage.assignments import HAND_PLACES
+from callboard.core.storage.batches import PackOptions, unpack_options
 from callboard.core.storage.ids import PACK_PLACES, id_at
-from callboard.core.storage.options import PackOptions, unpack_options
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

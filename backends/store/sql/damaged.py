@@ -6,9 +6,8 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.error_record import encode_error
 from callboard.core.records import ErrorRecord, Hand, Held, Outcome, OutcomeKind, TakenJobs
-from callboard.core.storage.batches import split_pieces
+from callboard.core.storage.batches import pack_options, split_pieces, unpack_options
 from callboard.core.storage.ids import split_id
-from callboard.core.storage.options import pack_options, unpack_options
 
 from .columns import JOBS, OPTIONS, piece_of, taken
 from .tx import Part, Tx

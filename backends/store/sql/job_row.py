@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import Token
-    from callboard.core.storage.options import PackOptions
+    from callboard.core.storage.batches import PackOptions
 
 STOP: Final = 1
 """Of the flags in `lives`: its run is asked to stop."""

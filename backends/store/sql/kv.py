@@ -31,8 +31,7 @@ from .job_row import NOTED
 from .operator import key_holder
 from .producer import push_in
 from .range_cuts import Table
-from .tx import Part
-from .tx_retry import again
+from .tx import Part, again
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

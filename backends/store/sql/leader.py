@@ -29,8 +29,7 @@ from .dialect import Fence
 from .expiries import put_expiries
 from .range_cuts import Cuts, Locked, Table, grids
 from .release import expire, has_expired, release, release_reads
-from .tx import DELAYED, READY, Part, Tx
-from .tx_retry import again
+from .tx import DELAYED, READY, Part, Tx, again
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -38,8 +37,7 @@ if TYPE_CHECKING:
     from callboard.core.records import TermClaim
 
     from .lock_sizing import Fronts
-    from .store_row import StoreRow
-    from .tx import Call
+    from .tx import Call, StoreRow
 
 
 class Due(NamedTuple):

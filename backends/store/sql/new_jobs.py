@@ -6,9 +6,8 @@ from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.records import NewPack
-from callboard.core.storage.batches import join_pieces
+from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import HEAD
-from callboard.core.storage.options import options_of, pack_options, shared_of
 from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
 from callboard.core.storage.wait_lists import state_in
 

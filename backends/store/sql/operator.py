@@ -19,8 +19,7 @@ from .job_locks import LIVING, by_id, by_ref
 from .producer import take_key
 from .range_cuts import Table
 from .spans import ready_spans
-from .tx import Part, Tx
-from .tx_retry import again
+from .tx import Part, Tx, again
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence

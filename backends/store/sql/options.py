@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from callboard.core.storage.rank import AGING_STRICT_S
+from callboard.core.storage.placement import AGING_STRICT_S
 from callboard.core.storage.retention import ARGUMENTS_MAX_MB, Retention
 
 from .statements import PREFIX

@@ -139,7 +139,7 @@ do
     if type(where[1]) == 'number' and type(where[2]) == 'number' then return where[1], where[2] end
   end
 
-  -- What scripts need of core/storage/options.py. A job whose options can't be read is failed by who takes it.
+  -- What scripts need of core/storage/batches.py. A job whose options can't be read is failed by who takes it.
   local OPTIONS = {}
   function options_of(pack)
     local options = OPTIONS[pack[12]]

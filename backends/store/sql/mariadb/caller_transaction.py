@@ -7,7 +7,6 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store.sql.caller_transaction import LoopConnection, driver_connection
-from callboard.backends.store.sql.mariadb.async_caller import CURSORS, send
 from callboard.backends.store.sql.mariadb.connection import MESSAGE_CHARS, Rows
 from callboard.backends.store.sql.mariadb.errors import code_of, translate
 from callboard.backends.store.sql.mariadb.literals import statement
@@ -16,8 +15,23 @@ from callboard.core.errors import InvalidArgument
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
+CURSORS: Final = {"aiomysql": "aiomysql.cursors", "asyncmy": "asyncmy.cursors"}
 _NO_SAVEPOINT: Final = 1305
 _DRIVERS: Final = {"pymysql": "pymysql.cursors", "MySQLdb": "MySQLdb.cursors"}
+
+
+def send(connection: LoopConnection, text: str) -> Rows:
+    """Run a text without places."""
+    cursors: Any = import_module(CURSORS[connection.driver])
+
+    async def run() -> Rows:
+        async with connection.raw.cursor(cursors.Cursor) as cursor:
+            await cursor.execute(text)
+            rows = list(await cursor.fetchall()) if cursor.description else []
+            return Rows(len(rows) if cursor.description else cursor.rowcount, rows, cursor.lastrowid or 0)
+
+    found: Rows = connection.wait(run)
+    return found
 
 
 class CallerConnection:

@@ -19,7 +19,7 @@ INSERT INTO callboard_store VALUES (1, {needs}, lower(hex(randomblob(16))), 0, '
 -- job is in exactly one of waits, hands and ends: that is its state.
 --   pack     grows with each push                  id       of a pack of one the job's, else its jobs' head and a `*`
 --   due_ms   at the push; 0: at no time            at       0
---   gate     its keys and tenant, if it has some   options  see core/storage/options.py
+--   gate     its keys and tenant, if it has some   options  see core/storage/batches.py
 --   jobs     0: it only keeps a pack with its head out, for such jobs were pushed one by one
 --   bodies   see core/storage/batches.py; a job's is empty once it is forgotten, or its room was needed
 CREATE TABLE callboard_packs (
