@@ -16,7 +16,7 @@ from callboard.backends.executors.durable.job_steps import (
     steps_of_run,
     throttle,
 )
-from callboard.backends.executors.jobinputs import inputs_of_job
+from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.system import NS
 from callboard.core.body import Body, plain_arguments, read_body
 from callboard.core.checks import from_now
@@ -45,10 +45,11 @@ from callboard.core.registry import registry
 from callboard.core.storage.ids import id_after, is_member
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Mapping
 
     from callboard.backends.executors.durable.job_steps import JobSteps
     from callboard.core.definitions.definition import JobDefinition
+    from callboard.core.workflows.inputs import Input
 
 _PACKAGE: Final = __file__.rpartition("/backends/")[0]
 _OURS: Final = (f"{_PACKAGE}/backends/executors/", f"{_PACKAGE}/core/definitions/definition.py",
@@ -533,3 +534,10 @@ def _leave_ours_out(shown: traceback.TracebackException) -> None:
         theirs = [frame for frame in part.stack if not frame.filename.startswith(_OURS)]
         part.stack = traceback.StackSummary.from_list(theirs)
         part = part.__cause__ or part.__context__
+
+
+def inputs_of_job(inputs: Mapping[str, Input]) -> dict[str, Any]:
+    """Read the arguments of a workflow's job that are results of other jobs."""
+    from callboard.core.kv.workflow_results import read_from  # noqa: PLC0415 - only jobs of workflows need it
+
+    return read_from(store_of_jobs(), inputs)

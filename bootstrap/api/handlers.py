@@ -26,7 +26,7 @@ from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
 from callboard.core.records import CancelResult
 from callboard.core.storage.ids import flow_of
-from callboard.reads.reasons import reason_of
+from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from callboard.api.service import Call

@@ -29,7 +29,6 @@ from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.text.printable import first_line, span
 from callboard.reads.histories import read_history
 from callboard.reads.jobs import shown_body, shown_result, shown_value, view_of
-from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import sleeper_of
 from callboard.reads.workflows import is_flow
 from callboard.web import charts, edit_job, family, waits
@@ -38,6 +37,7 @@ from callboard.web.axis import marks
 from callboard.web.commands import ORDERS, Ask, Order, bring, field, gives, number_in
 from callboard.web.job_texts import CALL_MAX, value_text
 from callboard.web.redaction import HIDDEN
+from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

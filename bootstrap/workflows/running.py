@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.body import read_body
 from callboard.core.errors import (
@@ -35,34 +35,18 @@ from callboard.workflows import Workflow
 
 if TYPE_CHECKING:
     from collections import Counter
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Iterable, Sequence
 
+    from callboard.backends.executors.ports import Additions
     from callboard.core.context import JobContext
     from callboard.core.definitions.definition import BoundJob
     from callboard.core.job import Job
     from callboard.core.ports import JobStore
     from callboard.core.records import NewJob
 
-T = TypeVar("T")
 _ALONE: Final = b"\0"
 """The marker stored for an added step that is not a list of jobs."""
 _READ_MAX: Final = 1_000
-
-
-class Notes(Protocol):
-    """A record of the steps that earlier attempts of the job added, by name."""
-
-    def added(self, name: str) -> bytes | None:
-        """Return the record for a step, or None if nothing was added under this name."""
-        ...
-
-    def note_added(self, name: str, data: bytes) -> None:
-        """Record an addition for later attempts."""
-        ...
-
-    def until_back(self, ask: Callable[[], T]) -> T:
-        """Call the store, retrying while it is unavailable, up to the job's timeout."""
-        ...
 
 
 class RunningWorkflow:
@@ -72,12 +56,12 @@ class RunningWorkflow:
         id: The workflow's id.
     """
 
-    def __init__(self, store: JobStore, context: JobContext, notes: Notes) -> None:
+    def __init__(self, store: JobStore, context: JobContext, additions: Additions) -> None:
         """Bind the handle to one run, without reading the store."""
         self.id = flow_of(context.job_id)
         self._store = store
         self._context = context
-        self._notes = notes
+        self._additions = additions
         self._by = step_of(context.job_id)[0].partition(MEMBER)[2]
         self._lock = threading.Lock()
         self._before: dict[str, Counter[bytes]] = {}  # marks of jobs that earlier attempts added and this one has not
@@ -121,7 +105,7 @@ class RunningWorkflow:
     @cached_property
     def _body(self) -> bytes:
         """The body of the workflow's root job, or empty if that is gone."""
-        job = self._notes.until_back(lambda: self._store.job(self.id))
+        job = self._additions.until_back(lambda: self._store.job(self.id))
         return b"" if job is None else job.body
 
     @cached_property
@@ -135,7 +119,7 @@ class RunningWorkflow:
         if name in self._alone:
             raise PermanentError(f"step {name!r} is added twice in this run: give each a name of its own, or add() a "
                                  "list of jobs")
-        if self._notes.added(name) is None:
+        if self._additions.added(name) is None:
             plan = self._plan()
             check_room(plan, len(steps), len(jobs))
             is_new = all(plan.step(one) is None for one in (name, *(step.name for step in steps)))
@@ -143,12 +127,12 @@ class RunningWorkflow:
             if not is_new and len(self._known(jobs)) < len(jobs):
                 raise InvalidArgument(f"the workflow has a step {name!r} already: give this one another name; to a "
                                       "step with a list of jobs a running job can add() a list of single jobs")
-            self._notes.note_added(name, _ALONE)
+            self._additions.note_added(name, _ALONE)
         self._alone.add(name)
 
     def _add_list(self, name: str, step: StepPlan, jobs: Sequence[NewJob]) -> None:
         """Add those jobs of a list that no earlier attempt has added."""
-        noted = self._notes.added(name)
+        noted = self._additions.added(name)
         if noted == _ALONE:
             raise PermanentError(f"step {name!r} was added without a list, and gets none: give this one another name")
         new = not_yet(jobs, self._before.setdefault(name, marks_in(noted or b"")))
@@ -156,14 +140,14 @@ class RunningWorkflow:
             plan = self._plan()
             check_room(plan, 1, len(new))
             if noted is None and plan.step(name) is None and self._push([step], new):
-                return self._notes.note_added(name, marks_of(new))
+                return self._additions.note_added(name, marks_of(new))
             known = self._known(new) if noted is None else []
             noted, new = (noted or b"") + marks_of(known), [job for job in new if job not in known]
             if new:
                 if plan.step(name) is not None:
                     check_more(plan, self._first_plan(), self._by, name)
                 self._push_more(name, step, len(noted), new)
-            self._notes.note_added(name, noted + marks_of(new))
+            self._additions.note_added(name, noted + marks_of(new))
         return None
 
     def _push_more(self, name: str, step: StepPlan, before: int, jobs: Sequence[NewJob]) -> None:
@@ -184,7 +168,7 @@ class RunningWorkflow:
 
         run, data = (self._context.job_id, self._context.token), pack_addition(steps)
         try:
-            added = self._notes.until_back(push)
+            added = self._additions.until_back(push)
         except Conflict:
             return False
         if not added:

@@ -23,9 +23,9 @@ from callboard.core.monitoring.timeline import timeline
 from callboard.core.records import JobState
 from callboard.healthcheck import HealthChecker
 from callboard.reads.histories import read_history
-from callboard.reads.reasons import reason_of
 from callboard.reads.sleepers import count_sleepers
 from callboard.web.access import Role
+from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from storekit import Rig

@@ -19,7 +19,7 @@ from callboard.core.kv.cron import DEBOUNCED, WRITTEN
 from callboard.core.kv.values import Change, Put, These
 from callboard.core.messages import CancelJob, PurgeQueue
 from callboard.core.records import CancelResult, QueueLimits
-from callboard.reads.reasons import reason_of
+from callboard.why import reason_of
 
 if TYPE_CHECKING:
     from storekit import Rig

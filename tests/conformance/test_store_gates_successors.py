@@ -20,7 +20,7 @@ from callboard.core.limits.permits import AGAIN_S, SUCCESSOR, USED
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind, TakenJob
 from callboard.reads.key_usage import key_uses
-from callboard.reads.reasons import reason_of
+from callboard.why import reason_of
 
 S = JobState
 NAMES = "abcdefghij"

@@ -16,7 +16,7 @@ from callboard.core.kv.values import Change
 from callboard.core.limits.key_spec import About, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.records import JobState, NewJob, OutcomeKind
-from callboard.reads.reasons import reason_of
+from callboard.why import reason_of
 
 
 def serial(*job_ids: str, key: str = "k", keys: tuple[str, ...] = (), tenant: str | None = None,

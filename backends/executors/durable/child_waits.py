@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.executors.durable.event_waits import Receive
 from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.executors.durable.waits import Checkpoint, Wait, timeout_at_ms
+from callboard.backends.executors.ports import providers
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.errors import InvalidArgument, JobFailed, ResultLost
 from callboard.core.execution import memory
@@ -35,11 +35,6 @@ CHOICES_MAX: Final = 100
 _FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_TO_HOOK, Event.QUARANTINE))
 
 
-def childjobs() -> Any:
-    """Return the module that pushes children and reads their results."""
-    return import_module("callboard.workflows.children")
-
-
 class Child(Checkpoint):
     """`job.run`."""
 
@@ -62,8 +57,8 @@ class Child(Checkpoint):
     def begin(self, now_ms: int) -> None:
         """Push the child."""
         if not self.begun.child:
-            self.begun = Begun(now_ms, None, childjobs().new_id())
-        childjobs().push(self.begun.child, self._what, self.state.context, self._options, self._link)
+            self.begun = Begun(now_ms, None, providers.child_workflows().new_id())
+        providers.child_workflows().push(self.begun.child, self._what, self.state.context, self._options, self._link)
         self.memory.add(memory.PUSHED + self.name, self.begun.pack())
         self.is_new = False
 
@@ -122,7 +117,7 @@ class Child(Checkpoint):
 
     def returned(self, seen: Seen) -> Any:
         """Return the child's result as plain data. Raises JobFailed and ResultLost."""
-        return childjobs().result(self.name, self.begun.child, seen.ended[self.begun.child])
+        return providers.child_workflows().result(self.name, self.begun.child, seen.ended[self.begun.child])
 
     def take(self, seen: Seen) -> None:
         """Copy the child's result into the job's memory."""
@@ -155,7 +150,7 @@ class First(Checkpoint):
 
     def _choice(self, key: str, what: Any) -> Receive | Child:
         if not isinstance(what, BoundJob) or what.definition.name != EVENT_NAME:
-            childjobs().check(what, "job.wait_first")
+            providers.child_workflows().check(what, "job.wait_first")
             return Child(replace(self.call, name=f"{self.name}/{key}"), what, {"parent_close_policy": "cancel"})
         if what.arguments.get("timeout") is not None:
             raise InvalidArgument(f"the event {key!r} of wait_first {self.name!r} takes no timeout: give it to "
@@ -262,7 +257,7 @@ class Compensation(Wait):
             if number > COMPENSATIONS_MAX:
                 self.state.refuse(f"{self.name!r} is one too many: a job has up to {COMPENSATIONS_MAX} compensations; "
                                   "let one undo several things")
-            job = childjobs().compensation(self._what, self.state.context, self._options)
+            job = providers.child_workflows().compensation(self._what, self.state.context, self._options)
             self.state.commit()
             self.memory.add(self.prefix + self.name, Begun(self.memory.now_ms()).pack(),
                             put_undo(self.job_id, self.name, number, job))

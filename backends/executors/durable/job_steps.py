@@ -6,11 +6,11 @@ import os
 import threading
 from contextlib import contextmanager, suppress
 from functools import partial
-from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from callboard.backends.executors.durable.run_state import RunState
 from callboard.backends.executors.durable.step_memory import store_of_jobs
+from callboard.backends.executors.ports import providers
 from callboard.core.errors import PermanentError, QueueError, TimeLimitExceeded
 from callboard.core.execution import memory
 from callboard.core.execution.error_groups import only_sleeps
@@ -210,12 +210,11 @@ class JobSteps(RunState):
         """See `Steps`."""
         del queue
         if self._flow is None:
-            running = import_module("callboard.workflows.running")
-            self._flow = cast("FlowOfRun", running.RunningWorkflow(store_of_jobs(), self.context, self))
+            self._flow = providers.running_workflow(store_of_jobs(), self.context, self)
         return self._flow
 
     def added(self, name: str) -> bytes | None:
-        """See `callboard.workflows.running.Notes`."""
+        """See `Additions`."""
         self.load()
         self.commit()  # to add jobs is to go on
         self.until_back(self.memory.write)
@@ -223,7 +222,7 @@ class JobSteps(RunState):
         return None if found is None else found[1:]
 
     def note_added(self, name: str, data: bytes) -> None:
-        """See `callboard.workflows.running.Notes`."""
+        """See `Additions`."""
         self.memory.add(ADDED + name, b"+" + data)
         self.until_back(self.memory.write)
 

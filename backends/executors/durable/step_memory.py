@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import sys
 import threading
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
+from callboard.backends.executors.ports import providers
 from callboard.backends.system import boot_ns
 from callboard.core.errors import QueueError, StaleToken, StoreUnavailable, TimeLimitExceeded
 from callboard.core.execution.memory import DONE_AT, Begun, numbers_of, reads_small_pages, whole, with_entries
@@ -53,8 +53,8 @@ def jobs_come_from(store: JobStore) -> Generator[None]:
 
 
 def store_of_jobs() -> JobStore:
-    """The one that this process's jobs come from, by the package's public way: no backend knows how."""
-    return _own[-1] if _own else cast("JobStore", sys.modules["callboard"].driver().store)
+    """Return the store that this process's jobs come from."""
+    return _own[-1] if _own else providers.default_store()
 
 
 def _is_large(name: str, data: bytes) -> bool:

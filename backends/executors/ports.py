@@ -1,0 +1,71 @@
+"""The interfaces through which a running job reaches the layer above the executors.
+
+The package `callboard` fills in `providers` when it is imported. This module imports nothing else of it at run time,
+so that a worker process loads the workflow API only if a job uses it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
+
+    from callboard.core.context import JobContext
+    from callboard.core.execution.steps import FlowOfRun
+    from callboard.core.ports import JobStore
+    from callboard.core.records import JobRecord, NewJob
+
+T = TypeVar("T")
+
+
+class ChildWorkflows(Protocol):
+    """Pushes and results of the workflows that a job starts."""
+
+    def new_id(self) -> str:
+        """Return a new id that marks a workflow as a child."""
+        ...
+
+    def check(self, what: object, called: str) -> None:
+        """Raise InvalidArgument if `what` can't be a child."""
+        ...
+
+    def push(self, child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
+             link: Callable[[str], None]) -> None:
+        """Push a child unless it exists. `link` is called first, with the name of its last step."""
+        ...
+
+    def compensation(self, what: object, parent: JobContext, options: Mapping[str, Any]) -> NewJob:
+        """Return the record of a compensation, for the leader to push."""
+        ...
+
+    def result(self, name: str, child_id: str, record: JobRecord | None) -> Any:
+        """Return a finished child's result, with each part as bytes."""
+        ...
+
+
+class Additions(Protocol):
+    """A record of the steps that earlier attempts of the job added, by name."""
+
+    def added(self, name: str) -> bytes | None:
+        """Return the record for a step, or None if nothing was added under this name."""
+        ...
+
+    def note_added(self, name: str, data: bytes) -> None:
+        """Record an addition for later attempts."""
+        ...
+
+    def until_back(self, ask: Callable[[], T]) -> T:
+        """Call the store, retrying while it is unavailable, up to the job's timeout."""
+        ...
+
+
+class Providers:
+    """The factories of these interfaces."""
+
+    default_store: Callable[[], JobStore]
+    child_workflows: Callable[[], ChildWorkflows]
+    running_workflow: Callable[[JobStore, JobContext, Additions], FlowOfRun]
+
+
+providers = Providers()

@@ -1,0 +1,39 @@
+"""Modules can still be imported by the paths that they had before 1.0."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+import callboard
+from callboard.moved_modules import new_paths
+
+PROGRAM = """
+from callboard.core.defining.hooks import Push
+from callboard.core.watching import health
+from callboard.jobviews import JobView
+import callboard
+assert (Push, health.QueueStats, JobView) == (callboard.Push, callboard.QueueStats, callboard.JobView)
+"""
+
+
+def exists(module):
+    path = Path(callboard.__file__).parents[1].joinpath(*module.split("."))
+    return path.with_suffix(".py").is_file() or (path / "__init__.py").is_file()
+
+
+def test_an_old_path_gives_the_same_classes_and_warns_at_the_import():
+    done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True, timeout=60)
+    assert "<string>:4: DeprecationWarning: callboard.jobviews has moved to callboard.reads.jobs" in done.stderr
+
+
+def test_each_old_path_is_free_and_leads_to_a_module():
+    assert [old for old, new in new_paths().items() if exists(old) or not exists(new)] == []
+
+
+def test_an_unknown_module_is_still_missing():
+    with pytest.raises(ModuleNotFoundError):
+        import callboard.nothing  # noqa: F401, PLC0415
