@@ -8,15 +8,15 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Final
 
-from callboard.actors.waiter_counts import Census
+from callboard.actors.waiter_counts import WaiterCounter
 from callboard.core.kv.admission import STARTED, begun_among, fronts_of, holders_now
 from callboard.core.kv.job_states import IDS_MAX, in_parts, states_of
 from callboard.core.kv.opening_hours import closed_of, openings
 from callboard.core.kv.stops import tidy_stops
 from callboard.core.lifecycle import LIVE
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.wait_lists import serial_of_line, unpack_joined
-from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, JobState
+from callboard.core.records import GONE, LET_IN, AdmissionStep, JobState, LimitedRow
 from callboard.core.storage.change_feed import GATE
 from callboard.core.storage.wait_lists import GATE_LATER
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
     from callboard.core.ports import JobStore
-    from callboard.core.records import Epoch, GateReceipt, News, Plan, Survey
+    from callboard.core.records import AdmissionReceipt, Epoch, JobChange, Plan, Survey
 
 LOOK_S: Final = 60.0
 """Between two looks for jobs that hold keys and are over or gone: pruning is no news, and a migrated store may hold
@@ -40,15 +40,15 @@ GATHER_MAX_S: Final = 0.02
 """While only batches of serial keys are under way, news gather for `GATHER_S` for each job left, up to this."""
 
 
-class Gating:
+class AdmissionControl:
     """Of one leader, by its own thread only."""
 
     def __init__(self, store: JobStore, *, successors: bool = True) -> None:
-        """Nothing is known yet. `successors`: as for `Gates`."""
+        """Nothing is known yet. `successors`: as for `Admission`."""
         self._store = store
         self._successors = successors
-        self._gates: Gates | None = None
-        self._unanswered: Callable[[], GateReceipt] | None = None
+        self._gates: Admission | None = None
+        self._unanswered: Callable[[], AdmissionReceipt] | None = None
         self._doubtful: set[str] = set()
         """Jobs that hold keys and don't run, it seems."""
         self._delayed: dict[str, int] = {}
@@ -62,13 +62,13 @@ class Gating:
         self.next_s: float | None = None
         """Seconds until it has something to do though there are no news; None: never."""
         self._let_in = False
-        self._census = Census(store)
+        self._census = WaiterCounter(store)
 
     def begin(self) -> None:
         """A new term: what is known is void, and the store refuses what is still on its way."""
         self._gates = self._unanswered = None
         self._looked_ms = -math.inf
-        self._census = Census(self._store)
+        self._census = WaiterCounter(self._store)
 
     @property
     def rests(self) -> bool:
@@ -86,10 +86,10 @@ class Gating:
         return let_in
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """See `Gates.plan`."""
+        """See `Admission.plan`."""
         return decide(survey) if self._gates is None else self._gates.plan(survey, decide)
 
-    def advance(self, epoch: Epoch, news: Sequence[News], *, more: bool = False,
+    def advance(self, epoch: Epoch, news: Sequence[JobChange], *, more: bool = False,
                 read_ms: int | None = None) -> tuple[int, bool]:
         """Deal with the news, and let in whom there is room for; more: there are others. Raises as the leader's acts.
 
@@ -137,9 +137,9 @@ class Gating:
         lined_up = any(step.line not in {LET_IN, GONE} for step in steps)
         return ready, lined_up or ((bool(steps) or emptied) and gates.has_room(now_ms))
 
-    def _rows_of(self, news: Sequence[News], read_ms: int | None) -> tuple[dict[str, GatedRow], int]:
+    def _rows_of(self, news: Sequence[JobChange], read_ms: int | None) -> tuple[dict[str, LimitedRow], int]:
         """Return the admitted jobs that the news are about, all successors, and the time. Most ends need no read."""
-        gates, known, ids = self._gates, dict[str, GatedRow](), list[str]()
+        gates, known, ids = self._gates, dict[str, LimitedRow](), list[str]()
         for one in news:
             if gates is not None and one.state not in LIVE and (row := gates.plain.get(one.job_id.removeprefix(GATE))):
                 known[row.id] = row
@@ -150,7 +150,7 @@ class Gating:
         rows, now_ms = self._rows(ids) if ids or read_ms is None else ({}, read_ms)
         return known | rows, now_ms
 
-    def _current(self, news: Sequence[News], rows: Mapping[str, GatedRow]) -> Sequence[News]:
+    def _current(self, news: Sequence[JobChange], rows: Mapping[str, LimitedRow]) -> Sequence[JobChange]:
         """Return the news without those of purged jobs whose ids belong to admitted jobs again."""
         purged = [job_id for one in news
                   if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(GATE)) in rows]
@@ -158,24 +158,25 @@ class Gating:
                 if state in LIVE and state is not JobState.WAITING}
         return [one for one in news if one.state is not JobState.FORGOTTEN or one.job_id not in anew]
 
-    def _stand_back(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+    def _stand_back(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
         """Take the keys from ready jobs whose queues give nothing away."""
         idle = sorted(set(gates.idle()) - {step.row.id for step in decided})[:IDS_MAX]
         return [gates.stand_back(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
 
-    def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Gates:
+    def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Admission:
         """What is known; `anew`: an operator gave an order for a key. It is void until `_carry_out` has its answer."""
         gates, self._gates = self._gates, None  # should the round fail, nobody knows what was done
         read = gates is None or anew
         if gates is None or anew:
-            gates = Gates(self._store.gates(epoch), successors=self._successors)
+            gates = Admission(self._store.gates(epoch), successors=self._successors)
             self._census.goes_by(gates)
         if gates.stops.all and (read or gates.stops.any_over(now_ms)):
             tidy_stops(self._store)  # what that changes is news
         self._census.turn(gates, epoch, now_ms)
         return gates
 
-    def _carry_out(self, gates: Gates, epoch: Epoch, news: Sequence[News], steps: Sequence[GateStep]) -> int:
+    def _carry_out(self, gates: Admission, epoch: Epoch, news: Sequence[JobChange],
+                   steps: Sequence[AdmissionStep]) -> int:
         """How many jobs became ready. If others were faster with one, all is read again."""
         spent, ready = gates.spent(), 0
         if news or steps or spent:
@@ -190,7 +191,7 @@ class Gating:
         self._gates = gates
         return ready
 
-    def _answered(self, act: Callable[[], GateReceipt]) -> GateReceipt:
+    def _answered(self, act: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:
         """One act. If no answer comes it may be carried out at any time: so it is sent again as it is, until one comes.
 
         Else the next one, which may let in others, would be added to it.
@@ -200,9 +201,9 @@ class Gating:
         self._unanswered = None
         return receipt
 
-    def _admit(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+    def _admit(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
         """Decide on the first jobs of the lines that have room. The store does not know yet what this round decided."""
-        steps: list[GateStep] = []
+        steps: list[AdmissionStep] = []
         moved = {step.row.id for step in decided}
         joined = _lowest_places({}, decided)
         for part in _requests(gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting))):
@@ -223,27 +224,28 @@ class Gating:
                 steps += new
         return steps
 
-    def _put_back(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+    def _put_back(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
         """Take back tenants' ready jobs that were admitted while their queue was faster."""
-        steps: list[GateStep] = []
+        steps: list[AdmissionStep] = []
         for jobs, job_ids in gates.excess(now_ms):
             held = self._holders(set(job_ids) - {step.row.id for step in decided})
             ready = {row.id: row for row, state in held if state is JobState.READY}
             steps += map(gates.put_back, [ready[job_id] for job_id in job_ids if job_id in ready][:jobs])
         return steps
 
-    def _stop(self, gates: Gates, job_ids: set[str], decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+    def _stop(self, gates: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],
+              now_ms: int) -> list[AdmissionStep]:
         """These hold keys that were told to wait. Who is ready stays so meanwhile: this thread alone assigns."""
         return [gates.stop(row, now_ms, ready=state is JobState.READY)
                 for row, state in self._holders(job_ids - {step.row.id for step in decided})]
 
-    def _holders(self, job_ids: Iterable[str]) -> Iterator[tuple[GatedRow, JobState]]:
+    def _holders(self, job_ids: Iterable[str]) -> Iterator[tuple[LimitedRow, JobState]]:
         """Those of these jobs that hold their keys, each with its state."""
         for part in in_parts(sorted(job_ids)):
             states = self._store.job_states(part)
             yield from ((row, states.get(row.id, JobState.FORGOTTEN)) for row in self._store.holders(part))
 
-    def _rows(self, ids: Iterable[str]) -> tuple[dict[str, GatedRow], int]:
+    def _rows(self, ids: Iterable[str]) -> tuple[dict[str, LimitedRow], int]:
         """Those of these jobs that hold their keys, and the store's time; ids as news have them."""
         names = list(dict.fromkeys(job_id.removeprefix(GATE) for job_id in ids if job_id != GATE))
         if not names:
@@ -251,7 +253,7 @@ class Gating:
         parts = [holders_now(self._store, part) for part in in_parts(names)]
         return {row.id: row for rows, _ in parts for row in rows}, parts[-1][1]
 
-    def _look(self, gates: Gates, decided: Sequence[GateStep], now_ms: int) -> list[GateStep]:
+    def _look(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
         """Now and then: who holds keys and does not run, or is gone without a word.
 
         It may be that this is only not heard yet. So they are looked at once more after all news that there were.
@@ -269,14 +271,14 @@ class Gating:
             self._unchecked = [job_id for job_id in gates.serial.ids if job_id not in gates.inside]
         return steps + self._check_tickets(gates)
 
-    def _check_tickets(self, gates: Gates) -> list[GateStep]:
+    def _check_tickets(self, gates: Admission) -> list[AdmissionStep]:
         """Pass on the turns of jobs that have ended without news. They may be many, so a round checks only some."""
         ids = self._unchecked[-IDS_MAX:]
         states = states_of(self._store, ids)
         del self._unchecked[-IDS_MAX:]
         return [step for job_id in ids if states.get(job_id) not in LIVE and (step := gates.pass_turn(job_id))]
 
-    def _check_claims(self, gates: Gates) -> None:
+    def _check_claims(self, gates: Admission) -> None:
         """Nothing is kept for one who is gone without a word."""
         ids = gates.claimants
         states = states_of(self._store, ids)
@@ -284,13 +286,13 @@ class Gating:
             if states.get(job_id) is not JobState.WAITING:
                 gates.ended_in_line(job_id)
 
-    def _still_delayed(self, gates: Gates, now_ms: int) -> list[GateStep]:
+    def _still_delayed(self, gates: Admission, now_ms: int) -> list[AdmissionStep]:
         """Take the keys from jobs that are in the same pause as at the last look: its news may be lost."""
         before, self._delayed = self._delayed, {}
         return [step for row, due_ms in self._due_times(self._holders(before))
                 if due_ms == before[row.id] and (step := gates.heard(row, JobState.DELAYED, due_ms, now_ms))]
 
-    def _due_times(self, holders: Iterable[tuple[GatedRow, JobState]]) -> Iterator[tuple[GatedRow, int]]:
+    def _due_times(self, holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[tuple[LimitedRow, int]]:
         """Yield those that wait for a time, each with it. Jobs that no node defines keep their keys."""
         for row in islice((row for row, state in holders if state is JobState.DELAYED), DELAYED_MAX):
             job = self._store.job(row.id)
@@ -311,24 +313,24 @@ class Gating:
         return self._slots
 
 
-def _not_running(holders: Iterable[tuple[GatedRow, JobState]]) -> Iterator[GatedRow]:
+def _not_running(holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[LimitedRow]:
     """Of jobs that were let in, those that are over, or wait to be let in once more."""
     return (row for row, state in holders if state is JobState.WAITING or state not in LIVE)
 
 
-def _lowest_places(places: dict[str, int], steps: Iterable[GateStep]) -> dict[str, int]:
+def _lowest_places(places: dict[str, int], steps: Iterable[AdmissionStep]) -> dict[str, int]:
     """Add to `places` the lowest position at which these steps join each line, and return it."""
     for step in steps:
         places[step.line] = min(step.place, places.get(step.line, step.place))
     return places
 
 
-def _settled(rows: Iterable[GatedRow], moved: Container[str], joins_at: int | None) -> list[GatedRow]:
+def _settled(rows: Iterable[LimitedRow], moved: Container[str], joins_at: int | None) -> list[LimitedRow]:
     """Return a wait list's first jobs, up to where this round changes it."""
     return list(takewhile(lambda row: row.id not in moved and (joins_at is None or row.place < joins_at), rows))
 
 
-def _gather_s(gates: Gates, steps: Iterable[GateStep]) -> float:
+def _gather_s(gates: Admission, steps: Iterable[AdmissionStep]) -> float:
     """Return how long news may gather. A round for each end of a batch would cost more than its jobs do."""
     left = (gates.serial.left_in_batch(step.ticket.key) - 1 if step.ticket else 0 for step in steps)
     return max(0.0, min(GATHER_S * min(left, default=0), GATHER_MAX_S))
@@ -348,20 +350,21 @@ def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int
         yield part
 
 
-def _ended_in_line(one: News, holders: Mapping[str, GatedRow]) -> bool:
+def _ended_in_line(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
     return one.state not in LIVE and one.job_id.removeprefix(GATE) not in holders
 
 
-def _throttled(gates: Gates, rows: Mapping[str, GatedRow], news: Sequence[News]) -> set[str]:
+def _throttled(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobChange]) -> set[str]:
     """Note which keys were told to wait; who holds these."""
     told = [(rows.get(one.job_id.removeprefix(GATE)), one.data) for one in news if one.state is JobState.RUNNING]
     return {job_id for row, data in told if row is not None for job_id in gates.throttled(row, int(data or b"0"))}
 
 
-def _heard(gates: Gates, rows: Mapping[str, GatedRow], news: Sequence[News], now_ms: int) -> list[GateStep]:
+def _heard(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobChange],
+           now_ms: int) -> list[AdmissionStep]:
     """One step for each job that holds its keys: what the first news that take them away make of it, else its start."""
-    steps: dict[str, GateStep] = {}
-    started: dict[str, GateStep] = {}
+    steps: dict[str, AdmissionStep] = {}
+    started: dict[str, AdmissionStep] = {}
     for one in news:
         if one.job_id == GATE and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
             gates.join(new)

@@ -12,7 +12,7 @@ from callboard.core.storage.assignments import body_bytes
 
 if TYPE_CHECKING:
     from callboard.actors.base import Parts
-    from callboard.core.records import AssignReceipt, Epoch, Plan, SessionId, StandingOrder
+    from callboard.core.records import AssignReceipt, DirectDispatch, Epoch, Plan, SessionId
 
 HEAVY_S: Final = 1.0
 """Arguments count as large for so long after a full handful of them."""
@@ -31,7 +31,7 @@ class Assigner:
         """Begin small: the leader before may have lost its lead over a large one."""
         self._parts = parts
         self.most = min(batch_size.FIRST, parts.config.assign_batch_max)
-        self.standing: tuple[StandingOrder, ...] = ()
+        self.standing: tuple[DirectDispatch, ...] = ()
         self._heavy_until_s = -math.inf
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:

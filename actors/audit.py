@@ -12,7 +12,7 @@ from callboard.core.kv.admission import LIMIT, limit_in
 from callboard.core.kv.changes import SAVED, Changed, record
 from callboard.core.kv.slots import DRAINING, EVERY_NODE
 from callboard.core.kv.stops import stop_in_force
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.messages import (
     CancelJob,
     Done,
@@ -53,9 +53,9 @@ def in_force(store: JobStore, order: Message) -> Message | None:
         case SetPaused() | SetLimits() | Scale() | SetHours():
             return _of_queue(store, order)
         case DrainNode(node):
-            return DrainNode(node, bool(store.notes([These(DRAINING, [node])]).notes[0]))
+            return DrainNode(node, bool(store.notes([ByIds(DRAINING, [node])]).notes[0]))
         case SetKeyLimit(key):
-            (found,) = store.notes([These(LIMIT, [key])]).notes
+            (found,) = store.notes([ByIds(LIMIT, [key])]).notes
             limit = limit_in(found[0].data)[0] if found else None
             return SetKeyLimit(key) if limit is None else SetKeyLimit(key, *limit)
         case StopKey(key):

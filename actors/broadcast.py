@@ -10,9 +10,9 @@ import pykka
 
 from callboard.actors.base import DISPATCHER, HEARTBEAT
 from callboard.actors.replies import ask_later, message_of
-from callboard.core.cluster.broadcast_filter import Gate
+from callboard.core.cluster.broadcast_filter import BroadcastFilter
 from callboard.core.cluster.command_check import order_event, order_of, told_of
-from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, Kind, Sealed, Sender, parts_of, unseal
+from callboard.core.cluster.envelope import CLIENT, PROGRAM_MARK, Kind, Sender, SignedEnvelope, parts_of, unseal
 from callboard.core.cluster.refusals import EVERY_S, Refusals
 from callboard.core.cluster.socket_messages import AskJobs
 from callboard.core.errors import CodecError, PayloadTooLarge, QueueError, QueueFull, Unserialisable
@@ -22,10 +22,10 @@ from callboard.core.messages import (
     AskEvents,
     AskStatus,
     BeatDue,
+    BroadcastDue,
     Done,
     Message,
     Nudge,
-    PostDue,
     Refused,
     decode_message,
     encode_message,
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from callboard.actors.base import Parts
     from callboard.actors.io_thread import IoThread
     from callboard.core.cluster.envelope import Envelope
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
 
 WAITING_MAX: Final = 256
 """Broadcasts for this node that wait to be judged: 16 MiB at most. What comes then is refused."""
@@ -52,7 +52,7 @@ FOR_ALL: Final = (Nudge, AskStatus, AskJobs)
 """What may be said to every node: it changes nothing, so a node that was restarted may hear it again."""
 
 
-class Post:
+class Broadcasts:
     """All of it happens on a thread of its own, but for the first look: that is the backend's thread."""
 
     def __init__(self, parts: Parts, io: IoThread, emit: Callable[..., None],
@@ -63,9 +63,9 @@ class Post:
         self._emit = emit
         self._later = later
         self._me = parts.info.boot_id
-        self._gate = Gate(parts.cluster.cluster_id, parts.keys, parts.replays)
+        self._gate = BroadcastFilter(parts.cluster.cluster_id, parts.keys, parts.replays)
         self._sender = Sender(parts.cluster.cluster_id, self._me, parts.keys)
-        self._bell: Bell | None = None
+        self._bell: Subscription | None = None
         self._failing = self._closed = False
         self._lock = threading.Lock()
         self._waiting = 0
@@ -100,7 +100,7 @@ class Post:
         return self._parts.clock.boot_s()
 
     def _again(self, delay_s: float) -> None:
-        self._later(delay_s, PostDue())
+        self._later(delay_s, BroadcastDue())
 
     def _subscribe(self) -> None:
         if self._bell is not None or self._closed:
@@ -148,7 +148,7 @@ class Post:
             if self._refusals.due_s is not None:
                 self._again(EVERY_S)
 
-    def _take(self, sealed: Sealed) -> None:
+    def _take(self, sealed: SignedEnvelope) -> None:
         with self._lock:
             self._waiting -= 1
         if self._closed:

@@ -7,20 +7,20 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import DISPATCHER, ELECTOR, Actor, Parts, handles
-from callboard.actors.broadcast import Post
-from callboard.actors.foreign_leader import RivalWatch
+from callboard.actors.broadcast import Broadcasts
+from callboard.actors.foreign_leader import ForeignLeaderWatch
 from callboard.core.cluster import candidates
 from callboard.core.cluster.election import answer_to
 from callboard.core.errors import QueueError
 from callboard.core.messages import (
     AskMembers,
     Begin,
+    BroadcastDue,
     Campaign,
     ClusterChanged,
     JoinCluster,
     LeaveCluster,
     MembersSeen,
-    PostDue,
     Renew,
     Resign,
     SendNudge,
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.actors.io_thread import IoThread
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
 
 NUDGE_S: Final = 0.05
 """Between two nudges, at least: one speaks for all orders before it."""
@@ -48,11 +48,11 @@ class ClusterActor(Actor):
         self._renewals: IoThread | None = None
         self._calls: IoThread | None = None
         self._letters: IoThread | None = None
-        self._post: Post | None = None
-        self._rivals: RivalWatch | None = None
+        self._post: Broadcasts | None = None
+        self._rivals: ForeignLeaderWatch | None = None
         self._nudged_s = -math.inf
-        self._watch: Bell | None = None
-        self._standing = candidates.Standing()
+        self._watch: Subscription | None = None
+        self._standing = candidates.Candidate()
 
     @handles(Begin)
     def begin(self, _message: Begin) -> None:
@@ -60,10 +60,10 @@ class ClusterActor(Actor):
         self._renewals = self.io_thread("cluster-renew")
         self._calls = self.io_thread("cluster")
         self._letters = self.io_thread("cluster-post")
-        self._post = Post(self.parts, self._letters, self.emit, self.later)
+        self._post = Broadcasts(self.parts, self._letters, self.emit, self.later)
         self._post.due()
         if self.parts.config.place_option:
-            self._rivals = RivalWatch(self.parts, lambda: self.io_thread("cluster-rivals"), self.emit)
+            self._rivals = ForeignLeaderWatch(self.parts, lambda: self.io_thread("cluster-rivals"), self.emit)
         self._watch = self.parts.cluster.watch(self.teller(ELECTOR, ClusterChanged()))
         self.emit("cluster.connected", backend=self.parts.cluster.characteristics.name,
                   cluster_id=self.parts.cluster.cluster_id)
@@ -165,8 +165,8 @@ class ClusterActor(Actor):
 
         self._run(self._calls, call)
 
-    @handles(PostDue)
-    def post_due(self, _message: PostDue) -> None:
+    @handles(BroadcastDue)
+    def post_due(self, _message: BroadcastDue) -> None:
         """Subscribe again, or tell of what was refused."""
         if self._post is not None:
             self._post.due()

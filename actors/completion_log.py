@@ -11,7 +11,7 @@ from callboard.core.records import Completed, OutcomeKind, Step
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.execution.held_jobs import Holding
+    from callboard.core.execution.held_jobs import HeldJobs
     from callboard.core.execution.meter import Meter, Span
     from callboard.core.execution.runs import RunEnd
     from callboard.core.monitoring.runs import JobKey
@@ -23,7 +23,7 @@ _HANDLE: Final = Step.HANDLE
 _NO_JOB: Final = "", ""
 
 
-class EndEvents:
+class CompletionLog:
     """Tells of ends that the store has taken."""
 
     def __init__(self, emit: Callable[..., None], wants_jobs: Callable[[], bool], minutes: WorkTally,
@@ -56,7 +56,7 @@ class EndEvents:
             ran_s[first] = started_s.get(first, now_s), now_s
         ran_s |= {end.token: (now_s - end.duration_s, now_s) for end in others}
 
-    def settled(self, batch: Sequence[Outcome | Completed], held: Holding, receipt: FinishReceipt) -> None:
+    def settled(self, batch: Sequence[Outcome | Completed], held: HeldJobs, receipt: FinishReceipt) -> None:
         """The store has taken a batch: its jobs are held no more."""
         stale = {one.token for one in receipt.stale}
         ran_s, detail = self._ran_s, self._wants_jobs()
@@ -81,7 +81,7 @@ class EndEvents:
         for job_id in receipt.quarantined:
             self._emit("job.quarantined", job=job_id)
 
-    def _but_runs(self, batch: Sequence[Outcome | Completed], held: Holding, singly: Collection[Token] | None,
+    def _but_runs(self, batch: Sequence[Outcome | Completed], held: HeldJobs, singly: Collection[Token] | None,
                   completed: dict[JobKey, int]) -> list[Outcome]:
         """Count whole runs, which is the hot path; returns the rest. `singly`: jobs to tell of; None: all."""
         rest: list[Outcome] = []
@@ -102,7 +102,7 @@ class EndEvents:
                 self._ran_s.setdefault(token, (first[1], first[1]))
         return run.each()
 
-    def _release(self, run: Completed, held: Holding) -> JobKey:
+    def _release(self, run: Completed, held: HeldJobs) -> JobKey:
         """Count a run for monitoring; returns its queue and name."""
         job = held.release(run.tokens)
         seen = [self._ran_s.pop(token) for token in run.tokens.among(self._ran_s)]

@@ -11,11 +11,11 @@ from callboard.core.records import Completed
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.execution.runs import ChildNote, RunEnd, RunningJob
-    from callboard.core.records import Outcome, PoolReport, TakenJob, Token, TokenRun
+    from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
+    from callboard.core.records import Outcome, PoolReport, TakenJob, Token, TokenRange
 
 
-class EndsBuffer:
+class CompletionBuffer:
     """Gathers ends until the Worker fetches them; wakes it once, not once an end. So with progress."""
 
     def __init__(
@@ -27,13 +27,13 @@ class EndsBuffer:
         self._wake_progress = wake_progress
         self._note = note
         self._lock = threading.Lock()
-        self._completed: list[TokenRun] = []
+        self._completed: list[TokenRange] = []
         self._others: list[RunEnd] = []
         self._poised: list[Token] = []
         self._progress: dict[Token, tuple[float | None, str]] = {}
         self._telling: dict[Token, tuple[float | None, str]] = {}  # on its way to the store
 
-    def on_ends(self, completed: Sequence[TokenRun], others: Sequence[RunEnd]) -> None:
+    def on_ends(self, completed: Sequence[TokenRange], others: Sequence[RunEnd]) -> None:
         """From the executor's thread."""
         with self._lock:
             first = not (self._completed or self._others or self._poised)
@@ -50,7 +50,7 @@ class EndsBuffer:
         if first:
             self._wake()
 
-    def on_notes(self, notes: Sequence[ChildNote]) -> None:
+    def on_notes(self, notes: Sequence[ChildEvent]) -> None:
         """From the executor's thread: each becomes an event; of progress the newest is kept, too."""
         for note in notes:
             self._note(note.event, note.pid, note.token, dict(note.fields))
@@ -95,7 +95,7 @@ class EndsBuffer:
         with self._lock:
             self._progress = {**said, **self._progress}
 
-    def drain(self) -> tuple[list[TokenRun], list[RunEnd], list[Token]]:
+    def drain(self) -> tuple[list[TokenRange], list[RunEnd], list[Token]]:
         """What has gathered: completed runs, others that ended, careful jobs that a slot is kept for.
 
         All in one act: what stayed behind would keep the Worker from being woken ever again.

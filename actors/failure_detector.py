@@ -19,7 +19,7 @@ WAIT_S: Final = 0.1
 """How long a new leader's first round waits for the members; a backend that is slower than this is not waited for."""
 
 
-class Suspicion:
+class FailureDetector:
     """Of one Dispatcher, by its own thread only.
 
     Attributes:

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING
 from callboard.core.codec import SEALED
 from callboard.core.errors import QueueError
 from callboard.core.messages import TakeAnswered
-from callboard.core.records import Hand
+from callboard.core.records import AssignedRange
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.actors.io_thread import IoThread
-    from callboard.core.ports import Bell, JobStore
+    from callboard.core.ports import JobStore, Subscription
     from callboard.core.records import Held, SessionId, TakenJob, Token
 
 
-class Takes:
+class Fetcher:
     """Takes of one Worker. Besides the one under way at most one waits: it will see whatever rings until it begins."""
 
     def __init__(
@@ -36,7 +36,7 @@ class Takes:
         self._session: SessionId | None = None
         self._waits = False
         self._runs = False
-        self._given: Bell | None = None
+        self._given: Subscription | None = None
         self._hearing: SessionId | None = None
         self._healed: set[Token] = set()
         self._telling = threading.Lock()
@@ -53,7 +53,7 @@ class Takes:
                 if session != self._hearing or job.token in self._healed:
                     return
                 if job.body.startswith(SEALED):  # this node can't open it
-                    self._answer(TakeAnswered(session, (Hand.of(job),), healing=False))
+                    self._answer(TakeAnswered(session, (AssignedRange.of(job),), healing=False))
                 else:
                     self._start(job)
 

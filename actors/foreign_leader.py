@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from callboard.core.cluster.foreign_leader import Rivalry, looked, remedy, unread
+from callboard.core.cluster.foreign_leader import ForeignLeader, looked, remedy, unread
 from callboard.core.errors import QueueError
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from callboard.core.records import Term
 
 
-class RivalWatch:
+class ForeignLeaderWatch:
     """Reads the store on a thread of its own, so that no campaign waits for it, until the leader is known as ours."""
 
     def __init__(self, parts: Parts, thread: Callable[[], IoThread], emit: Callable[..., None]) -> None:
@@ -25,7 +25,7 @@ class RivalWatch:
         self._thread = thread
         self._io: IoThread | None = None
         self._emit = emit
-        self._state = Rivalry()
+        self._state = ForeignLeader()
         self._looking = False
 
     def stands(self, term: Term | None) -> bool:
@@ -38,7 +38,7 @@ class RivalWatch:
 
     def won(self) -> None:
         """This node leads."""
-        self._state = Rivalry(home=True)
+        self._state = ForeignLeader(home=True)
 
     def close(self) -> None:
         """End the thread, if there is one."""

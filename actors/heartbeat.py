@@ -9,7 +9,7 @@ from callboard.actors.base import CLUSTER, DISPATCHER, SUPERVISOR, WORKER, Actor
 from callboard.core.cluster.election import margin_s
 from callboard.core.errors import Conflict, QueueError, SessionEnded, StoreError
 from callboard.core.leader.failure_detector import MEMBER_SHARE
-from callboard.core.leader.sessions import Namesake, wait_for
+from callboard.core.leader.sessions import SameNameSession, wait_for
 from callboard.core.messages import (
     Abandoned,
     AskStatus,
@@ -26,10 +26,10 @@ from callboard.core.messages import (
     LeaseExtended,
     LeaveCluster,
     Message,
+    Notified,
     OpenAnswered,
     PoolChanged,
     Refused,
-    Rung,
     SessionOpened,
     SessionOver,
 )
@@ -38,7 +38,7 @@ from callboard.core.storage.end_errors import PROCESS_ENDED
 
 if TYPE_CHECKING:
     from callboard.actors.io_thread import IoThread
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
 
 
 class Heartbeat(Actor):
@@ -48,7 +48,7 @@ class Heartbeat(Actor):
         """No session yet."""
         super().__init__(name, parts)
         self._io: IoThread | None = None
-        self._bell: Bell | None = None
+        self._bell: Subscription | None = None
         self._session: SessionId | None = None
         self._opened: SessionId | None = None  # the store gave it, whether or not this actor has heard of it
         self._deadline_s = 0.0
@@ -58,7 +58,7 @@ class Heartbeat(Actor):
         self._draining = False
         self._reporting = False
         self._waiting_for: set[str] = set()
-        self._namesake: Namesake | None = None
+        self._namesake: SameNameSession | None = None
         self._broken_since_s: float | None = None
         self._failing = False
         self._closing = False
@@ -214,7 +214,7 @@ class Heartbeat(Actor):
         if message.cancels:
             self.parts.directory.tell_all(WORKER, CancelJobs(message.cancels))
         if message.waiting:
-            self.parts.directory.tell_all(WORKER, Rung())
+            self.parts.directory.tell_all(WORKER, Notified())
 
     def _join(self) -> None:
         self.tell(CLUSTER, JoinCluster(self.parts.info, MEMBER_SHARE * self.parts.config.session_ttl_s))

@@ -9,7 +9,7 @@ from callboard.core.messages import Trust
 from callboard.core.records import Epoch, Term, TermClaim
 
 
-class Leading(Actor):
+class Leadership(Actor):
     """Acts as leader only while `_trusted`."""
 
     def __init__(self, name: str, parts: Parts) -> None:

@@ -13,7 +13,7 @@ from callboard.core.monitoring.minutes import leaders_note, minute_of
 from callboard.core.monitoring.stopwatch import Stopwatch
 from callboard.core.monitoring.waiting import as_backlogs, within_hours
 from callboard.core.monitoring.work_tally import WorkTally
-from callboard.core.records import MinuteNote
+from callboard.core.records import MinuteEntry
 from callboard.core.storage.key_fingerprints import sealing_of
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def note_waiting(store: JobStore) -> Sequence[QueueCounts]:
     waits = read_waits(store, counts, folded.now_ms)
     waits = within_hours(waits, openings(store)) if waits else waits
     since_ms = {queue: one.due_since_ms for queue, one in waits.items() if one.due_since_ms is not None}
-    said = MinuteNote(minute_of(folded.now_ms, round(MINUTE_S * 1000)), "",
+    said = MinuteEntry(minute_of(folded.now_ms, round(MINUTE_S * 1000)), "",
                       leaders_note(as_backlogs(counts, waits), since_ms, folded.now_ms))
     store.note([minute_change(said), fold(store, folded)])
     return counts

@@ -14,7 +14,7 @@ from callboard.core.kv.values import LINE_MAX
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.ports import Clock
 
 PAUSE_S: Final = 0.5
@@ -46,10 +46,10 @@ class _Waiting:
         self.size_bytes = sum(line.size_bytes for line in self.lines)
 
 
-class PrintedLines:
+class OutputWriter:
     """No job waits for it, and none fails by it. While nothing is printed it has no thread, and asks no store."""
 
-    def __init__(self, store: NoteStore, clock: Clock, tell_lost: Callable[[int, str], None]) -> None:
+    def __init__(self, store: KvStore, clock: Clock, tell_lost: Callable[[int, str], None]) -> None:
         """`tell_lost` hears how many lines were not kept, and why."""
         self._store = store
         self._clock = clock

@@ -6,13 +6,13 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 
 from callboard.actors.base import Actor, Parts, handles
-from callboard.actors.completions import EndsBuffer
-from callboard.actors.output_writer import PrintedLines
-from callboard.actors.start_marks import LOOK_S, Marks
+from callboard.actors.completions import CompletionBuffer
+from callboard.actors.output_writer import OutputWriter
+from callboard.actors.start_marks import LOOK_S, StartMarks
 from callboard.core.errors import QueueError
-from callboard.core.execution.held_jobs import Holding
+from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.messages import CancelJobs, EndsReady, MarkDue, Marked, ProgressDue
-from callboard.core.records import Hand, Held, Progress
+from callboard.core.records import AssignedRange, Held, Progress
 
 if TYPE_CHECKING:
     from callboard.actors.io_thread import IoThread
@@ -33,32 +33,32 @@ class Running(Actor):
         """Nothing runs yet."""
         super().__init__(name, parts)
         self._executor = parts.host.executor(pool.name, pool.slots)
-        self._ends = EndsBuffer(self.teller(name, EndsReady()), self.teller(name, ProgressDue()), self._note)
+        self._ends = CompletionBuffer(self.teller(name, EndsReady()), self.teller(name, ProgressDue()), self._note)
         self._session: SessionId | None = None
-        self._held = Holding()
+        self._held = HeldJobs()
         self._begun: dict[Token, TakenJob] = {}  # by the bells' thread; this actor moves them into `_held`
         self._life_io: IoThread | None = None
-        self._marks = Marks(parts.store, self._executor, self.tell_self, parts.draw)
+        self._marks = StartMarks(parts.store, self._executor, self.tell_self, parts.draw)
         self._look_at_s = math.inf
         self._mark_error = ""
         self._reported_s = -PROGRESS_S
         self._reporting = False
         self._cancelling: set[Token] = set()
-        self._printed = PrintedLines(parts.store, parts.clock, self._output_lost)
+        self._printed = OutputWriter(parts.store, parts.clock, self._output_lost)
 
     # Jobs that come with a ring
 
     def _start(self, job: TakenJob) -> None:
         """From the bells' thread: the child has it before this actor wakes."""
         self._begun[job.token] = job
-        self._executor.submit((Hand.of(job),))
+        self._executor.submit((AssignedRange.of(job),))
         self.tell_self(EndsReady())
 
     def _meet(self) -> bool:
         """Hold what runs already, before its end is dealt with. Returns True if there was any."""
         begun = list(self._begun)
         for token in begun:
-            self._held.add(Hand.of(self._begun[token]))
+            self._held.add(AssignedRange.of(self._begun[token]))
             del self._begun[token]  # last: `_note` finds it in one of both
         return bool(begun)
 

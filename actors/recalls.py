@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Container
 
     from callboard.actors.io_thread import IoThread
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.records import Outcome, Token
 
 
 class Recalls:
     """The recalls of one Worker. At most one read waits for the I/O thread."""
 
-    def __init__(self, store: NoteStore, node: str, answer: Callable[[RecallsRead], None]) -> None:
+    def __init__(self, store: KvStore, node: str, answer: Callable[[RecallsRead], None]) -> None:
         """`answer` is called from the I/O thread."""
         self._store = store
         self._node = node

@@ -8,7 +8,7 @@ from callboard.core.errors import CodecError, QueueFull
 from callboard.core.kv import sagas, tags
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.runs import DATA, SAGA, SAGA_CHECK_MS, UNDO, put_saga, undone_id
-from callboard.core.kv.values import Change, Drop, Expect, InLine, Move, Put, Sweep
+from callboard.core.kv.values import Change, Drop, Expect, InList, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
 from callboard.core.workflows.plan import At
@@ -17,7 +17,7 @@ from callboard.core.workflows.progress import plan_of
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch
 
@@ -29,7 +29,7 @@ _STUCK_MS: Final = 10_000
 
 def check_sagas(store: JobStore, epoch: Epoch) -> list[Logged]:
     """Check the first jobs whose time has come, and return the events to log."""
-    found = store.notes([InLine(SAGA, limit=_BATCH, last=None)], epoch)
+    found = store.notes([InList(SAGA, limit=_BATCH, last=None)], epoch)
     # Jobs are read after their notes, and each run writes its note first: so a retried job is never undone.
     jobs = {job.id: job for job in store.records([saga.id for saga in found.notes[0]])}
     changes: list[Change] = []
@@ -52,16 +52,16 @@ def check_sagas(store: JobStore, epoch: Epoch) -> list[Logged]:
     return logged
 
 
-def _later(saga: Note, after_ms: int) -> Change:
+def _later(saga: KvEntry, after_ms: int) -> Change:
     return Change([put_saga(saga.id, after_ms)], [Expect(SAGA, saga.id, saga.version)])
 
 
-def _closed(saga: Note, *more: Put) -> Change:
+def _closed(saga: KvEntry, *more: Put) -> Change:
     return Change([Drop(SAGA, saga.id), Sweep(UNDO, saga.id), *more], [Expect(SAGA, saga.id, saga.version)])
 
 
-def _undo(store: JobStore, epoch: Epoch, saga: Note, state: JobState) -> list[Logged]:
-    entries = [sagas.undo_in(note) for note in store.notes([InLine(UNDO, saga.id)]).notes[0]]
+def _undo(store: JobStore, epoch: Epoch, saga: KvEntry, state: JobState) -> list[Logged]:
+    entries = [sagas.undo_in(note) for note in store.notes([InList(UNDO, saga.id)]).notes[0]]
     compensations = [entry for entry in entries if not isinstance(entry, str)]
     change = _stop_children(store, saga, [entry for entry in entries if isinstance(entry, str)])
     if change is not None or not compensations:
@@ -78,7 +78,7 @@ def _undo(store: JobStore, epoch: Epoch, saga: Note, state: JobState) -> list[Lo
     return [("dispatcher.compensation_started", {"job": saga.id, "workflow": flow_id})] if pushed else []
 
 
-def _stop_children(store: JobStore, saga: Note, children: Sequence[str]) -> Change | None:
+def _stop_children(store: JobStore, saga: KvEntry, children: Sequence[str]) -> Change | None:
     """Return the change that cancels the children or waits for them; None once none of their jobs can run."""
     if live := [child for child, state in states_of(store, children).items() if state in LIVE]:
         return _later(saga, 0)._replace(moves=[Move(child, Event.CANCEL) for child in next(in_parts(live))])

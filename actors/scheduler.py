@@ -6,7 +6,7 @@ from itertools import compress
 from typing import TYPE_CHECKING, Final
 
 from callboard.actors.base import ELECTOR, Parts, handles
-from callboard.actors.leadership import Leading
+from callboard.actors.leadership import Leadership
 from callboard.core.errors import CodecError, Fenced, InvalidSchedule, QueueFull, StoreError, TermRefused, Unavailable
 from callboard.core.kv import tags
 from callboard.core.kv.debounce import release_due
@@ -28,7 +28,7 @@ DEBOUNCED_S: Final = 0.02
 """Between two looks for debounced jobs that are not due yet, at least: those of a moment share an act."""
 
 
-class Scheduler(Leading):
+class Scheduler(Leadership):
     """Reads the schedules from the store each time: what was decided stands there, not here."""
 
     def __init__(self, name: str, parts: Parts) -> None:

@@ -4,27 +4,27 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from callboard.core.leader.session_cache import KEEP_FROM, Kept, complete, keep, merge
+from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, complete, keep, merge
 
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
-    from callboard.core.records import Epoch, Look, Survey
+    from callboard.core.records import Epoch, LeaderPoll, Survey
 
 
-class Surveys:
+class SessionCache:
     """Of one Dispatcher, by its own thread only."""
 
     def __init__(self, store: JobStore, keep_from: int = KEEP_FROM) -> None:
         """Know nothing. From `keep_from` sessions on, only those that changed are read."""
         self._keep_from = keep_from
         self._store = store
-        self._kept = Kept()
+        self._kept = CachedSessions()
 
     def begin(self) -> None:
         """A new term: what was seen before counts no more."""
-        self._kept = Kept()
+        self._kept = CachedSessions()
 
-    def looked(self, look: Look) -> None:
+    def looked(self, look: LeaderPoll) -> None:
         """All sessions were read: that also mends what no change was noted for."""
         self._kept = keep(look.number, look.sessions)
 

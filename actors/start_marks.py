@@ -25,7 +25,7 @@ RETRY_S: Final = (0.05, 2.0)
 """First and longest pause before marks are sent again that the store could not take."""
 
 
-class Marks:
+class StartMarks:
     """One call of the store at a time; what begins meanwhile goes with the next one.
 
     A careful job is admitted by the call's own thread as soon as the store has its mark: what lies between is all that

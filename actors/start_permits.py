@@ -26,15 +26,15 @@ if TYPE_CHECKING:
 
     from callboard.actors.io_thread import IoThread
     from callboard.core.execution.runs import RunEnd
-    from callboard.core.ports import Bell, Executor, JobStore
-    from callboard.core.records import Hand, Held, Outcome, TakenJob, Token
+    from callboard.core.ports import Executor, JobStore, Subscription
+    from callboard.core.records import AssignedRange, Held, Outcome, TakenJob, Token
 
 PAUSE_MAX_S: Final = 0.25
 """Between two looks while jobs wait for a slot or a key, and between two tries while the store is away."""
 _PART: Final = 1_000
 
 
-class Starts:
+class StartPermits:
     """Of one Worker. One call of the store at a time, on the thread of its outcomes."""
 
     def __init__(self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None],
@@ -44,7 +44,7 @@ class Starts:
         self._store = store
         self._executor = executor
         self._answer = answer
-        self._waiting: dict[Token, Hand] = {}  # for their leave
+        self._waiting: dict[Token, AssignedRange] = {}  # for their leave
         self._untold: dict[Token, int] = {}  # they count for a rate; the version of each one's note
         self._begun_s: dict[Token, float] = {}
         self._busy = False
@@ -53,7 +53,7 @@ class Starts:
         self._keys = PoolKeys()
         self._turns = PoolTurns()
         self._handovers: deque[Handover] = deque()  # that the store has to hear of; the I/O thread takes them
-        self._bell: Bell | None = None
+        self._bell: Subscription | None = None
         self._reread_s = -math.inf  # when the successors' notes are due to be read again
 
     @property
@@ -61,7 +61,7 @@ class Starts:
         """How many jobs wait here for their keys."""
         return len(self._keys) + len(self._turns)
 
-    def without_gated(self, hands: Sequence[Hand]) -> list[Hand]:
+    def without_gated(self, hands: Sequence[AssignedRange]) -> list[AssignedRange]:
         """Keep those that need leave; returns the others. A failed() is no start."""
         self._waiting |= {hand.job.token: hand for hand in hands if hand.job.gated and hand.job.step is Step.HANDLE}
         return [hand for hand in hands if hand.job.token not in self._waiting]
@@ -123,7 +123,7 @@ class Starts:
             tuple(leave.free), tuple(leave.counted), tuple(leave.refused), tuple(run.token for run in started),
             holders=tuple(leave.holders), successors=tuple(leave.successors), serial=tuple(leave.serial)))
 
-    def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[Hand], list[TakenJob]]:
+    def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[AssignedRange], list[TakenJob]]:
         """Those that may start, in the order in which they came, and those that may not."""
         self._busy, self._pause_s = False, LOOK_S
         self._again_s = now_s + PAUSE_MAX_S if message.error else -math.inf
@@ -151,14 +151,14 @@ class Starts:
             self._bell = self._store.listen(SUCCESSORS_TOPIC, self._rung)
             self._reread_s = -math.inf
 
-    def completed(self, runs: Iterable[Held]) -> list[Hand]:
+    def completed(self, runs: Iterable[Held]) -> list[AssignedRange]:
         """The successors that take the keys of these over, and start. Before their outcomes go to the outbox."""
         handovers = [Handover(run, self._waiting[taker].job.held) for run in runs
                      if (taker := self._keys.completed(run.token)) is not None]
         self._handovers += handovers
         return self.withdraw([one.taker.token for one in handovers])
 
-    def confirmed(self, batch: Iterable[Outcome | Completed], stale: Container[Held]) -> list[Hand]:
+    def confirmed(self, batch: Iterable[Outcome | Completed], stale: Container[Held]) -> list[AssignedRange]:
         """Return the followers that have their serial key's turn, now that the store has taken these outcomes."""
         return self.withdraw([taker for end in batch if not isinstance(end, Completed)
                               and end.kind is OutcomeKind.COMPLETED and end.held not in stale
@@ -181,7 +181,7 @@ class Starts:
         with suppress(QueueError):  # the job is let in anew then, and its outcome tells that the store is away
             give_leave_back(self._store, job_id, version)
 
-    def withdraw(self, tokens: Iterable[Token] | None = None) -> list[Hand]:
+    def withdraw(self, tokens: Iterable[Token] | None = None) -> list[AssignedRange]:
         """Those of these, or of all, that still wait for their leave: they do so no more."""
         found = [token for token in (self._waiting if tokens is None else tokens) if token in self._waiting]
         for token in found:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from callboard.actors.assigner import Assigner
     from callboard.actors.base import Parts
     from callboard.core.ports import JobStore
-    from callboard.core.records import AssignReceipt, Epoch, Plan, SessionId, SessionView, Shelves, Survey
+    from callboard.core.records import AssignReceipt, Epoch, Plan, SessionId, SessionView, Survey, UnroutableJobs
 
 AGAIN_S: Final = 0.05
 """Between two looks where jobs wait for room on a node that knows them; longer each time where they came back."""
@@ -31,7 +31,7 @@ _SHARE: Final = 10
 """A look that takes long, for its store is far away, takes a tenth of the leader's time at most."""
 
 
-class Shelving:
+class Rerouter:
     """Of one Dispatcher, by its own thread only."""
 
     def __init__(self, parts: Parts, pause_s: float, assigner: Assigner) -> None:
@@ -86,7 +86,7 @@ class Shelving:
         self._parts.emit(DISPATCHER, "dispatcher.unshelved", jobs=sum(receipt.assigned.values()))
         return receipt, again_s
 
-    def _again_s(self, found: Shelves, plan: Plan) -> float:
+    def _again_s(self, found: UnroutableJobs, plan: Plan) -> float:
         """A moment; twice as long each time that a shelf is no emptier than before something was given from it."""
         jobs = {shelf.line: shelf.jobs for shelf in found.shelves}
         given = {order.line: jobs[order.line] for order in plan.shelved}
@@ -98,7 +98,7 @@ class Shelving:
         self._given |= given  # of earlier looks, too: a job may go round by several shelves
         return self._wait_s
 
-    def _offers(self, found: Shelves, now_s: float) -> frozenset[str]:
+    def _offers(self, found: UnroutableJobs, now_s: float) -> frozenset[str]:
         """Shelves of jobs that fit nowhere, which any node that defines them is to try now."""
         unfit = {shelf.line for shelf in found.shelves if shelf.need}
         self._offered_s = {line: self._offered_s.get(line, now_s) for line in unfit}
@@ -106,7 +106,7 @@ class Shelving:
         self._offered_s |= dict.fromkeys(offers, now_s)
         return offers
 
-    def _tell(self, found: Shelves, survey: Survey) -> None:
+    def _tell(self, found: UnroutableJobs, survey: Survey) -> None:
         """One event for each shelf that nobody can empty, until somebody could."""
         unknown = unroutable.unknown(found, survey.sessions)
         for shelf in unknown:
@@ -118,8 +118,8 @@ class Shelving:
         self._told = frozenset(shelf.line for shelf in unknown)
 
 
-def with_needs(store: JobStore, found: Shelves, sessions: Iterable[SessionView],
-               seen: dict[str, str] | None = None) -> Shelves:
+def with_needs(store: JobStore, found: UnroutableJobs, sessions: Iterable[SessionView],
+               seen: dict[str, str] | None = None) -> UnroutableJobs:
     """The same, with what those need whose arguments no session's function takes: a job of each is read for that.
 
     Args:

@@ -21,9 +21,9 @@ from callboard.core.storage.wait_lists import FOR_GATE
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from callboard.core.limits.admission import Gates
+    from callboard.core.limits.admission import Admission
     from callboard.core.ports import JobStore
-    from callboard.core.records import Epoch, GateStep
+    from callboard.core.records import AdmissionStep, Epoch
 
 _LOOK_MS: Final = 5_000
 _LINE_MS: Final = 0.1
@@ -34,7 +34,7 @@ _SURE_MS: Final = 600_000
 """It is asked for them so often, at least: news of pushes that come just then are counted twice."""
 
 
-class Census:
+class WaiterCounter:
     """Of one leader in one term, by its own thread only."""
 
     def __init__(self, store: JobStore) -> None:
@@ -46,12 +46,12 @@ class Census:
         self._written: dict[str, int] = {}
         self._next_ms = self._written_ms = self._recounted_ms = -math.inf
 
-    def goes_by(self, gates: Gates) -> None:
+    def goes_by(self, gates: Admission) -> None:
         """The leader has read all anew."""
         self._names, self._written = Names(gates.keys), {}
         self._next_ms = -math.inf
 
-    def count(self, steps: Iterable[GateStep], moved: Collection[str]) -> None:
+    def count(self, steps: Iterable[AdmissionStep], moved: Collection[str]) -> None:
         """Those of these jobs that were let in."""
         for step in steps:
             if step.line == LET_IN != step.row.line and step.row.id in moved:
@@ -61,7 +61,7 @@ class Census:
         """Whether jobs were let in within a minute that is over, and not noted yet."""
         return bool(self._began) and now_ms // MINUTE_MS != self._minute
 
-    def turn(self, gates: Gates, epoch: Epoch, now_ms: int) -> None:
+    def turn(self, gates: Admission, epoch: Epoch, now_ms: int) -> None:
         """Once a minute is over, note for the history how many were let in and how many wait. Raises as its acts."""
         minute, self._minute = self._minute, now_ms // MINUTE_MS
         if minute is None or minute == self._minute:
@@ -74,7 +74,7 @@ class Census:
         if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
             self._store.note([Change([put_keys(minute, used)])], epoch)
 
-    def note(self, gates: Gates, epoch: Epoch, now_ms: int) -> None:
+    def note(self, gates: Admission, epoch: Epoch, now_ms: int) -> None:
         """Note who waits, where they are too many for a reader to count. Raises as the leader's acts."""
         if now_ms < self._next_ms:
             return

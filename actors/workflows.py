@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
-from callboard.actors.admission import GATHER_S, Gating
+from callboard.actors.admission import GATHER_S, AdmissionControl
 from callboard.actors.base import DISPATCHER
 from callboard.actors.sagas import Logged, check_sagas
 from callboard.core.kv.admission import holds_of
@@ -15,7 +15,7 @@ from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.rerun import fit_for_anew
 from callboard.core.kv.runs import AWAITS, WAKES
 from callboard.core.kv.sagas import check_now
-from callboard.core.kv.values import Change, Drop, InLine
+from callboard.core.kv.values import Change, Drop, InList
 from callboard.core.leader.wakeups import Seen, called, calls_for_parents, settled, stays, wake_up
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import FlowEnd, JobState
@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
     from callboard.actors.base import Parts
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import FlowStore, JobStore
-    from callboard.core.records import Epoch, FlowMove, FlowNews, News, Plan, Survey
+    from callboard.core.records import Epoch, FlowChanges, FlowMove, JobChange, Plan, Survey
 
 FLOWS_TOPIC: Final = "flows"
 """Rung by stores when there are news."""
@@ -47,21 +47,21 @@ class Woken(NamedTuple):
     next_s: float | None = None
 
 
-def call_parents(store: FlowStore, epoch: Epoch, news: Sequence[News]) -> bool:
+def call_parents(store: FlowStore, epoch: Epoch, news: Sequence[JobChange]) -> bool:
     """Before these news are heard and gone: note the calls that follow from them. Whether there are any."""
     if calls := calls_for_parents(news):
         store.note([Change([put_call(call) for call in calls])], epoch)
     return bool(calls)
 
 
-def wake(store: FlowStore, epoch: Epoch, notes: Sequence[Note], now_ms: int) -> Woken:
+def wake(store: FlowStore, epoch: Epoch, notes: Sequence[KvEntry], now_ms: int) -> Woken:
     """See to those of these calls that are due. Raises as the leader's acts."""
     due = [note for note in notes if note.place <= now_ms]
     if not due:
         return Woken(next_s=(notes[0].place - now_ms) / 1000 if notes else None)
     calls = {note: call for note in due if (call := call_in(note)) is not None}
     boxes = list(dict.fromkeys(call.box for call in calls.values()))
-    waiting = dict(zip(boxes, store.notes([InLine(AWAITS, box) for box in boxes]).notes, strict=True))
+    waiting = dict(zip(boxes, store.notes([InList(AWAITS, box) for box in boxes]).notes, strict=True))
     meant = {note: called(call, waiting[call.box]) for note, call in calls.items()}
     sleepers = {waiter_of(one): one for some in meant.values() for one in some}
     seen = _seen(store, list(dict.fromkeys([*boxes, *sleepers])), now_ms)
@@ -105,7 +105,7 @@ class Advanced(NamedTuple):
 
 
 def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
-            gating: Gating | None = None) -> Advanced:
+            gating: AdmissionControl | None = None) -> Advanced:
     """One round. Costs one read where there is nothing new. Raises as the leader's acts.
 
     Args:
@@ -133,7 +133,7 @@ def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] =
     return done._replace(ready=done.ready + ready, goes_on=done.goes_on or goes_on)
 
 
-def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowNews) -> Advanced:
+def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowChanges) -> Advanced:
     if not found.flows:
         return Advanced(0, frozenset(), goes_on=found.more)
     decide = partial(moves_of, found, states_of(store, all_to_look_at(found)), limit, min(_LEAST, limit))
@@ -148,7 +148,7 @@ def _advance_flows(store: FlowStore, epoch: Epoch, limit: int, found: FlowNews) 
     return Advanced(receipt.ready, unfinished, goes_on=True, ended=ended)
 
 
-def _keeping_results(store: FlowStore, found: FlowNews, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
+def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowMove]) -> Sequence[FlowMove]:
     """Keep the plan and the results of a pruned child for as long as its parent may come back for them."""
     links = parents_of(store, [move.flow for move in moves if move.plan is None])
     states = states_of(store, [link.parent for link in links.values()])
@@ -157,7 +157,7 @@ def _keeping_results(store: FlowStore, found: FlowNews, moves: Sequence[FlowMove
     return [move._replace(plan=plans[move.flow], look_s=LOOK_ENDED_S) if move.flow in plans else move for move in moves]
 
 
-def settle(store: FlowStore, epoch: Epoch, limit: int, gating: Gating | None = None) -> int:
+def settle(store: FlowStore, epoch: Epoch, limit: int, gating: AdmissionControl | None = None) -> int:
     """Rounds until there is nothing more to do; how many jobs became ready. For who runs jobs without a cluster."""
     ready, again, goes_on = 0, frozenset[str](), True
     while goes_on:
@@ -173,7 +173,7 @@ class Flows:
         """Nothing is known yet."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
-        self._gating = Gating(parts.store)
+        self._gating = AdmissionControl(parts.store)
         self._gathers_until_s = 0.0
 
     def begin(self) -> None:
@@ -181,11 +181,11 @@ class Flows:
         self._gating.begin()
 
     def has_let_in(self) -> bool:
-        """See `Gating.has_let_in`."""
+        """See `AdmissionControl.has_let_in`."""
         return self._gating.has_let_in()
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """See `Gating.plan`."""
+        """See `AdmissionControl.plan`."""
         return self._gating.plan(survey, decide)
 
     def advance(self, epoch: Epoch, limit: int) -> float:

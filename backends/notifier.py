@@ -1,6 +1,7 @@
 """In-process notifications ("bells"). One thread, never the notifier's, calls all listeners of a topic.
 
-That is the thread of `Bells`. A thread that receives notifications from other processes can use `Listeners` directly,
+That is the thread of `Notifier`. A thread that receives notifications from other processes can use `Listeners`
+directly,
 which saves a thread switch.
 """
 
@@ -36,12 +37,12 @@ class Listeners:
         self._wake = threading.Condition()
         self._listeners: dict[str, dict[int, Callable[[], None]]] = {}
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> BellHandle:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Register a non-blocking callback for a topic, until the handle is closed."""
         with self._wake:
             self._next_key += 1
             self._listeners.setdefault(topic, {})[self._next_key] = callback
-            return BellHandle(self, topic, self._next_key)
+            return SubscriptionHandle(self, topic, self._next_key)
 
     def forget(self, topic: str, key: int) -> None:
         """Stop calling one listener."""
@@ -72,7 +73,7 @@ class Listeners:
             self._listeners.clear()
 
 
-class Bells(Listeners):
+class Notifier(Listeners):
     """Listeners with their own callback thread.
 
     Notifications of one topic that arrive while the thread is busy are coalesced. The thread starts with the first
@@ -90,7 +91,7 @@ class Bells(Listeners):
         self._rung: dict[str, None] = {}  # an ordered set
         self._thread: threading.Thread | None = None
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> BellHandle:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Register a non-blocking callback for a topic, until the handle is closed."""
         with self._wake:
             if self._thread is None and not self._closed:
@@ -126,8 +127,8 @@ class Bells(Listeners):
             self.call(*topics)
 
 
-class BellHandle:
-    """One subscription. Implements `callboard.core.ports.Bell`."""
+class SubscriptionHandle:
+    """One subscription. Implements `callboard.core.ports.Subscription`."""
 
     def __init__(self, bells: Listeners, topic: str, key: int) -> None:
         """Remember the listener to remove on `close`."""

@@ -29,7 +29,7 @@ from callboard.core.errors import StoreUnavailable
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.backends.local_sockets import Door
+    from callboard.backends.local_sockets import SocketEndpoint
 
 _LOG: Final = logging.getLogger(__name__)
 _BIND_ATTEMPTS: Final = 20
@@ -41,7 +41,7 @@ _AGAIN: Final = b"."
 _TOPIC: Final = re.compile(r"[a-z0-9-]{1,32}\Z")
 
 
-class SocketBells:
+class SocketNotifier:
     """The notifier of one store or cluster. One thread serves all topics that it listens to."""
 
     def __init__(self, subject: str) -> None:
@@ -52,11 +52,11 @@ class SocketBells:
         """
         self._key = hashlib.sha256(subject.encode()).hexdigest()[:16]
         self._lock = threading.Lock()
-        self._ears: _Ears | None = None
+        self._ears: _Listener | None = None
         self._sender: socket.socket | None = None
         renew_in_children(self)
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> SocketBell:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SocketSubscription:
         """Call a non-blocking callback from the listener thread on each notification of a topic.
 
         Raises:
@@ -65,7 +65,7 @@ class SocketBells:
         with self._lock:
             if self._ears is None:
                 _remove_dead_sockets()
-                self._ears = _Ears(self._key)
+                self._ears = _Listener(self._key)
             return self._ears.listen(topic, callback)
 
     def ring(self, topic: str) -> None:
@@ -114,10 +114,10 @@ class SocketBells:
                 pass  # full: already notified; gone: no listener
 
 
-class SocketBell:
-    """One subscription. Implements `callboard.core.ports.Bell`."""
+class SocketSubscription:
+    """One subscription. Implements `callboard.core.ports.Subscription`."""
 
-    def __init__(self, ears: _Ears, topic: str, callback: Callable[[], None]) -> None:
+    def __init__(self, ears: _Listener, topic: str, callback: Callable[[], None]) -> None:
         """Remember the listener to unsubscribe from on `close`."""
         self.topic = topic
         self.callback = callback
@@ -128,14 +128,14 @@ class SocketBell:
         self._ears.drop(self)
 
 
-class _Ears:
+class _Listener:
     """Sockets that listen, and the thread that waits for them; a daemon, so that a program may end without close()."""
 
     def __init__(self, key: str) -> None:
         self._key = key
         self._lock = threading.Lock()
-        self._sockets: dict[str, tuple[socket.socket, Path, Door | None]] = {}
-        self._bells: dict[str, tuple[SocketBell, ...]] = {}
+        self._sockets: dict[str, tuple[socket.socket, Path, SocketEndpoint | None]] = {}
+        self._bells: dict[str, tuple[SocketSubscription, ...]] = {}
         self._retired: list[socket.socket] = []
         self._selector = selectors.DefaultSelector()
         # The Windows selector snapshots its sockets before each wait: it misses a new one, and fails on a closed one.
@@ -146,15 +146,15 @@ class _Ears:
         self._look_s = time.monotonic() + LOOK_S
         self._thread = started(self._run, "callboard-bells")
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> SocketBell:
-        bell = SocketBell(self, topic, callback)
+    def listen(self, topic: str, callback: Callable[[], None]) -> SocketSubscription:
+        bell = SocketSubscription(self, topic, callback)
         with self._lock:
             if topic not in self._sockets:
                 self._open(topic)
             self._bells[topic] = (*self._bells.get(topic, ()), bell)
         return bell
 
-    def drop(self, bell: SocketBell) -> None:
+    def drop(self, bell: SocketSubscription) -> None:
         with self._lock:
             left = tuple(other for other in self._bells.get(bell.topic, ()) if other is not bell)
             if left:
@@ -202,7 +202,7 @@ class _Ears:
         while self._retired:
             self._retired.pop().close()
 
-    def _bind(self, listener: socket.socket, topic: str) -> tuple[Path, Door | None]:
+    def _bind(self, listener: socket.socket, topic: str) -> tuple[Path, SocketEndpoint | None]:
         left = _BIND_ATTEMPTS
         while True:
             left -= 1

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from contextlib import suppress
 
-from callboard.backends.system import Ringer
+from callboard.backends.system import WakeSignal
 
 
 class Waker:
@@ -14,7 +14,7 @@ class Waker:
     def __init__(self) -> None:
         """Create it unsignalled. Raises OSError."""
         self._lock = threading.Lock()  # else `ring` could write to a closed and reused descriptor
-        self._ringer = Ringer()
+        self._ringer = WakeSignal()
         self._closed = False
 
     def fileno(self) -> int:

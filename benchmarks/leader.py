@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING
 
-from callboard.actors.session_cache import Surveys
+from callboard.actors.session_cache import SessionCache
 from callboard.backends.clock import SystemClock
 from callboard.core.config import NodeConfig
 from callboard.core.leader.assignment import Credits, plan
@@ -73,7 +73,7 @@ class Crowd:
         self.store = store
         self._server = Path(f"/proc/{server_pid}/schedstat")
         self.epoch = store.begin_term(TermClaim("leader", "bench", 1, "boot-leader"))
-        self._surveys = Surveys(store)
+        self._surveys = SessionCache(store)
         self._credits = Credits()
         self._pushed = 0
         self._pools: dict[SessionId, PoolReport] = {}

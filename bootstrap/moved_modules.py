@@ -11,12 +11,13 @@ if TYPE_CHECKING:
     from types import ModuleType
 
 
-def new_paths() -> dict[str, str]:
-    """Return the current path of each moved module, by its old path."""
+def moves() -> dict[str, tuple[str, dict[str, str]]]:
+    """Return the current path of each moved module and the new names of its classes, by its old path."""
     from callboard.backends.resources import files  # noqa: PLC0415 - only needed for an import that would fail
 
     rows = map(str.split, files("callboard").joinpath("moved_modules.txt").read_text(encoding="utf-8").splitlines())
-    return {f"callboard.{old}": f"callboard.{new}" for old, new in rows}
+    return {f"callboard.{old}": (f"callboard.{new}", dict(pair.split("=") for pair in classes))
+            for old, new, *classes in rows}
 
 
 class MovedModules:
@@ -24,16 +25,17 @@ class MovedModules:
 
     def find_spec(self, name: str, _path: object, _target: object = None, /) -> ModuleSpec | None:
         """Return the spec of an alias if `name` is the old path of a module."""
-        if not name.startswith("callboard.") or (new := new_paths().get(name)) is None:
+        if not name.startswith("callboard.") or name not in moves():
             return None
-        return ModuleSpec(name, cast("Any", self), origin=new, is_package=True)
+        return ModuleSpec(name, cast("Any", self), is_package=True)
 
     def create_module(self, _spec: ModuleSpec) -> None:
         """Let Python create an empty module."""
 
     def exec_module(self, alias: ModuleType) -> None:
         """Copy the module's names into its alias, and warn."""
-        new = new_paths()[alias.__name__]
+        new, classes = moves()[alias.__name__]
         warnings.warn(f"{alias.__name__} has moved to {new}; public names are in `callboard` itself",
                       DeprecationWarning, stacklevel=2)
         vars(alias).update({name: value for name, value in vars(import_module(new)).items() if name[:2] != "__"})
+        vars(alias).update({old: getattr(alias, name) for old, name in classes.items()})

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
         JobRecord,
         QueueCounts,
         SessionView,
-        Shelf,
-        Shelves,
+        UnroutableGroup,
+        UnroutableJobs,
     )
 
 RUNNING_MAX = 1_000
@@ -228,7 +228,7 @@ class Status:
 
 def status_of(  # noqa: PLR0913 - one for each read
     store: str, fence: FenceView, sessions: Sequence[SessionView], counts: Sequence[QueueCounts],
-    running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: Shelves,
+    running: Sequence[JobRecord], told: Mapping[str, NodeStatus], shelves: UnroutableJobs,
     waiting: Sequence[WaitingCount] = (), *, hours: Mapping[str, Opening] | None = None, leaderless: bool = False,
 ) -> Status:
     """Combine the store's data with the nodes' replies (`told`, by boot id).
@@ -283,14 +283,14 @@ def _ahead(rows: Sequence[JobRecord], told: Mapping[str, NodeStatus]) -> dict[st
     return {row.id: row.queue for row in rows if row.node in whole and row.id not in begun}
 
 
-def _unknown(shelf: Shelf, shelves: Shelves, sessions: Sequence[SessionView]) -> UnknownView:
+def _unknown(shelf: UnroutableGroup, shelves: UnroutableJobs, sessions: Sequence[SessionView]) -> UnknownView:
     serving = [view for view in sessions if serves(view, shelf.queue)]
     nodes = sorted(view.info.node for view in serving if takes(shelves, view.session, shelf))
     return UnknownView(shelf.name, shelf.queue, shelf.jobs, tuple(nodes),
                        "" if nodes else _missing(shelves, serving, shelf))
 
 
-def _missing(shelves: Shelves, serving: Sequence[SessionView], shelf: Shelf) -> str:
+def _missing(shelves: UnroutableJobs, serving: Sequence[SessionView], shelf: UnroutableGroup) -> str:
     found = missing(shelves, serving, shelf)
     return f"{A_FUNCTION}{in_words(shelf.need)}" if found == "unfit" else found
 

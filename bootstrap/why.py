@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from callboard.core.errors import CodecError, QueueError
-from callboard.core.kv.events import For
+from callboard.core.kv.events import WaitKind
 from callboard.core.kv.opening_hours import openings
 from callboard.core.kv.turns import job_with_turn
 from callboard.core.kv.waits import read_keys
@@ -17,11 +17,11 @@ from callboard.core.limits.admission import BATCH
 from callboard.core.limits.permits import SUCCESSOR
 from callboard.core.limits.prefetch import key_to_hand_over
 from callboard.core.limits.wait_lists import about_of, key_of_line, serial_key, serial_of_line
-from callboard.core.limits.wait_reason import InLine, told_turn
+from callboard.core.limits.wait_reason import WaitingJob, told_turn
 from callboard.core.monitoring.family import ChildView, describe_progress
 from callboard.core.monitoring.sleepers import NAMED_MAX, Sleeper
-from callboard.core.monitoring.why import Surroundings, why
-from callboard.core.records import JobState, Shelves
+from callboard.core.monitoring.why import WaitContext, why
+from callboard.core.records import JobState, UnroutableJobs
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.storage.wait_lists import FOR_GATE
 from callboard.core.workflows.plan import Root
@@ -43,14 +43,14 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     """What the job waits for, or that it does not wait; `history`: see `backlogs_s`. Raises StoreUnavailable."""
     store = client.store
     (counts,) = store.counts([row.queue])
-    shelves = store.shelves() if row.state is JobState.DELAYED and shelved(row.line) else Shelves()
+    shelves = store.shelves() if row.state is JobState.DELAYED and shelved(row.line) else UnroutableJobs()
     now_ms = store.store_now_ms()
     ends_s = backlogs_s(store, [counts], now_ms, history).get(row.queue) if row.state is JobState.READY else None
     flow = store.flow(flow_of(row.id)) if row.state is JobState.WAITING else None
     plan = None if flow is None else plan_of(flow)
     steps_asleep = sleepers_in(store, row.id, plan.steps) if plan is not None and row.name == FLOW_NAME else ()
     failed_flow = store.job(flow_of(row.id)) if plan is not None and plan.root is Root.FAILED else None
-    around = Surroundings(now_ms, store.fence(), counts, client.living(), shelves,
+    around = WaitContext(now_ms, store.fence(), counts, client.living(), shelves,
                           ends_ms=None if ends_s is None else ends_s * 1000,
                           plan=plan, line=_line_of(store, row),
                           hours=openings(store, [row.queue]).get(row.queue), asleep=_asleep(store, row),
@@ -71,11 +71,12 @@ def _asleep(store: JobStore, row: JobRecord) -> Sleeper | None:
     """Return what a sleeping job waits for, with its children's progress and its steps' attempts."""
     if (one := sleeper_of(store, row)) is None:
         return None
-    if any(each.what is For.TIME for each in one.waits):
+    if any(each.what is WaitKind.TIME for each in one.waits):
         with suppress(CodecError):  # without the payload key, a step's pause is shown as a sleep
             pausing = (did for did in read_deeds(store, row.id) if did.attempts and not did.done)
             one = one._replace(attempts={did.name: did.attempts for did in pausing})
-    children = [ChildView(each.box, each.name, "waiting") for each in one.waits if each.what is For.JOB][:NAMED_MAX]
+    children = [ChildView(each.box, each.name, "waiting") for each in one.waits
+                if each.what is WaitKind.JOB][:NAMED_MAX]
     return one._replace(progress={child.id: describe_progress(child) for child in with_progress(store, children)})
 
 
@@ -93,7 +94,7 @@ def _turn_before(store: JobStore, row: JobRecord) -> str:
     return "" if holder is None or holder == row.id else holder
 
 
-def _line_of(store: JobStore, row: JobRecord) -> InLine | None:
+def _line_of(store: JobStore, row: JobRecord) -> WaitingJob | None:
     """Where it waits to be let in. A workflow's job first waits for its step: it is in the line of steps then."""
     if not row.line.startswith(FOR_GATE):
         return None
@@ -101,7 +102,7 @@ def _line_of(store: JobStore, row: JobRecord) -> InLine | None:
     ahead = next((at for at, one in enumerate(first) if one.id == row.id), len(first))
     own = about_of(first[ahead].about).keys if ahead < len(first) else ()
     keys = read_keys(store, filter(None, (key_of_line(row.line), *own)))
-    return InLine(row.line, row.place, list(keys.rows.values()), ahead, own,
+    return WaitingJob(row.line, row.place, list(keys.rows.values()), ahead, own,
                   _turn_before(store, row) if serial_of_line(row.line) else "")
 
 

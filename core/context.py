@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from datetime import datetime, timedelta
 
     from callboard.core.execution.steps import FlowOfRun, Steps
-    from callboard.core.execution.stop_signal import StopSign
+    from callboard.core.execution.stop_signal import StopSignal
     from callboard.core.limits.key_spec import Tenant
     from callboard.core.records import Token
 
@@ -290,7 +290,7 @@ class JobContext(NamedTuple):
         self.report({"fraction": _fraction(fraction), "message": progress_message(str(message))})
 
 
-def _awaited_sign(timeout: float | timedelta | None) -> tuple[StopSign | None, float | None]:
+def _awaited_sign(timeout: float | timedelta | None) -> tuple[StopSignal | None, float | None]:
     timeout_s = None if timeout is None else from_now(timeout, "timeout")
     sign = stop_sign()
     if sign is None and timeout_s is None:

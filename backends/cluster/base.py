@@ -23,7 +23,7 @@ from .checks import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
     from callboard.core.records import LockToken, NodeInfo, Term
 
     from .subscriptions import Follower
@@ -80,12 +80,12 @@ class ClusterBase(ABC):
         """Send to every subscriber."""
         self._broadcast(message_of(message))
 
-    def watch(self, callback: Callable[[], None]) -> Bell:
+    def watch(self, callback: Callable[[], None]) -> Subscription:
         """Call back when leadership or membership may have changed, and once soon."""
         self._listen()
         return self._follower.watch(callback)
 
-    def subscribe(self, callback: Callable[[bytes], None]) -> Bell:
+    def subscribe(self, callback: Callable[[bytes], None]) -> Subscription:
         """Call back with each broadcast sent from now on."""
         self._listen()
         return self._follower.subscribe(callback, self._newest())

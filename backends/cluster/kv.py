@@ -17,7 +17,7 @@ from callboard.core.errors import ClusterUnavailable, StoreReset
 from callboard.core.kv import broadcasts, cluster, leases
 from callboard.core.kv.cluster import HEAD, Damaged
 from callboard.core.kv.leases import LOCK, MEMBER, THE_TERM, Now
-from callboard.core.kv.values import InLine, These
+from callboard.core.kv.values import ByIds, InList
 from callboard.core.records import LockToken, Term
 
 from .base import ClusterBase, guarded, too_many_locks, too_many_nodes
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from callboard.core.kv.cluster import Head
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Ask, Change, Found, Note, Noted
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import Ask, Change, Found, KvEntry, WriteResult
     from callboard.core.records import NodeInfo
 
 _SHARE: Final = 1 / 3
@@ -47,14 +47,14 @@ TRIES_MAX: Final = 100
 _PAUSE_MAX_S: Final = 1.0
 _PAUSE_TRIES: Final = 64
 """The longest backoff, as a multiple of the last try's duration. It spreads about this many contenders."""
-_FIRST_MEMBERS: Final = InLine(MEMBER, limit=8)
+_FIRST_MEMBERS: Final = InList(MEMBER, limit=8)
 """The members that expire first. Reading only these keeps polls and registrations cheap in a large cluster."""
 _TIDY_MAX: Final = 1_000
-_MEMBERS: Final = InLine(MEMBER, limit=2 * NODES_MAX)
+_MEMBERS: Final = InList(MEMBER, limit=2 * NODES_MAX)
 """All members. A joining node removes the expired ones."""
 
 
-class Kept:
+class RenewedMembership:
     """This process's last registration."""
 
     def __init__(self, info: NodeInfo | None = None, ttl_s: float = 0.0, version: int = 0) -> None:
@@ -83,16 +83,16 @@ class _Read(NamedTuple):
 
     head: Head
     now: Now
-    notes: tuple[tuple[Note, ...], ...]
+    notes: tuple[tuple[KvEntry, ...], ...]
     total: int
 
     @property
-    def note(self) -> Note | None:
+    def note(self) -> KvEntry | None:
         """The first query's entry, or None."""
         return self.notes[0][0] if self.notes[0] else None
 
 
-class NotesCluster(ClusterBase):
+class KvCluster(ClusterBase):
     """A `callboard.core.ports.ClusterBackend` on key-value entries ("notes").
 
     A subclass opens the store, creates the follower, and closes both.
@@ -102,7 +102,7 @@ class NotesCluster(ClusterBase):
     _keeps_member: ClassVar[bool] = False
     """True if a renewal also extends the leader's membership, which saves the server a transaction."""
 
-    def __init__(self, name: str, acts: NoteStore, renewals: NoteStore, machine: str = "") -> None:
+    def __init__(self, name: str, acts: KvStore, renewals: KvStore, machine: str = "") -> None:
         """Read the cluster's id, creating the cluster if necessary.
 
         Args:
@@ -119,7 +119,7 @@ class NotesCluster(ClusterBase):
         self._renewals = renewals
         self._machine = machine
         self._closed = False
-        self._kept = Kept()
+        self._kept = RenewedMembership()
         self._written: tuple[Term, int] | None = None  # the last term written here, and its entry's version
         self._cluster_id = ""
         found = self._notes([HEAD], acts)
@@ -196,7 +196,7 @@ class NotesCluster(ClusterBase):
 
     def _acquire_lock(self, key: str, holder: str, ttl_s: float) -> LockToken | None:
         for _ in self._tries():
-            read = self._read(These(LOCK, (key,)), count=LOCK)
+            read = self._read(ByIds(LOCK, (key,)), count=LOCK)
             if (taken := leases.acquisition(read.head, read.note, read.now, LockToken(key, holder, 0, ttl_s))) is None:
                 return None
             _warn_if_unreadable(read.note, "a lock")
@@ -208,7 +208,7 @@ class NotesCluster(ClusterBase):
         raise self._contended()
 
     def _make_room(self) -> None:
-        read = self._read(InLine(LOCK, limit=LOCKS_MAX))
+        read = self._read(InList(LOCK, limit=LOCKS_MAX))
         if over := leases.tidy(LOCK, read.notes[0], read.now)[:_TIDY_MAX]:
             self._note(over, self._acts)
         elif len(read.notes[0]) >= LOCKS_MAX:
@@ -216,7 +216,7 @@ class NotesCluster(ClusterBase):
 
     def _release_lock(self, token: LockToken) -> bool:
         for _ in self._tries():
-            read = self._read(These(LOCK, (token.key,)))
+            read = self._read(ByIds(LOCK, (token.key,)))
             if (change := leases.release(token, read.note, read.now)) is None:
                 return False
             if self._write(change):
@@ -237,7 +237,7 @@ class NotesCluster(ClusterBase):
         if self._kept.covers(info, ttl_s):
             return
         for _ in self._tries():
-            read = self._read(These(MEMBER, (info.boot_id,)), _FIRST_MEMBERS)
+            read = self._read(ByIds(MEMBER, (info.boot_id,)), _FIRST_MEMBERS)
             joins = leases.live(read.note, read.now) is None
             # Only a joining node reads all members: to count them, and to remove leases from another boot or from
             # before a clock jump.
@@ -249,14 +249,14 @@ class NotesCluster(ClusterBase):
             change = leases.registration(info.boot_id, pack_info(info), ttl_s, read.note, read.now)
             if noted := self._write(change, *over):
                 if self._keeps_member:
-                    self._kept = Kept(info, ttl_s, noted.version)
+                    self._kept = RenewedMembership(info, ttl_s, noted.version)
                 return
         raise self._contended()
 
     def _unregister(self, boot_id: str) -> None:
-        self._kept = Kept()
+        self._kept = RenewedMembership()
         for _ in self._tries():
-            if self._read(These(MEMBER, (boot_id,))).note is None or self._write(leases.departure(boot_id)):
+            if self._read(ByIds(MEMBER, (boot_id,))).note is None or self._write(leases.departure(boot_id)):
                 return
         raise self._contended()
 
@@ -299,11 +299,11 @@ class NotesCluster(ClusterBase):
 
     # Reading and writing
 
-    def _read(self, *asks: Ask, count: str = "", store: NoteStore | None = None) -> _Read:
+    def _read(self, *asks: Ask, count: str = "", store: KvStore | None = None) -> _Read:
         found = self._notes([HEAD, *asks], store or self._acts, count)
         return _Read(self._head(found), Now(found.now_ms, self._machine), found.notes[1:], sum(found.lengths.values()))
 
-    def _notes(self, asks: Sequence[Ask], store: NoteStore, count: str = "") -> Found:
+    def _notes(self, asks: Sequence[Ask], store: KvStore, count: str = "") -> Found:
         self._refuse_if_closed()
         with guarded(self._preposition):
             try:
@@ -323,8 +323,8 @@ class NotesCluster(ClusterBase):
         return head
 
     def _write(
-        self, change: Change, *besides: Change, durable: bool = False, store: NoteStore | None = None
-    ) -> Noted | None:
+        self, change: Change, *besides: Change, durable: bool = False, store: KvStore | None = None
+    ) -> WriteResult | None:
         """Apply changes, and return the result if `change` itself was applied."""
         noted = self._note([change, *besides], store or self._acts, durable=durable)
         if noted is None or not noted.done[0]:
@@ -333,7 +333,7 @@ class NotesCluster(ClusterBase):
             self._follower.ring()
         return noted
 
-    def _note(self, changes: Sequence[Change], store: NoteStore, *, durable: bool = False) -> Noted | None:
+    def _note(self, changes: Sequence[Change], store: KvStore, *, durable: bool = False) -> WriteResult | None:
         """Apply changes. Return None, with nothing done, if the database lost writes or was replaced.
 
         The next read shows which of the two happened.
@@ -372,6 +372,6 @@ class NotesCluster(ClusterBase):
         return ClusterUnavailable(f"cluster {self._preposition} {self._name}: {what}")
 
 
-def _warn_if_unreadable(note: Note | None, what: str) -> None:
+def _warn_if_unreadable(note: KvEntry | None, what: str) -> None:
     if note is not None and leases.lease_of(note) is None:
         _LOG.warning("%s in the cluster's notes is none of ours: taken as over", what)

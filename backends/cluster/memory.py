@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 from callboard.backends.store.memory import MemoryStore
 from callboard.core.records import Characteristics
 
-from .kv import BOUNDS, NotesCluster
+from .kv import BOUNDS, KvCluster
 from .subscriptions import Follower
 
 if TYPE_CHECKING:
     from callboard.core.ports import Clock
 
 
-class MemoryCluster(NotesCluster):
+class MemoryCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` for the nodes of one process, who all use this object."""
 
     def __init__(self, clock: Clock | None = None) -> None:

@@ -17,11 +17,11 @@ from callboard.backends.store.redis.store import RedisStore
 from callboard.core.records import Characteristics
 
 from .base import guarded
-from .kv import BOUNDS, TIMEOUT_S, NotesCluster
+from .kv import BOUNDS, TIMEOUT_S, KvCluster
 from .subscriptions import Follower
 
 if TYPE_CHECKING:
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
 
 CONNECTIONS_MAX: Final = 4
 """The pool size for everything but renewals and notifications, which have one connection each."""
@@ -29,7 +29,7 @@ _OPTIONS: Final = RedisStoreOptions(goes_on=True)
 """After a replica took over that lacks the last writes, the cluster goes on: the store's epochs fence."""
 
 
-class _Notes(RedisStore):
+class _Kv(RedisStore):
     """The server's key-value entries."""
 
     def apart(self) -> Self:
@@ -39,13 +39,13 @@ class _Notes(RedisStore):
         return other
 
 
-class RedisCluster(NotesCluster):
+class RedisCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` on a Redis server."""
 
     _preposition = "on"
     _keeps_member = True
 
-    def __init__(self, name: str, store: RedisStore, renewals: NoteStore) -> None:
+    def __init__(self, name: str, store: RedisStore, renewals: KvStore) -> None:
         """Use these stores; see `open_redis_cluster`."""
         super().__init__(name, store, renewals)
         self._store = store
@@ -91,7 +91,7 @@ def open_redis_cluster(url: str, timeout_s: float = TIMEOUT_S) -> RedisCluster:
     renewals = RedisClient(address, connect_s=timeout_s, answer_s=timeout_s, most=1)
     try:
         with guarded("on"):
-            store = _Notes(client, renewals, _OPTIONS, address.store_key, inspect(client))
+            store = _Kv(client, renewals, _OPTIONS, address.store_key, inspect(client))
         return RedisCluster(address.shown, store, store.apart())
     except BaseException:
         client.close()

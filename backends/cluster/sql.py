@@ -23,7 +23,7 @@ from callboard.core.errors import StoreUnavailable
 from callboard.core.records import Characteristics
 
 from .base import guarded
-from .kv import BOUNDS, TIMEOUT_S, NotesCluster
+from .kv import BOUNDS, TIMEOUT_S, KvCluster
 from .subscriptions import Follower
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ MIGRATION_S: Final = 15.0
 """The longest wait, when opening, for another process that creates or migrates the file."""
 
 
-class _BootClockNotes(SqliteStore):
+class _BootClockKv(SqliteStore):
     """The file's key-value entries, timed from boot, because the store's own clock follows wall-clock jumps."""
 
     def __init__(self, path: str, clock: Clock, options: SqlStoreOptions) -> None:
@@ -50,7 +50,7 @@ class _BootClockNotes(SqliteStore):
         """Do nothing: the cluster must not update the store's clock anchor."""
 
 
-class SqliteCluster(NotesCluster):
+class SqliteCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` in a SQLite file, for all processes of one user on one machine."""
 
     def __init__(
@@ -73,7 +73,7 @@ class SqliteCluster(NotesCluster):
         with guarded(), ExitStack() as opened:
             prepare(path, max(timeout_s, MIGRATION_S), prefix)
             # One object serves both, since writers to a file are serialised whichever connection they use.
-            self._store = _BootClockNotes(path, clock or SystemClock(), options)
+            self._store = _BootClockKv(path, clock or SystemClock(), options)
             opened.callback(self._store.close)
             super().__init__(path, self._store, self._store, boot_id() if machine is None else machine)
             opened.pop_all()

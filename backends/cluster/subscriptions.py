@@ -37,7 +37,7 @@ class Source(Protocol):
 
 
 class Following:
-    """A subscription or watch; `callboard.core.ports.Bell`."""
+    """A subscription or watch; `callboard.core.ports.Subscription`."""
 
     def __init__(self, follower: Follower, call: Callable[..., None], after: int | None) -> None:
         """Create a subscription or watch.

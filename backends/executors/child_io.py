@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from callboard.backends.executors.wire import FromChild, frame
 from callboard.backends.system import LINUX
-from callboard.core.execution.output_limit import LineLimit
+from callboard.core.execution.output_limit import OutputLimit
 from callboard.core.job import end_job, job_here, log_fields
 
 if TYPE_CHECKING:
@@ -96,7 +96,7 @@ class _Lines:
     __slots__ = ("limit", "newest", "partial", "reports", "whose", "window_s")
 
     def __init__(self, lines_per_s: int) -> None:
-        self.limit = LineLimit[dict[str, Any]](lines_per_s)
+        self.limit = OutputLimit[dict[str, Any]](lines_per_s)
         self.partial: dict[str, bytes] = {}
         self.whose: dict[str, Any] = {}  # a job's outcome may overtake its lines, and then its token is unknown
         self.window_s = 0

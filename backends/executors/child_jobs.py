@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.executors.shared_memory import MASK, RING
 from callboard.core.execution.child_death import SlotState
-from callboard.core.records import Token, TokenRun
+from callboard.core.records import Token, TokenRange
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from callboard.core.records import Hand, TakenJob
+    from callboard.core.records import AssignedRange, TakenJob
 
 _SAME: Final = re.compile(rb"(?s)\x00+|\x02+|\x05+|\x06+|.").match
 """Matches a sequence of one of the states that are searched for: QUEUED, COMPLETED, RETURNED, PASSED."""
@@ -35,7 +35,7 @@ class Piece:
 
     first: int
     jobs: int
-    hand: Hand
+    hand: AssignedRange
     expected_s: float
     timeout_s: float
     taken_back: bool = False
@@ -57,9 +57,9 @@ class Span:
         return Token(token[0], token[1] + offset) if offset else token
 
     @property
-    def tokens(self) -> TokenRun:
+    def tokens(self) -> TokenRange:
         """The token range of its jobs."""
-        return TokenRun(self.token, self.jobs)
+        return TokenRange(self.token, self.jobs)
 
     @property
     def job(self) -> TakenJob:
@@ -67,7 +67,7 @@ class Span:
         return self.piece.hand.at(self.number - self.piece.first)
 
     @property
-    def hand(self) -> Hand:
+    def hand(self) -> AssignedRange:
         """Its jobs, as an assignment."""
         offset = self.number - self.piece.first
         return self.piece.hand.part(offset, offset + self.jobs)
@@ -78,7 +78,7 @@ def in_order(spans: Iterable[Span]) -> list[Span]:
     return sorted(spans, key=attrgetter("number"))
 
 
-class Given:
+class ChildJobs:
     """The map from ring positions to pieces.
 
     Attributes:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from callboard.backends.executors import linux
 from callboard.backends.executors.child import live
 from callboard.backends.executors.shared_memory import SharedState
-from callboard.backends.executors.stop_signal import NodeSign
+from callboard.backends.executors.stop_signal import NodeStopSignal
 
 if TYPE_CHECKING:
     from callboard.backends.executors.child_base import ChildSettings
@@ -44,7 +44,7 @@ def run_child(fds: list[int], ident: int, settings: ChildSettings, output: Outpu
     memory = SharedState(memory_fd)
     for fd in (memory_fd, stdout_fd, stderr_fd):
         os.close(fd)
-    live(socket.socket(fileno=sock_fd), memory, NodeSign(sign_fd), settings, output, inherited)
+    live(socket.socket(fileno=sock_fd), memory, NodeStopSignal(sign_fd), settings, output, inherited)
 
 
 def threads() -> int:

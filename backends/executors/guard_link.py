@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.backends.executors.fd_channel import FdChannel
-    from callboard.backends.executors.io_loop import Pump, Timer
+    from callboard.backends.executors.io_loop import IoLoop, Timer
     from callboard.backends.executors.link import ChildLink
     from callboard.backends.executors.raw_output import RawOutput
     from callboard.core.ports import Clock
@@ -33,7 +33,7 @@ class Guard:
     """
 
     def __init__(self, process: subprocess.Popen[bytes], channel: FdChannel, outputs: Sequence[RawOutput],
-                 link: ChildLink, pump: Pump, clock: Clock) -> None:
+                 link: ChildLink, pump: IoLoop, clock: Clock) -> None:
         """Take all this over from the template."""
         self.link = link
         self._process = process

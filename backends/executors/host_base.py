@@ -6,7 +6,7 @@ import threading
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from callboard.backends.executors.io_loop import Pump
+from callboard.backends.executors.io_loop import IoLoop
 from callboard.backends.executors.lifecycle_hooks import HookFailed
 from callboard.backends.executors.options import KINDS
 from callboard.backends.executors.pool import ChildPool
@@ -36,7 +36,7 @@ def why_not_imported(kind: str, text: str, traceback: str) -> str:
     return f"{text}\n{tail}" if kind == HookFailed.__name__ else f"{kind}: {text}\n{tail}"
 
 
-class Hosting:
+class HostBase:
     """The part of an ExecutorHost that does not depend on how its children are made.
 
     Args:
@@ -55,7 +55,7 @@ class Hosting:
         self.kind: Kind = kind
         self.options = options
         self.clock = clock
-        self.pump = Pump("callboard-executors", clock)
+        self.pump = IoLoop("callboard-executors", clock)
         self.up = False
         self.template_pid = 0
         self._pools: list[ChildPool] = []

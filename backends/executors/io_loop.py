@@ -28,7 +28,7 @@ class Timer:
     __slots__ = ("call", "due_s")
 
     def __init__(self, due_s: float, call: Callable[[], None]) -> None:
-        """Create a timer. Only `Pump.later` does so."""
+        """Create a timer. Only `IoLoop.later` does so."""
         self.due_s = due_s
         self.call: Callable[[], None] | None = call
 
@@ -37,7 +37,7 @@ class Timer:
         self.call = None
 
 
-class Pump:
+class IoLoop:
     """A thread with a selector. Only `call` and `stop` may be used from other threads."""
 
     def __init__(self, name: str, clock: Clock) -> None:

@@ -16,12 +16,12 @@ from callboard.core.execution.prefetch import HELD_MAX
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from callboard.core.records import Hand, TakenJob, Token
+    from callboard.core.records import AssignedRange, TakenJob, Token
 
 SUSPECT_S: Final = 0.2
 """Seconds after which a running job is no longer suspect. One that kills at once has done so by then."""
 
-Waiting: TypeAlias = "tuple[Hand, float, float]"
+Waiting: TypeAlias = "tuple[AssignedRange, float, float]"
 """Jobs for a child, with what each is expected to take and its time limit, in seconds."""
 
 
@@ -63,23 +63,23 @@ class Kept(dict["Token", Waiting]):
             self.suspect = None
 
 
-class Line:
+class PendingJobs:
     """The pending assignments. Suspect jobs are queued separately, as they start one at a time."""
 
     def __init__(self) -> None:
         """Start empty."""
-        self._plain: deque[Hand] = deque()
-        self._suspects: deque[Hand] = deque()
+        self._plain: deque[AssignedRange] = deque()
+        self._suspects: deque[AssignedRange] = deque()
 
     def __bool__(self) -> bool:
         """Return True if any job is pending."""
         return bool(self._plain or self._suspects)
 
-    def add(self, hand: Hand) -> None:
+    def add(self, hand: AssignedRange) -> None:
         """Append an assignment."""
         (self._suspects if hand.job.suspect else self._plain).append(hand)
 
-    def add_first(self, hands: Sequence[Hand]) -> None:
+    def add_first(self, hands: Sequence[AssignedRange]) -> None:
         """Prepend assignments, keeping their order."""
         for hand in reversed(hands):
             (self._suspects if hand.job.suspect else self._plain).appendleft(hand)
@@ -105,12 +105,12 @@ class Line:
         if jobs:
             yield expected(name) or UNKNOWN, Need.ROOM, jobs
 
-    def take(self, jobs: int, *, suspect: bool) -> list[Hand]:
+    def take(self, jobs: int, *, suspect: bool) -> list[AssignedRange]:
         """Remove and return the next `jobs` jobs, which must belong to one group from `look`."""
         if self._suspects and not suspect:
             return [self._suspects.popleft()]
         plain = self._plain
-        hands: list[Hand] = []
+        hands: list[AssignedRange] = []
         while jobs > 0:
             hands.append(hand := plain.popleft())
             jobs -= len(hand.bodies)
@@ -133,13 +133,13 @@ class Line:
                     return True
         return False
 
-    def recall(self) -> list[Hand]:
+    def recall(self) -> list[AssignedRange]:
         """Remove and return all jobs that are not suspect."""
         hands = list(self._plain)
         self._plain.clear()
         return hands
 
-    def clear(self) -> list[Hand]:
+    def clear(self) -> list[AssignedRange]:
         """Remove and return all jobs."""
         hands = [*self._suspects, *self.recall()]
         self._suspects.clear()

@@ -8,13 +8,13 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.backends.executors.pool_jobs import PoolJobs
-from callboard.core.execution.runs import ChildNote
+from callboard.core.execution.runs import ChildEvent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from callboard.backends.executors.child_base import ChildSettings
-    from callboard.backends.executors.io_loop import Pump
+    from callboard.backends.executors.io_loop import IoLoop
     from callboard.backends.executors.link import ChildLink
     from callboard.backends.executors.options import ExecutorOptions, Kind
     from callboard.core.ports import Clock, ExecutorEvents
@@ -50,7 +50,7 @@ class ForkingHost(Protocol):
     kind: Kind
     options: ExecutorOptions
     clock: Clock
-    pump: Pump
+    pump: IoLoop
     up: bool
     template_pid: int
 
@@ -110,7 +110,7 @@ class PoolContext:
         self.events: ExecutorEvents | None = None
         self._look = look
         self._looks: list[ChildLink] = []
-        self._notes: deque[ChildNote] = deque()  # threads that read output add to it without the lock
+        self._notes: deque[ChildEvent] = deque()  # threads that read output add to it without the lock
         self._delivering = False
 
     # With the lock held, from any thread ------------------------------------------------------------------------------
@@ -181,9 +181,9 @@ class PoolContext:
         self, event: str, link: ChildLink | None, token: Token | None = None, **fields: str | float | None,
     ) -> None:
         """Queue an event for delivery."""
-        self.keep_note(ChildNote(event, link.pid if link else self.host.template_pid, token, dict(fields)))
+        self.keep_note(ChildEvent(event, link.pid if link else self.host.template_pid, token, dict(fields)))
 
-    def keep_note(self, note: ChildNote) -> None:
+    def keep_note(self, note: ChildEvent) -> None:
         """Queue a child's event for delivery."""
         self._notes.append(note)
 

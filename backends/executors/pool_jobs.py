@@ -7,7 +7,7 @@ import signal
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from callboard.backends.executors.pending_jobs import Line
+from callboard.backends.executors.pending_jobs import PendingJobs
 from callboard.core.codec import FRAME_MAX_BYTES
 from callboard.core.error_record import RECORD_MAX_BYTES, error_record
 from callboard.core.errors import CodecError
@@ -16,7 +16,7 @@ from callboard.core.execution.placement import UNKNOWN, place
 from callboard.core.execution.prefetch import Expectations
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.runs import EndKind, RunEnd
-from callboard.core.records import Hand, Token, TokenRun
+from callboard.core.records import AssignedRange, Token, TokenRange
 from callboard.core.storage.assignments import hands_of
 
 if TYPE_CHECKING:
@@ -50,16 +50,16 @@ class PoolJobs:
         """Start empty. `timeout_s` is the default time limit."""
         self.timeout_s = timeout_s
         self.holding = False
-        self.completed: list[TokenRun] = []
+        self.completed: list[TokenRange] = []
         self.others: list[RunEnd] = []
         self.poised: list[Token] = []
         self.doubted: dict[Token, RunEnd] = {}
         self.expectations = Expectations()
-        self._line = Line()
+        self._line = PendingJobs()
         self._withheld: list[Token] = []
         self._withdrawn: frozenset[Token] = frozenset()
 
-    def accept(self, hands: Sequence[Hand]) -> None:
+    def accept(self, hands: Sequence[AssignedRange]) -> None:
         """Add assignments to the pending jobs."""
         if self.holding:
             self._not_started(hands)
@@ -76,10 +76,10 @@ class PoolJobs:
             elif len(bodies) == 1:
                 self._unfit([hand])
             else:
-                self.accept(list(map(Hand.of, hand.each())))
+                self.accept(list(map(AssignedRange.of, hand.each())))
         self.expectations.weigh(jobs, all_bytes)
 
-    def give_lone(self, hand: Hand, links: Sequence[ChildLink]) -> tuple[ChildLink, float] | None:
+    def give_lone(self, hand: AssignedRange, links: Sequence[ChildLink]) -> tuple[ChildLink, float] | None:
         """Send a single plain job straight to an empty child if none is pending, bypassing `accept` and `place`.
 
         Return that child and the job's time limit, or None if this fast path does not apply and nothing was done.
@@ -206,7 +206,7 @@ class PoolJobs:
             case _:
                 raise CodecError("not an end")
 
-    def accept_again(self, hands: Sequence[Hand], cancelled: Iterable[Token] = ()) -> None:
+    def accept_again(self, hands: Sequence[AssignedRange], cancelled: Iterable[Token] = ()) -> None:
         """Requeue unstarted jobs at the head, except for the `cancelled` ones among them."""
         self._line.add_first(self._without_withdrawn(hands) if self._withdrawn else hands)
         for token in cancelled:
@@ -289,8 +289,8 @@ class PoolJobs:
         self.accept_again([*(hand for link in links if not link.dead for hand in link.take_back()),
                            *self._line.clear()])
 
-    def _without_withdrawn(self, hands: Sequence[Hand]) -> list[Hand]:
-        kept: list[Hand] = []
+    def _without_withdrawn(self, hands: Sequence[AssignedRange]) -> list[AssignedRange]:
+        kept: list[AssignedRange] = []
         for hand in hands:
             named = hand.tokens.among(self._withdrawn)
             self.others += [RunEnd(token, EndKind.NOT_STARTED) for token in sorted(named)]
@@ -303,10 +303,10 @@ class PoolJobs:
         self.doubted.clear()
         return doubted + sum(len(hand.bodies) for hand in self._line.clear())
 
-    def _not_started(self, hands: Iterable[Hand]) -> None:
+    def _not_started(self, hands: Iterable[AssignedRange]) -> None:
         self.others += [RunEnd(token, EndKind.NOT_STARTED) for hand in hands for token in hand.tokens.each()]
 
-    def _unfit(self, hands: Iterable[Hand]) -> None:
+    def _unfit(self, hands: Iterable[AssignedRange]) -> None:
         for hand in hands:
             self.others += [RunEnd(job.token, EndKind.RAISED, _no_frame(job), permanent=True) for job in hand.each()]
 

@@ -37,7 +37,7 @@ _LASTING: Final = (
 """Functions of `os` whose effects may be irreversible. A process that calls one is replaced."""
 
 
-class Surroundings:
+class ProcessState:
     """The changes that jobs have made to this process, and their undo functions.
 
     Attributes:
@@ -168,7 +168,7 @@ class Surroundings:
         sys.path = self._path
 
 
-surroundings: Final = Surroundings()
+surroundings: Final = ProcessState()
 """The instance for this process."""
 
 
@@ -254,23 +254,23 @@ def _language(setlocale: Callable[..., str], category: int, *_: object) -> Undo:
 # Modules that are watched once they are there; each returns how to undo what was done before --------------------------
 
 
-def _watch_locale(here: Surroundings, module: Any) -> Undo:
+def _watch_locale(here: ProcessState, module: Any) -> Undo:
     here.watch_calls(module, "setlocale", functools.partial(_language, module.setlocale), by_argument=True)
     return lambda: _locale.setlocale(_locale.LC_ALL, here.locale)
 
 
-def _watch_random(here: Surroundings, module: Any) -> Undo:
+def _watch_random(here: ProcessState, module: Any) -> Undo:
     """Wrap `seed` of `random` or `numpy.random`."""
     seed: Undo = module.seed
     here.watch_calls(module, "seed", lambda *_: seed)
     return seed
 
 
-def _watch_asyncio(here: Surroundings, module: Any) -> Undo:
+def _watch_asyncio(here: ProcessState, module: Any) -> Undo:
     for one in (module, module.events):
         here.watch_calls(one, "set_event_loop_policy", loops.keep_policy)
     return lambda: setattr(module.events, "_event_loop_policy", None)
 
 
-_LATE: Final[dict[str, Callable[[Surroundings, Any], Undo]]] = {
+_LATE: Final[dict[str, Callable[[ProcessState, Any], Undo]]] = {
     "locale": _watch_locale, "random": _watch_random, "numpy.random": _watch_random, "asyncio": _watch_asyncio}

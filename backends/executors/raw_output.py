@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.backends.system import never_block
 from callboard.backends.system.common import chunks
-from callboard.core.execution.output_limit import LineLimit
+from callboard.core.execution.output_limit import OutputLimit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.backends.executors.io_loop import Pump, Timer
+    from callboard.backends.executors.io_loop import IoLoop, Timer
     from callboard.core.ports import Clock
 
 _READ_BYTES: Final = 64 << 10
@@ -30,14 +30,14 @@ class RawOutput:
     """A rate-limited line reader for one pipe. Of excess lines, the last are kept and the rest counted."""
 
     def __init__(
-        self, fd: int, pump: Pump, clock: Clock, lines_per_s: int, line_max: int,
+        self, fd: int, pump: IoLoop, clock: Clock, lines_per_s: int, line_max: int,
         tell: Callable[[list[str], int], None],
     ) -> None:
         """Take over the pipe's reading end; `tell` gets lines and the number of dropped ones."""
         self._fd = fd
         self._pump = pump
         self._clock = clock
-        self._limit = LineLimit[bytes](lines_per_s)
+        self._limit = OutputLimit[bytes](lines_per_s)
         self._lock = threading.Lock()  # ThreadedOutput reads in its own thread, and its timer runs in the I/O thread
         self._awaits_second = False
         self._line_max = line_max

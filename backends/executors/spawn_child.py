@@ -21,7 +21,7 @@ from callboard.backends.executors.job_runner import describe
 from callboard.backends.executors.lifecycle_hooks import start_node
 from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import SharedState, let_go
-from callboard.backends.executors.stop_signal import NodeSign
+from callboard.backends.executors.stop_signal import NodeStopSignal
 from callboard.backends.executors.thread_interrupt import watch_sleep
 from callboard.backends.executors.wire import INTERRUPTS, STOPS, FrameReader, FromTemplate, frame
 from callboard.backends.system import SOFT_SIGNAL
@@ -50,7 +50,7 @@ def _one_frame(take: Callable[[int], bytes]) -> list[Any]:
     return found
 
 
-def _live_with(life: int, sign: NodeSign) -> None:
+def _live_with(life: int, sign: NodeStopSignal) -> None:
     """Handle the node's control bytes on standard input, and exit as soon as the node does."""
     for said in chunks(life):
         if STOPS in said:
@@ -90,7 +90,7 @@ def main() -> None:
     """Read the startup parameters from standard input, and run as a child."""
     life = take_input()  # it closes when the node exits
     _, app, path, secrets, (handed_sock, place) = _one_frame(partial(os.read, life))
-    sign = NodeSign()
+    sign = NodeStopSignal()
     threading.Thread(target=_live_with, args=(life, sign), name="callboard-life", daemon=True).start()
     sock = take_socket(handed_sock)
     sock.settimeout(None)

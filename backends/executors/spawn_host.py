@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from callboard.backends.executors.host_base import TAIL_LINES, WHY_MAX, Hosting, why_not_imported
+from callboard.backends.executors.host_base import TAIL_LINES, WHY_MAX, HostBase, why_not_imported
 from callboard.backends.executors.shared_memory import Barrier
-from callboard.backends.executors.spawned_process import Born, SpawnedLink
+from callboard.backends.executors.spawned_process import SpawnedLink, SpawnedProcess
 from callboard.backends.executors.wire import INTERRUPTS, READ_BYTES, STOPS, FromTemplate
 from callboard.backends.system import resident_bytes
 from callboard.backends.system.families import Families
@@ -38,7 +38,7 @@ SPARE_S: Final = 60.0
 _END_S: Final = 10.0
 
 
-class SpawnHost(Hosting):
+class SpawnHost(HostBase):
     """`callboard.core.ports.ExecutorHost` for all systems: see Hosting."""
 
     def __init__(self, app: tuple[str, ...], kind: Kind, options: ExecutorOptions, clock: Clock) -> None:
@@ -47,8 +47,8 @@ class SpawnHost(Hosting):
         self._barrier = Barrier()
         self._families = Families()
         self._idents = itertools.count(1)
-        self._alive: set[Born] = set()
-        self._spare: Born | None = None
+        self._alive: set[SpawnedProcess] = set()
+        self._spare: SpawnedProcess | None = None
         self._tail: list[str] = []
         self._shown = False
         self._ended = threading.Condition()
@@ -120,7 +120,7 @@ class SpawnHost(Hosting):
             born.send(INTERRUPTS)
 
     @staticmethod
-    def _born(link: ChildLink) -> Born:
+    def _born(link: ChildLink) -> SpawnedProcess:
         assert isinstance(link, SpawnedLink)  # noqa: S101 - for the type checker: new_link made it
         return link.born
 
@@ -132,13 +132,13 @@ class SpawnHost(Hosting):
         except OSError as error:
             self._failed(f"its process could not be started: {in_words(error)}")
 
-    def _bear(self) -> Born:
+    def _bear(self) -> SpawnedProcess:
         """Spawn a process. On OSError, nothing is left behind."""
         with self._ended:
             if self._stopping:
                 raise OSError(errno.ECANCELED, "the node is stopping")
             try:
-                born = Born(self, self._families, self._said)
+                born = SpawnedProcess(self, self._families, self._said)
                 self._await(born)
             except RuntimeError as error:  # the system gives no further thread
                 raise OSError(errno.EAGAIN, in_words(error)) from error
@@ -149,7 +149,7 @@ class SpawnHost(Hosting):
         self.pump.watch(born.files.sock.fileno(), lambda: self._heard(born))
         return born
 
-    def _await(self, born: Born) -> None:
+    def _await(self, born: SpawnedProcess) -> None:
         """Start a thread that waits for a child's exit, as not every system has pidfds."""
         def wait() -> None:
             status = born.process.wait()
@@ -165,7 +165,7 @@ class SpawnHost(Hosting):
             born.abort()
             raise
 
-    def _heard(self, born: Born) -> None:
+    def _heard(self, born: SpawnedProcess) -> None:
         """Read the import's result. Later frames are for the pool."""
         frames: list[list[Any]] = []
         try:
@@ -186,12 +186,12 @@ class SpawnHost(Hosting):
                 case _:
                     self._give_up(born, "its process said what makes no sense")
 
-    def _give_up(self, born: Born, why: str) -> None:
+    def _give_up(self, born: SpawnedProcess, why: str) -> None:
         """Kill a process whose import has failed. The reason is logged when it exits."""
         born.why = born.why or why
         born.family.kill()
 
-    def _ready(self, born: Born, specs: Any) -> None:
+    def _ready(self, born: SpawnedProcess, specs: Any) -> None:
         if not self._imported.is_set():
             try:
                 self._specs = msgspec.convert(specs, tuple[JobSpec, ...])
@@ -205,7 +205,7 @@ class SpawnHost(Hosting):
         self._begin(born)
         self._tend()
 
-    def _begin(self, born: Born) -> None:
+    def _begin(self, born: SpawnedProcess) -> None:
         """Make a process a child, if it has imported the app and is wanted."""
         link, owner, settings = born.link, born.owner, born.settings
         if not born.imported or link is None or owner is None or settings is None or link.dead:
@@ -214,7 +214,7 @@ class SpawnHost(Hosting):
         link.begin(settings)
         owner.forked(link)
 
-    def _exited(self, born: Born, status: int) -> None:
+    def _exited(self, born: SpawnedProcess, status: int) -> None:
         if not born.imported:
             self._not_imported(born, status)
         if self._spare is born:
@@ -229,7 +229,7 @@ class SpawnHost(Hosting):
             self._ended.notify_all()
         self._tend()
 
-    def _not_imported(self, born: Born, status: int) -> None:
+    def _not_imported(self, born: SpawnedProcess, status: int) -> None:
         """Report a failed import. Later children read the app's current files, which someone may be editing."""
         self._heard(born)
         for output in born.outputs:
@@ -254,6 +254,6 @@ class SpawnHost(Hosting):
                 born.owner.outgrown(born.link)
 
 
-def _outgrown(born: Born) -> bool:
+def _outgrown(born: SpawnedProcess) -> bool:
     """Return True if a child is over its memory limit. Windows enforces the limit itself, but macOS does not."""
     return born.settings is not None and resident_bytes(born.process.pid) > born.settings.memory_max_bytes

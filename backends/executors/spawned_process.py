@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.backends.executors.child_base import ChildSettings
-    from callboard.backends.executors.host_base import Hosting
+    from callboard.backends.executors.host_base import HostBase
     from callboard.backends.executors.pool_context import ChildOwner
     from callboard.backends.system.families import Families
     from callboard.core.ports import Clock
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 _CHILD: Final = "callboard.backends.executors.spawn_child"
 
 
-class Born:
+class SpawnedProcess:
     """A spawned process that is importing the app or has done so. It becomes a child when it gets its settings.
 
     Attributes:
@@ -38,7 +38,7 @@ class Born:
         tell: A callback for its output: the stream, the lines and the number dropped. Called from any thread.
     """
 
-    def __init__(self, host: Hosting, families: Families, tell: Tell) -> None:
+    def __init__(self, host: HostBase, families: Families, tell: Tell) -> None:
         """Spawn the process. On OSError or RuntimeError, nothing is left behind."""
         self.imported = False
         self.why = ""
@@ -68,7 +68,7 @@ class Born:
         path = [folder for folder in sys.path if folder]
         self.send(frame(0, list(host.app), path, dict(host.options.secrets), list(self.family.handed)))
 
-    def _read_output(self, host: Hosting) -> None:
+    def _read_output(self, host: HostBase) -> None:
         for name, pipe in (("stdout", self.process.stdout), ("stderr", self.process.stderr)):
             if pipe is not None:
                 self.outputs.append(ThreadedOutput(os.dup(pipe.fileno()), host.pump, host.clock,
@@ -111,7 +111,7 @@ class Born:
 class SpawnedLink(ChildLink):
     """The link to a spawned child, whose output is read from the moment it starts."""
 
-    def __init__(self, ident: int, slots: int, host: Hosting, barrier: Barrier, born: Born) -> None:
+    def __init__(self, ident: int, slots: int, host: HostBase, barrier: Barrier, born: SpawnedProcess) -> None:
         """Take over the process's socket and shared memory."""
         super().__init__(ident, slots, host.pump, barrier, born.files)
         self.born = born

@@ -18,8 +18,8 @@ _LOOK_S: Final = 0.25
 """The longest single wait. A time limit can be raised in a thread only between waits."""
 
 
-class NodeSign:
-    """A `callboard.core.execution.stop_signal.StopSign` built on a waker that is never cleared."""
+class NodeStopSignal:
+    """A `callboard.core.execution.stop_signal.StopSignal` built on a waker that is never cleared."""
 
     def __init__(self, fd: int | None = None) -> None:
         """Create a signal, or attach to an existing one by its descriptor. Raises OSError."""
@@ -37,7 +37,7 @@ class NodeSign:
             self._waker.close()
 
     def seen(self, timeout_s: float | None) -> bool:
-        """See StopSign."""
+        """See StopSignal."""
         end_s = None if timeout_s is None else time.monotonic() + timeout_s
         while True:
             left_s = _LOOK_S if end_s is None else max(end_s - time.monotonic(), 0.0)
@@ -47,7 +47,7 @@ class NodeSign:
                 return False
 
     async def aseen(self, timeout_s: float | None) -> bool:
-        """See StopSign."""
+        """See StopSignal."""
         import asyncio  # noqa: PLC0415 - costs 40 ms, and most apps have no async job
 
         if WINDOWS:  # its loop can't watch sockets

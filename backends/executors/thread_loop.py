@@ -12,7 +12,7 @@ from callboard.backends.executors.process_state import surroundings
 from callboard.backends.executors.shared_memory import HEARD
 from callboard.backends.executors.slot import Slot
 from callboard.backends.executors.statements import interrupt_statements
-from callboard.backends.executors.thread_wakeup import Crew, silent_bell
+from callboard.backends.executors.thread_wakeup import ThreadWakeup, silent_bell
 from callboard.backends.executors.wire import ToChild
 from callboard.backends.system import limit_own_memory, waiting_for
 from callboard.backends.waker import Waker
@@ -25,7 +25,7 @@ class ThreadChild(ChildBase):
         """Run jobs until the node says END."""
         self._slots: dict[int, Slot] = {}
         self._surplus = 0
-        self._crew = Crew(self.next_index, lambda: self._surplus > 0)
+        self._crew = ThreadWakeup(self.next_index, lambda: self._surplus > 0)
         self._lock = threading.Lock()
         bell = Waker()
         self.channel.nudge = bell.ring

@@ -29,7 +29,7 @@ def silent_bell() -> threading.Lock:
     return bell
 
 
-class Crew:
+class ThreadWakeup:
     """The idle threads of a child. Thread-safe.
 
     Attributes:

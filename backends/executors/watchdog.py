@@ -25,7 +25,7 @@ _SURE_S: Final = 0.001
 """The margin after a stall threshold at which the poll is scheduled, so that it finds the threshold passed."""
 
 
-class Watch:
+class Watchdog:
     """The monitor of a pool's children. Call with the pool's lock held, except `look`, which takes it itself."""
 
     def __init__(self, context: PoolContext, children: Children) -> None:

@@ -29,7 +29,7 @@ from callboard.core.errors import CodecError
 from callboard.core.kv.cron import DEBOUNCED
 from callboard.core.kv.runs import OF_USERS, STEP, page_id
 from callboard.core.kv.values import Put
-from callboard.core.records import Completed, ErrorRecord, Held, NewJobs, NewPack, Outcome, OutcomeKind, TakenJobs
+from callboard.core.records import Completed, ErrorRecord, Held, NewBatch, NewJobs, Outcome, OutcomeKind, TakenJobs
 from callboard.core.storage.assignments import hands_of
 from callboard.core.storage.ids import FLOW_NAME, id_in_step
 from callboard.core.storage.key_fingerprints import KEY_ID_BYTES, UNSEALED, WITHHELD, mark
@@ -37,8 +37,8 @@ from callboard.core.storage.key_fingerprints import KEY_ID_BYTES, UNSEALED, WITH
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from callboard.core.kv.values import Ask, Change, Found, Note, Noted
-    from callboard.core.ports import Bell, JobStore
+    from callboard.core.kv.values import Ask, Change, Found, KvEntry, WriteResult
+    from callboard.core.ports import JobStore, Subscription
     from callboard.core.records import (
         AssignReceipt,
         Epoch,
@@ -56,7 +56,7 @@ if TYPE_CHECKING:
         Tick,
         Token,
     )
-    from callboard.core.storage.key_fingerprints import Sealing
+    from callboard.core.storage.key_fingerprints import KeyFingerprints
     from callboard.core.storage.payload_keys import PayloadKeys
 
 _PLAIN: Final = "t"
@@ -72,7 +72,7 @@ _NAMED: Final = b"name"
 """A random salt begins so once in four billion times."""
 
 
-def seal_tags(sealing: Sealing, flow_id: str, body: bytes) -> bytes:
+def seal_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
     """A workflow's body for the store. Raises CodecError, PayloadTooLarge."""
     if not (sealing.seals and may_have_tags(body)):
         return body
@@ -83,7 +83,7 @@ def seal_tags(sealing: Sealing, flow_id: str, body: bytes) -> bytes:
     return encode(found, what="a workflow", flat=True)
 
 
-def open_tags(sealing: Sealing, flow_id: str, body: bytes) -> bytes:
+def open_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
     """The body as it was pushed; as it is stored, without tags, for who can't open them."""
     if encode(_SEALED) not in body:
         return body
@@ -103,7 +103,7 @@ class OtherKey(CodecError):
     """This process can't open it, and one with another setting can."""
 
 
-class Sealer:
+class Encryptor:
     """Seals and opens pieces."""
 
     def __init__(self, keys: PayloadKeys) -> None:
@@ -170,7 +170,7 @@ class Sealer:
             raise CodecError(f"the {what} of job {owner!r} were changed, or put in another's place") from error
 
     def digests(self, data: bytes) -> list[bytes]:
-        """See `Sealing`. Without a key nobody can try whether a text is behind one."""
+        """See `KeyFingerprints`. Without a key nobody can try whether a text is behind one."""
         keyed = [hmac.digest(key, b"callboard digest 1\0" + data, "sha256") for key in self._keys.values()]
         plain = [sha256(data).digest()] if self._plain else []
         return [*plain, *keyed] if self._first is None else [*keyed, *plain]
@@ -193,10 +193,10 @@ def _in(row: ScheduleRow, step: NewJob) -> str:
     return f"{row.name} {step.id}"
 
 
-class _Sealed:
+class _Encrypted:
     """What has data of jobs in it; everything else is the store's own."""
 
-    def __init__(self, inner: JobStore, sealer: Sealer) -> None:
+    def __init__(self, inner: JobStore, sealer: Encryptor) -> None:
         self._inner = inner
         self.sealing = sealer
         self.opens = sealer.opens
@@ -214,11 +214,11 @@ class _Sealed:
     def _jobs(self, jobs: Sequence[NewJob]) -> Sequence[NewJob]:
         if not isinstance(jobs, NewJobs):
             return [self._job(job) for job in jobs]
-        return NewJobs([self._pack(part) if isinstance(part, NewPack) else self._job(part) for part in jobs.parts])
+        return NewJobs([self._pack(part) if isinstance(part, NewBatch) else self._job(part) for part in jobs.parts])
 
-    def _pack(self, pack: NewPack) -> NewPack:
+    def _pack(self, pack: NewBatch) -> NewBatch:
         each = [self._job(job) for job in pack.each()]
-        return NewPack(each[0], [job.body for job in each])
+        return NewBatch(each[0], [job.body for job in each])
 
     def push(self, jobs: Sequence[NewJob]) -> PushReceipt:
         return self._inner.push(self._jobs(jobs))
@@ -263,7 +263,7 @@ class _Sealed:
 
     # Notes
 
-    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         return self._inner.note([
             change._replace(writes=[self._put(one) if isinstance(one, Put) else one for one in change.writes],
                             jobs=self._jobs(change.jobs)) for change in changes], epoch, durable=durable)
@@ -281,7 +281,7 @@ class _Sealed:
             tuple(self._note(ask.kind, one) for one in some) if ask.kind in _KINDS else some
             for ask, some in zip(asks, found.notes, strict=True)))
 
-    def _note(self, kind: str, note: Note) -> Note:
+    def _note(self, kind: str, note: KvEntry) -> KvEntry:
         """What can't be opened is there all the same; whoever decodes it hears that it is sealed."""
         opened = partial(self.sealing.open, note.data, _sealed_as(kind), note.id)
         return note._replace(data=self._as_it_is(opened, WITHHELD))
@@ -297,7 +297,7 @@ class _Sealed:
     def take(self, session: SessionId, queues: Sequence[str], holding: Sequence[Held] | None = None) -> TakenJobs:
         return self._taken(session, self._inner.take(session, queues, holding))
 
-    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         def tell(job: TakenJob) -> None:
             for opened in self._taken(session, [job]):
                 callback(opened)
@@ -370,7 +370,7 @@ class _Sealed:
         return found and self._record(found)
 
     def body_to_run(self, record: JobRecord) -> bytes:
-        """The arguments of a job of `job`, as a node would take them. Raises as `Sealer.open_body`."""
+        """The arguments of a job of `job`, as a node would take them. Raises as `Encryptor.open_body`."""
         found = self._inner.job(record.id)
         return b"" if found is None else self.sealing.open_body(found.body, found.stored_name, "arguments", found.id)
 
@@ -404,7 +404,7 @@ class _Sealed:
         return page._replace(jobs=tuple(map(self._record, page.jobs)))
 
 
-class _Joining(_Sealed):
+class _Joining(_Encrypted):
     """Before a store that can push in a caller's transaction."""
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
@@ -416,7 +416,7 @@ class _Joining(_Sealed):
         return bool(inner.claim_within([self._put(one) for one in puts], connection, rings=rings))
 
 
-class _Ahead(_Sealed):
+class _Ahead(_Encrypted):
     """Before a store that prepares a batch while it waits for the one before."""
 
     def push_in_turn(self, batches: Iterable[Sequence[NewJob]]) -> Iterator[PushReceipt]:
@@ -433,4 +433,4 @@ def sealed(store: JobStore, keys: PayloadKeys) -> JobStore:
     if not keys:
         return store
     parts = [kind for name, kind in (("push_within", _Joining), ("push_in_turn", _Ahead)) if hasattr(store, name)]
-    return cast("JobStore", type("SealedStore", (*parts, _Sealed), {})(store, Sealer(keys)))
+    return cast("JobStore", type("SealedStore", (*parts, _Encrypted), {})(store, Encryptor(keys)))

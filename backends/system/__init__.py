@@ -84,7 +84,7 @@ FULL_SYNC: Final[bool] = _own.FULL_SYNC
 
 DONT_WAIT: Final[int] = _family.DONT_WAIT
 """Flag of `recv`; 0: there is none, so ask `readable` before."""
-Ringer: Final = _own.Ringer
+WakeSignal: Final = _own.WakeSignal
 new_memory: Final = _own.new_memory
 map_memory: Final = _family.map_memory
 raise_file_limit: Final = _family.raise_file_limit

@@ -30,7 +30,7 @@ def socket_pair() -> tuple[socket.socket, socket.socket]:
     return ends
 
 
-class PairRinger:
+class PairSignal:
     """A wake-up signal over a socket pair. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:

@@ -195,7 +195,7 @@ def _memory_file(name: str) -> int:
     return unnamed_file(name)
 
 
-class Ringer:
+class WakeSignal:
     """A wake-up signal over an eventfd, which needs one descriptor. Its methods never block, and may raise OSError."""
 
     def __init__(self) -> None:

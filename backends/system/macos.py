@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 assert sys.platform == "darwin"  # noqa: S101 - for type checkers
 
-from callboard.backends.system.common import PairRinger, stored_spelling  # noqa: E402 - as above
+from callboard.backends.system.common import PairSignal, stored_spelling  # noqa: E402 - as above
 from callboard.backends.system.posix import has_process, input_of, unnamed_file  # noqa: E402
 from callboard.core.cluster.process_identity import GONE  # noqa: E402
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 SOFT_SIGNAL: Final = signal.SIGUSR2
 """There are no real-time signals."""
 FULL_SYNC: Final = True
-Ringer: Final = PairRinger
+WakeSignal: Final = PairSignal
 
 _SYSTEM: Final = ctypes.CDLL(None)
 FENCE: Final = _SYSTEM.OSMemoryBarrier

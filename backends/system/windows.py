@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 assert sys.platform == "win32"  # noqa: S101 - for type checkers
 
-from callboard.backends.system.common import PairRinger, chunks, stored_spelling, take_input  # noqa: E402 - as above
+from callboard.backends.system.common import PairSignal, chunks, stored_spelling, take_input  # noqa: E402 - as above
 from callboard.core.cluster.process_identity import GONE  # noqa: E402
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ OWN_GROUP: Final[dict[str, Any]] = {"creationflags": subprocess.CREATE_NEW_PROCE
 OWN_SESSION: Final = OWN_GROUP
 DONT_WAIT: Final = 0
 FULL_SYNC: Final = False
-Ringer: Final = PairRinger
+WakeSignal: Final = PairSignal
 
 KERNEL: Final = ctypes.WinDLL("kernel32", use_last_error=True)
 KERNEL.OpenProcess.restype = KERNEL.CreateJobObjectW.restype = ctypes.c_void_p

@@ -21,7 +21,7 @@ from callboard.core.kv import debounce
 from callboard.core.kv.changes import API_PUSH, API_SEND
 from callboard.core.kv.events import event_id
 from callboard.core.kv.runs import EVENT
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
 from callboard.core.messages import CancelJob
 from callboard.core.records import CancelResult
@@ -163,7 +163,7 @@ def _ask(call: Call) -> Response:
     store, box = call.service.client.store, flow_of(_job(call).id)
     if store.job_states([box]).get(box) not in (None, *LIVE):
         raise _ended()
-    if store.notes([These(EVENT, [event_id(box, call.event)])]).notes[0]:
+    if store.notes([ByIds(EVENT, [event_id(box, call.event)])]).notes[0]:
         return page("Already answered", _TOO_LATE)
     return page(f"{call.event}?", f"This is about {box}. The first answer holds.", asks=True)
 

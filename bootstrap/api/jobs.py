@@ -15,7 +15,7 @@ from callboard.core.body import read_body
 from callboard.core.errors import CodecError
 from callboard.core.grants import Link
 from callboard.core.kv.debounce import find_job
-from callboard.core.kv.events import For, all_awaited_by
+from callboard.core.kv.events import WaitKind, all_awaited_by
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.values import LINE_MAX
 from callboard.core.limits.wait_lists import tenant_and_keys
@@ -41,7 +41,8 @@ if TYPE_CHECKING:
 
 KEY_MAX_CHARS: Final = 255
 _WAITS_MAX: Final = 50
-_WAIT_KINDS: Final[dict[For, Literal["time", "event", "job"]]] = {For.TIME: "time", For.EVENT: "event", For.JOB: "job"}
+_WAIT_KINDS: Final[dict[WaitKind, Literal["time", "event", "job"]]] = {WaitKind.TIME: "time", WaitKind.EVENT: "event",
+                                                                       WaitKind.JOB: "job"}
 
 
 def covered_job(store: JobStore, grant: Grant, job_id: str) -> JobRecord:

@@ -10,7 +10,7 @@ from callboard.celery import states
 from callboard.celery.remote import Meta, job_id_of, meta_of
 from callboard.celery.result_meta import TASK, load
 from callboard.core.errors import NotFound, ResultTimeout
-from callboard.core.kv.events import For, awaited_by
+from callboard.core.kv.events import WaitKind, awaited_by
 from callboard.core.storage.ids import FLOW_NAME, flow_of, is_member
 from callboard.core.workflows.plan import At
 from callboard.core.workflows.progress import plan_of
@@ -61,7 +61,7 @@ def look(queue: Queue, task_id: str, *, tracks_start: bool) -> Meta:
 def _of_replacement(queue: Queue, job_id: str, *, tracks_start: bool) -> Meta:
     """Return the replacement's state while it runs, else PENDING."""
     awaited = awaited_by(queue.store, [job_id]).get(job_id)
-    if awaited is not None and awaited.what is For.JOB:
+    if awaited is not None and awaited.what is WaitKind.JOB:
         found = look(queue, awaited.box, tracks_start=tracks_start)
         if found.state not in states.READY_STATES:
             return found

@@ -16,7 +16,7 @@ from callboard.core.checks import DELAY_MAX_S
 from callboard.core.errors import InvalidArgument, StoreUnavailable
 from callboard.core.job import Job
 from callboard.core.kv.admission import LIMIT
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.limits.key_spec import KEY_MAX
 from callboard.core.records import KeyLimit
 
@@ -75,7 +75,7 @@ def order(store: JobStore, key: RateKey) -> None:
     looked_s, now_s = _looked_s.setdefault(store, {}), time.monotonic()
     if now_s < looked_s.get(key.name, -math.inf) + _LOOK_AGAIN_S:
         return
-    if not store.notes([These(LIMIT, [key.name])]).notes[0]:
+    if not store.notes([ByIds(LIMIT, [key.name])]).notes[0]:
         store.set_key(key.name, key.limit)
     looked_s[key.name] = now_s
 

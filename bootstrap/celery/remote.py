@@ -81,7 +81,7 @@ def _returned(queue: Queue, record: JobRecord, view: JobView) -> Meta:
     return Meta(states.PENDING if gone else states.SUCCESS, original(view.result), None, view)
 
 
-def _unreturned(record: JobRecord, view: JobView, kept: result_meta.Aside, *, tracks_start: bool) -> Meta:
+def _unreturned(record: JobRecord, view: JobView, kept: result_meta.StoredStatus, *, tracks_start: bool) -> Meta:
     if view.state == "cancelled":
         why = "expired" if view.error_kind == "Expired" else "revoked"
         return Meta(states.REVOKED, TaskRevokedError(why), None, view)

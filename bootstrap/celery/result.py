@@ -23,7 +23,7 @@ from callboard.celery.waiting import allow_join_result as allow_join_result  # n
 from callboard.celery.waiting import check_may_wait
 from callboard.config.local_defaults import cluster_beside
 from callboard.connections import default_queue
-from callboard.control.commands import Orders, broadcasts_to
+from callboard.control.commands import AdminCommands, broadcasts_to
 from callboard.core.errors import CodecError, JobFailed, NotFound, ResultLost, ResultTimeout
 from callboard.core.messages import CancelJob, ForgetFailed
 from callboard.core.storage.ids import flow_of
@@ -344,8 +344,8 @@ def _quoted(task_id: str) -> str:
     return '"' + task_id.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
-def _orders(queue: Queue) -> Orders:
-    return Orders(lambda: queue.store, lambda: broadcasts_to(cluster_beside(queue.url, None), queue.url))
+def _orders(queue: Queue) -> AdminCommands:
+    return AdminCommands(lambda: queue.store, lambda: broadcasts_to(cluster_beside(queue.url, None), queue.url))
 
 
 def failure_of(failed: JobFailed) -> BaseException:

@@ -21,7 +21,7 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
 from callboard.core.kv.large_results import EXPIRING, PART_BYTES
 from callboard.core.kv.runs import DATA
-from callboard.core.kv.values import Change, Drop, Put, These
+from callboard.core.kv.values import ByIds, Change, Drop, Put
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -62,7 +62,7 @@ def save(store: JobStore, owner: str, what: str, values: Mapping[str, Any], *, d
 
 def load(store: JobStore, what: str, name: str) -> Any:
     """Return the value stored under a name, or None. Raises CodecError."""
-    (found,) = store.notes([These(DATA, [_id(what, name)])]).notes
+    (found,) = store.notes([ByIds(DATA, [_id(what, name)])]).notes
     try:
         return json.loads(zlib.decompressobj().decompress(found[0].data, _TEXT_MAX_BYTES)) if found else None
     except (zlib.error, ValueError, RecursionError) as error:
@@ -75,7 +75,7 @@ def drop(store: JobStore, what: str, name: str) -> None:
     store.note([Change([Drop(DATA, _id(what, name))])], durable=True)
 
 
-class Aside(NamedTuple):
+class StoredStatus(NamedTuple):
     """A job's stored exception and state. Each is empty if it is missing or unreadable."""
 
     error: dict[str, Any]
@@ -101,11 +101,12 @@ def save_status(store: JobStore, job_id: str, what: str, value: dict[str, Any], 
     return store.note([change], durable=True).done[0]
 
 
-def load_status(store: JobStore, job_id: str) -> Aside:
+def load_status(store: JobStore, job_id: str) -> StoredStatus:
     """Read a job's exception and state in one call."""
     ids = [_id(what, job_id) for what in (ERROR, STATE)]
     try:
-        found = {note.id: decode(note.data, max_bytes=MAX_BYTES) for note in store.notes([These(DATA, ids)]).notes[0]}
+        found = {note.id: decode(note.data, max_bytes=MAX_BYTES) for note in store.notes([ByIds(DATA, ids)]).notes[0]}
     except CodecError:  # encrypted or foreign: fall back to the job's own record
         found = {}
-    return Aside(*(cast("dict[str, Any]", one) if isinstance(one := found.get(name), dict) else {} for name in ids))
+    return StoredStatus(*(cast("dict[str, Any]", one) if isinstance(one := found.get(name), dict) else {}
+                          for name in ids))

@@ -33,7 +33,7 @@ _OF_EACH_APP: Final = "celery.starmap"
 _STORE: Final = SETTINGS["store"]
 
 
-class Wishes(NamedTuple):
+class AppSettings(NamedTuple):
     """The node settings that a project provides.
 
     Attributes:
@@ -111,7 +111,7 @@ def _installed_in(package: str) -> list[str]:
     return []
 
 
-def _ask(config: Config, *, make_tables: bool) -> Wishes:
+def _ask(config: Config, *, make_tables: bool) -> AppSettings:
     app: Sequence[str] = config.get("app")
     command = [sys.executable, "-P", "-c", _ASK, json.dumps([sys.path, app, make_tables])]
     with subprocess.Popen(  # noqa: S603 - this interpreter, and the node's own app
@@ -123,7 +123,7 @@ def _ask(config: Config, *, make_tables: bool) -> Wishes:
     found: dict[str, Any] = json.loads(line) if line else {"error": f"its process ended with {process.returncode}"}
     if "error" in found:
         raise AppImportFailed(f"{', '.join(app)} can't be imported: {found['error']}")
-    return Wishes(**found)
+    return AppSettings(**found)
 
 
 def answer(app: Sequence[str], make_tables: bool) -> NoReturn:  # noqa: FBT001 - from a command line

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from callboard.cli.output import hint, instant, say
-from callboard.core.kv.events import For
+from callboard.core.kv.events import WaitKind
 from callboard.core.monitoring.family import describe_progress
 from callboard.core.monitoring.sleepers import send_command
 from callboard.core.text.printable import printable
@@ -26,7 +26,7 @@ def print_family(store: JobStore, job: JobRecord) -> None:
         say(printable(f"{'parent':<10}{parent}"))
     asleep = sleeper_of(store, job)
     for one in asleep.waits if asleep else ():
-        if one.what is For.EVENT:
+        if one.what is WaitKind.EVENT:
             until = "" if one.until_ms is None else f" until {instant(one.until_ms)}"
             say(printable(f"{'awaits':<10}{one.name}{until}: {send_command(one.box, one.name)}"))
     children, more = read_children(store, job.id, SHOWN_MAX)

@@ -11,7 +11,7 @@ from callboard.backends.clock import SystemClock
 from callboard.backends.forks import renew_in_children
 from callboard.config.addresses import mask_url, service_of
 from callboard.control.socket_client import ASK_S, error_of
-from callboard.core.cluster.broadcast_filter import Gate
+from callboard.core.cluster.broadcast_filter import BroadcastFilter
 from callboard.core.cluster.envelope import CLIENT, TIMEOUT_MAX_S, Kind, Sender, unseal
 from callboard.core.errors import CodecError, QueueError, Unavailable
 from callboard.core.messages import (
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from callboard.core.messages import EventLine, OrderGiven
     from callboard.core.ports import ClusterBackend
     from callboard.core.records import NodeInfo, Term
-    from callboard.core.storage.key_fingerprints import Sealing
+    from callboard.core.storage.key_fingerprints import KeyFingerprints
 
 EVENTS_EVERY_S: Final = 1.0
 """The poll interval for a remote node's events. Following one costs two broadcasts a second."""
@@ -83,7 +83,7 @@ class BroadcastClient:
         self._asked: dict[str, _Asked] = {}
         self._backend: ClusterBackend | None = None
         self._sender: Sender | None = None
-        self._gate: Gate | None = None
+        self._gate: BroadcastFilter | None = None
 
     def after_fork(self) -> None:
         """Reset in a forked child: the listener thread and the reply address belong to the parent."""
@@ -163,7 +163,7 @@ class BroadcastClient:
         """Open the backend if needed. Call with `_sending` held."""
         if self._backend is None or self._sender is None:
             backend = open_cluster(self._url, self._clock)
-            self._gate = Gate(backend.cluster_id, self._keys)
+            self._gate = BroadcastFilter(backend.cluster_id, self._keys)
             self._sender = Sender(backend.cluster_id, self._me, self._keys)
             try:
                 backend.subscribe(self._heard)
@@ -194,7 +194,7 @@ class BroadcastClient:
 class BroadcastEvents:
     """A source of a node's events, polled page by page. It has the same interface for them as `SocketClient`."""
 
-    def __init__(self, client: BroadcastClient, boot_id: str, sealing: Sealing | None = None) -> None:
+    def __init__(self, client: BroadcastClient, boot_id: str, sealing: KeyFingerprints | None = None) -> None:
         """Prepare the source. `sealing` decrypts job output if the nodes have a payload key."""
         self._sealing = sealing
         self._client = client
@@ -231,7 +231,7 @@ class BroadcastEvents:
             return answer if self._sealing is None or not answer.sealed else self._opened(self._sealing, answer.sealed)
         raise AssertionError  # unreachable: the last try returns or raises
 
-    def _opened(self, sealing: Sealing, sealed: bytes) -> EventPage:
+    def _opened(self, sealing: KeyFingerprints, sealed: bytes) -> EventPage:
         page = decode_message(sealing.open(sealed, SEALED_EVENTS, self._boot_id))
         if not isinstance(page, EventPage):
             raise CodecError(f"{type(page).__name__} was sealed as a page of events")

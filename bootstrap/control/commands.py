@@ -1,4 +1,4 @@
-"""The single path of all admin commands. See docs/internals/orders.md."""
+"""The single path of all admin commands. See docs/internals/commands.md."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ TELL_S: Final = 1.0
 _LOG: Final = logging.getLogger("callboard.orders")
 
 
-class Orders:
+class AdminCommands:
     """A runner that applies admin commands to a store, and has a node log each with its author.
 
     Args:
@@ -93,7 +93,7 @@ class Orders:
 
 def carry_out(store: JobStore, order: Message, told: Told | None = None, *, by: str = "",
               sleep: Sleep | None = None) -> Done:
-    """Apply a command and add it to the list of changes. Arguments as for `Orders.give`; `sleep` as for `act_on`."""
+    """Apply a command and record the change. Arguments as for `AdminCommands.give`; `sleep` as for `act_on`."""
     answer = obey(store, order, by or this_user(), _lost, told, sleep=sleep) if isinstance(order, ORDERS) else None
     if not isinstance(answer, Done):
         raise InvalidArgument(f"{type(order).__name__} is no order; those are "

@@ -38,7 +38,7 @@ _seen: WeakKeyDictionary[JobStore, dict[str, int | None]] = WeakKeyDictionary()
 """By store and boot id: None for a node of this store, else the counter that its heartbeat did not advance."""
 
 
-class Nearby(NamedTuple):
+class Discovery(NamedTuple):
     """The boot ids of a store's nodes, classified. Nodes in none of the sets are reached by broadcast.
 
     Attributes:
@@ -71,7 +71,7 @@ def living(store: JobStore) -> tuple[SessionView, ...]:
     return tuple(view for view in store.sessions() if not has_ended(view.info.boot_id))
 
 
-def live_nodes(store: JobStore, broadcasts: BroadcastClient) -> tuple[list[SessionView], Nearby]:
+def live_nodes(store: JobStore, broadcasts: BroadcastClient) -> tuple[list[SessionView], Discovery]:
     """Return the live nodes (reachable by socket before others, the leader first) and their classification.
 
     Arguments and errors as for `nearby`.
@@ -90,7 +90,7 @@ def is_near(view: SessionView) -> bool:
     return view.info.host == socket.gethostname()[:255] and bool(view.info.socket) and is_ours(view.info.socket)
 
 
-def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient) -> Nearby:
+def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient) -> Discovery:
     """Classify nodes by whether and how a client can reach them. Each is probed once while the store is open.
 
     Args:
@@ -115,7 +115,7 @@ def nearby(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastC
         _beat_far(store, far, broadcasts, seen, silent)
     ours = {boot_id for boot_id in here if seen.get(boot_id, 0) is None}
     strangers = {view.info.boot_id for view in views if seen.get(view.info.boot_id) is not None}
-    return Nearby(frozenset(ours), frozenset(strangers), frozenset(silent))
+    return Discovery(frozenset(ours), frozenset(strangers), frozenset(silent))
 
 
 def _beat_far(store: JobStore, views: Sequence[SessionView], broadcasts: BroadcastClient, seen: dict[str, int | None],

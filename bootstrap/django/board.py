@@ -16,7 +16,7 @@ from django.http import HttpResponse
 
 import callboard.web
 from callboard.django import conf
-from callboard.web.request_origin import ARRIVAL, Arrival
+from callboard.web.request_origin import ARRIVAL, RequestOrigin
 
 if TYPE_CHECKING:
     from starlette.applications import Starlette
@@ -38,7 +38,8 @@ def answer(request: Any, root: str, role: str) -> HttpResponse:
         "type": "http", "asgi": {"version": "3.0"}, "http_version": "1.1", "method": request.method,
         "scheme": request.scheme, "path": request.path, "raw_path": request.path.encode(), "root_path": root,
         "query_string": request.META.get("QUERY_STRING", "").encode("latin-1"),
-        "headers": headers, _PERSON: (request.user.get_username(), role), ARRIVAL: Arrival(root, hosts=_hosts(request)),
+        "headers": headers, _PERSON: (request.user.get_username(), role),
+        ARRIVAL: RequestOrigin(root, hosts=_hosts(request)),
     }
     return async_to_sync(_ask)(scope, request.body)
 

@@ -9,14 +9,14 @@ from callboard.core.kv.events import answer_in
 from callboard.core.kv.large_results import LARGE
 from callboard.core.kv.runs import EVENT, OF_A_JOB, SAGA, STATE, UNDO, WAKES
 from callboard.core.kv.tags import TAG, TAGGED
-from callboard.core.kv.values import ABSENT, Drop, Note, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Drop, KvEntry, Put
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.kv.events import Answer
     from callboard.core.kv.large_results import ResultFiles
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Ask, Change, Found
 
 
@@ -30,21 +30,21 @@ def is_of_a_run(change: Change) -> bool:
 
 def events_in(change: Change) -> list[tuple[str, Answer]]:
     """Return the events that a change writes, each with its recipient's id."""
-    return [(one.line, answer_in(Note(one.id, ABSENT, one.line, one.place, one.data))) for one in change.writes
+    return [(one.line, answer_in(KvEntry(one.id, ABSENT, one.line, one.place, one.data))) for one in change.writes
             if isinstance(one, Put) and one.kind == EVENT and isinstance(one.data, bytes)]
 
 
-class HeldNotes:
+class KvOverlay:
     """An overlay on a store's key-value entries. The store is only read."""
 
-    def __init__(self, store: NoteStore) -> None:
+    def __init__(self, store: KvStore) -> None:
         """Start with an empty overlay."""
         self._store = store
-        self._held: dict[tuple[str, str], Note | None] = {}  # None: dropped
+        self._held: dict[tuple[str, str], KvEntry | None] = {}  # None: dropped
 
     def hold(self, change: Change, now_ms: int) -> bool:
         """Apply a change to the overlay if its expected versions match. Its run is not checked: a replay has none."""
-        asks = [These(one.kind, [one.id]) for one in change.expects]
+        asks = [ByIds(one.kind, [one.id]) for one in change.expects]
         found = self.over(asks, self._store.notes(asks)).notes if asks else ()
         if any(one.version != (there[0].version if there else ABSENT)
                for one, there in zip(change.expects, found, strict=True)):
@@ -54,7 +54,7 @@ class HeldNotes:
                 self._held[write.kind, write.id] = None
             elif isinstance(write, Put) and isinstance(write.data, bytes):
                 place = write.place + now_ms * write.from_now
-                self._held[write.kind, write.id] = Note(write.id, ABSENT + 1, write.line, place, write.data)
+                self._held[write.kind, write.id] = KvEntry(write.id, ABSENT + 1, write.line, place, write.data)
         return True
 
     def over(self, asks: Sequence[Ask], found: Found) -> Found:
@@ -62,17 +62,17 @@ class HeldNotes:
         return found._replace(notes=tuple(self._with_held(ask, notes, found.now_ms)
                                           for ask, notes in zip(asks, found.notes, strict=True)))
 
-    def _with_held(self, ask: Ask, stored: tuple[Note, ...], now_ms: int) -> tuple[Note, ...]:
+    def _with_held(self, ask: Ask, stored: tuple[KvEntry, ...], now_ms: int) -> tuple[KvEntry, ...]:
         notes = [note for note in stored if (ask.kind, note.id) not in self._held]
         held = [note for (kind, _), note in tuple(self._held.items()) if kind == ask.kind and note is not None]
-        if isinstance(ask, These):
+        if isinstance(ask, ByIds):
             return (*notes, *(note for note in held if note.id in ask.ids))
         last = now_ms if ask.last is None else ask.last
         notes += [note for note in held if note.line == ask.line and ask.first <= note.place <= last]
         return tuple(sorted(notes, key=lambda note: (note.place, note.id))[: ask.limit])
 
 
-class HeldFiles:
+class FileOverlay:
     """An overlay on the files of large results. The files of real runs are only read."""
 
     def __init__(self, files: ResultFiles) -> None:

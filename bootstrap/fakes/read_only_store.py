@@ -9,15 +9,15 @@ from callboard.core.errors import NotFound, QueueError
 from callboard.core.execution.steps import ADDED, OURS, steps_of
 from callboard.core.kv.large_results import files_of
 from callboard.core.kv.runs import DATA, STATE, STEP, undone_id
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Noted, Put, Sweep
+from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Put, Sweep, WriteResult
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, PushReceipt
-from callboard.fakes.kv_overlay import HeldFiles, HeldNotes, events_in, is_of_a_run
+from callboard.fakes.kv_overlay import FileOverlay, KvOverlay, events_in, is_of_a_run
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.kv.values import Ask, Found, Note
+    from callboard.core.kv.values import Ask, Found, KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobRecord, NewJob, ScheduleRow, SessionView, Token
 
@@ -47,7 +47,7 @@ class Left:
     sent: list[tuple[str, str]] = field(default_factory=list[tuple[str, str]])
 
 
-class _Unwritten:
+class _ReadOnlyStore:
     """A wrapper for any store. It refuses every operation that is neither a read nor emulated here."""
 
     is_stand_in = True
@@ -56,8 +56,8 @@ class _Unwritten:
         self._inner = inner
         self._left = left
         self._steps: set[tuple[str, str]] = set()
-        self._notes = HeldNotes(inner)
-        self.result_files = None if (files := files_of(inner)) is None else HeldFiles(files)
+        self._notes = KvOverlay(inner)
+        self.result_files = None if (files := files_of(inner)) is None else FileOverlay(files)
 
     def __getattr__(self, name: str) -> Any:
         if name == "push_in_turn":  # optional for stores: callers fall back to `push`
@@ -125,12 +125,12 @@ class _Unwritten:
             self._notes.hold(Change([Drop(DATA, undone_id(page.line))]), 0)  # a compensated job can be replayed
         return self._notes.over(asks, found)
 
-    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         del epoch, durable
         if not all(map(is_of_a_run, changes)):
             _refuse("note")
         now_ms = self._inner.store_now_ms()
-        return Noted(tuple(self._hold(change, now_ms) for change in changes), 1, now_ms)
+        return WriteResult(tuple(self._hold(change, now_ms) for change in changes), 1, now_ms)
 
     def _hold(self, change: Change, now_ms: int) -> bool:
         if not self._notes.hold(change, now_ms):
@@ -152,7 +152,7 @@ class _Unwritten:
 
     # Steps
 
-    def _tell_stored(self, page: Note) -> None:
+    def _tell_stored(self, page: KvEntry) -> None:
         for name in self._unseen(page.line, page.data):
             if name.startswith(ADDED):
                 self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
@@ -184,7 +184,7 @@ class _Unwritten:
         return ()
 
 
-class _Joining(_Unwritten):
+class _Joining(_ReadOnlyStore):
     """A wrapper for a store that can push in a caller's transaction."""
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
@@ -206,4 +206,4 @@ def _refuse(name: str) -> NoReturn:
 
 def unwritten(store: JobStore, left: Left) -> JobStore:
     """Wrap a store so that all writes are skipped and recorded in `left`."""
-    return cast("JobStore", (_Joining if hasattr(store, "push_within") else _Unwritten)(store, left))
+    return cast("JobStore", (_Joining if hasattr(store, "push_within") else _ReadOnlyStore)(store, left))

@@ -15,7 +15,7 @@ from callboard.core.body import body_packer
 from callboard.core.definitions.definition import BoundJob
 from callboard.core.definitions.snapshots import as_yielded
 from callboard.core.errors import InvalidArgument, QueueFull
-from callboard.core.records import NewJobs, NewPack
+from callboard.core.records import NewBatch, NewJobs
 from callboard.core.storage.batch_split import cut_into_packs
 from callboard.pushes.job_template import id_of, new_job_ids, new_pack_ids, refuse_debounced
 
@@ -232,11 +232,11 @@ class Batches:
     def _packed(self, packs: list[int], templates: list[JobTemplate], bodies: list[bytes]) -> NewJobs:
         alone = packs.count(1)
         own_ids, pack_ids = iter(new_job_ids(alone)), iter(new_pack_ids(len(packs) - alone))
-        parts: list[NewJob | NewPack] = []
+        parts: list[NewJob | NewBatch] = []
         start = 0
         for jobs in packs:
             first = self._job(templates[start], next(own_ids if jobs == 1 else pack_ids), bodies[start])
-            parts.append(first if jobs == 1 else NewPack(first, bodies[start : start + jobs]))
+            parts.append(first if jobs == 1 else NewBatch(first, bodies[start : start + jobs]))
             start += jobs
         return NewJobs(parts)
 

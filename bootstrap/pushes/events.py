@@ -9,7 +9,7 @@ from callboard.core.errors import NotFound, UsageError
 from callboard.core.kv import debounce, events
 from callboard.core.kv.children import ask_links
 from callboard.core.kv.runs import AWAITS
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.records import JobState
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.text.printable import span
@@ -42,7 +42,7 @@ def _woke(store: JobStore, job: JobRecord, name: str, value: object) -> bool:
     """Send the event and make a sleeping job ready in one write, which saves the leader a round. False: not sent."""
     if job.state is not JobState.DELAYED or job.gate is not None or getattr(store, "is_stand_in", False):
         return False
-    found = store.notes([These(AWAITS, [job.id]), ask_links(job.id, 1)])
+    found = store.notes([ByIds(AWAITS, [job.id]), ask_links(job.id, 1)])
     awaits, children = found.notes
     change = events.send_and_wake(awaits[0], name, value, found.now_ms) if awaits and not children else None
     return change is not None and store.note([change], durable=True).done[0]

@@ -16,7 +16,7 @@ from callboard.core.definitions.named_arguments import named_arguments
 from callboard.core.definitions.options import CARRIED, STORED, check_options, parse_options, patterns_in
 from callboard.core.definitions.signature_compat import AS
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import RESULT_TTL_S, NewJob, UniqueUntil
 from callboard.core.storage.batches import SHARES_MAX_BYTES, packable
 from callboard.core.storage.ids import COUNTS, FLOW_NAME
@@ -182,7 +182,7 @@ class JobTemplate:
             options.expires_s,
             RESULT_TTL_S if options.result_ttl_s is None else options.result_ttl_s,
             None if options.limit is None and options.tenant is None and options.serial is None else pack_about(
-                About(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
+                KeySpec(self._queue, options.limit or (), options.tenant, options.priority or 0, _may_wait(options),
                       options.serial or "")),
         )
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
     from datetime import timedelta
 
-    from callboard.core.ports import Bell, JobStore
+    from callboard.core.ports import JobStore, Subscription
     from callboard.core.records import JobRecord
 
 T = TypeVar("T")
@@ -58,7 +58,7 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
                      step: AwaitedStep | None = None) -> JobRecord:
     """As wait_end."""
     loop, rung = asyncio.get_running_loop(), asyncio.Event()
-    bells: list[Bell] = []
+    bells: list[Subscription] = []
     over = threading.Event()
 
     def listen() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.kv.waits import read_keys, read_waits
-from callboard.core.limits.wait_reason import Why
+from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.forecast import LOOK_BACK_MINUTES, growth, minutes_left, pace
 from callboard.core.monitoring.minutes import MINUTE_MS, History
 from callboard.core.monitoring.waiting import Stopped, Waits, within_hours
@@ -58,7 +58,7 @@ def _stopped(store: JobStore, keys: Collection[str]) -> dict[str, Stopped]:
     if not keys:
         return {}
     known = read_keys(store, keys)
-    found = {key: Stopped(key, by_limit=True) for key in keys if known.why(key) is Why.SHUT}
+    found = {key: Stopped(key, by_limit=True) for key in keys if known.why(key) is HoldReason.SHUT}
     return found | {key: Stopped(key, stop.until_ms) for key in keys if (stop := known.stops.last(key))}
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.errors import CodecError
 from callboard.core.kv.children import children_of, parents_of
-from callboard.core.kv.events import CHILD, For, awaited_at
+from callboard.core.kv.events import CHILD, WaitKind, awaited_at
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.sagas import undone_by
 from callboard.core.monitoring.family import ChildView, Remedy, children_in_error, failed_with_child, repeats_failure
@@ -39,7 +39,7 @@ def parent_ids(store: JobStore, job_ids: Sequence[str]) -> dict[str, str]:
     found = {flow: link.parent for part in in_parts(flows) for flow, link in parents_of(store, part).items()}
     for flow in set(flows).difference(found):  # earlier versions stored no link: the parent is known while it waits
         for job_id, awaited in awaited_at(store, flow, _PART).items():
-            if awaited.what is For.JOB:
+            if awaited.what is WaitKind.JOB:
                 found[flow] = job_id
     return {job_id: found[flow_of(job_id)] for job_id in job_ids if flow_of(job_id) in found}
 

@@ -8,12 +8,12 @@ from callboard.core.errors import CodecError
 from callboard.core.execution.memory import deeds
 from callboard.core.kv.events import answer_in
 from callboard.core.kv.runs import EVENT, read_memory
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.monitoring.history import History, history_of
 from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
-    from callboard.core.execution.memory import Did
+    from callboard.core.execution.memory import StepRecord
     from callboard.core.kv.events import Answer
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
@@ -22,7 +22,7 @@ EVENTS_MAX: Final = 500
 """The maximum events read for one job or workflow. Each may have 64 KiB."""
 
 
-def read_deeds(store: JobStore, job_id: str) -> list[Did]:
+def read_deeds(store: JobStore, job_id: str) -> list[StepRecord]:
     """Return a job's steps and waits. Raises CodecError."""
     return deeds(read_memory(store, job_id))
 
@@ -30,12 +30,12 @@ def read_deeds(store: JobStore, job_id: str) -> list[Did]:
 def read_history(store: JobStore, job: JobRecord) -> History:
     """Read a job's history. Encrypted or damaged parts are left out and reported. Raises StoreUnavailable."""
     left_out: list[str] = []
-    did: list[Did] | None = None
+    did: list[StepRecord] | None = None
     try:
         did = read_deeds(store, job.id)
     except CodecError as error:
         left_out.append(f"its steps, sleeps and runs can't be read: {error.message}")
-    (notes,) = store.notes([InLine(EVENT, flow_of(job.id), EVENTS_MAX + 1)]).notes
+    (notes,) = store.notes([InList(EVENT, flow_of(job.id), EVENTS_MAX + 1)]).notes
     answers: list[Answer] = []
     for note in notes[:EVENTS_MAX]:
         try:

@@ -8,7 +8,7 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.waits import key_waits, read_keys
 from callboard.core.limits.tenants import narrowed
 from callboard.core.limits.wait_lists import KEY, asked_ms_of, key_of_line
-from callboard.core.records import Front, JobState, KeyStop
+from callboard.core.records import JobState, KeyStop, ListHead
 from callboard.reads.key_usage import bare_view, key_uses
 
 if TYPE_CHECKING:
@@ -79,7 +79,7 @@ def _in_its_line(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[W
                  ) -> tuple[list[Waiter], KeyView, bool]:
     named = {line: jobs for crowd in uses.waits.crowds for line, jobs in crowd.lines if key_of_line(line) == view.name}
     line = KEY + view.name
-    front = () if line in named else store.lines([Front(line, PAGE_MAX)]).fronts[0]
+    front = () if line in named else store.lines([ListHead(line, PAGE_MAX)]).fronts[0]
     waiters = [*seen, *front]
     since_ms = min(filter(None, (asked_ms_of(one.place) for one in waiters)), default=None)
     return (waiters, view._replace(waiting=sum(named.values()) + len(front), since_ms=since_ms),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.admission import HOLDS
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.kv.waits import key_waits, read_keys
 from callboard.core.limits.admission import limit_of
 from callboard.core.limits.permits import uses_key
@@ -112,7 +112,7 @@ def key_uses(store: JobStore, waits: KeyWaits | None = None, also: Iterable[str]
         also: Names to list even if unused.
     """
     waits = waits or key_waits(store)
-    (notes,) = store.notes([InLine(HOLDS, limit=PAGE_MAX)]).notes
+    (notes,) = store.notes([InList(HOLDS, limit=PAGE_MAX)]).notes
     held: dict[str, list[str]] = {}
     for note in notes:
         for key in about_of(note.data).keys if uses_key(note.place) else ():

@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.kv.minutes import MINUTE, minute_note
 from callboard.core.kv.periods import ask_folded, read_folded, stretches_in
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.monitoring.periods import HOUR, Period, in_steps
 from callboard.core.monitoring.rollups import by_minute
 
 if TYPE_CHECKING:
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.monitoring.periods import Scale
-    from callboard.core.monitoring.rollups import Stretch
+    from callboard.core.monitoring.rollups import Rollup
 
 UNFOLDED_MAX: Final = 2_000
 """The maximum per-pool entries read for a period's last hour, and likewise for the time before."""
@@ -29,7 +29,7 @@ _BEHIND: Final = ("Some minutes are missing: no leader has summed them up yet. O
 class _Read(NamedTuple):
     """Rollups by their first minute, and the number of unreadable entries."""
 
-    stretches: dict[int, Stretch]
+    stretches: dict[int, Rollup]
     unreadable: int
 
 
@@ -39,9 +39,9 @@ class Periods:
     def __init__(self) -> None:
         """Start with an empty cache."""
         self._lock = threading.Lock()
-        self._kept: dict[tuple[int, tuple[InLine, ...]], _Read] = {}
+        self._kept: dict[tuple[int, tuple[InList, ...]], _Read] = {}
 
-    def read(self, store: NoteStore, scale: Scale, last: int | None = None) -> Period:
+    def read(self, store: KvStore, scale: Scale, last: int | None = None) -> Period:
         """Read the period that ends with minute `last`, or with the last complete one. Raises StoreUnavailable."""
         folded = read_folded(store)
         last = folded.now_minute - 1 if last is None else max(0, min(last, folded.now_minute - 1))
@@ -56,7 +56,7 @@ class Periods:
             [f"Notes of the history that can't be read are left out: {unreadable:,}."] if unreadable else [])
         return Period(scale, last, steps, before, tuple(left_out))
 
-    def _folded(self, store: NoteStore, version: int, asks: tuple[InLine, ...]) -> _Read:
+    def _folded(self, store: KvStore, version: int, asks: tuple[InList, ...]) -> _Read:
         with self._lock:
             known = self._kept.get((version, asks))
         if known is None:
@@ -67,15 +67,15 @@ class Periods:
         return known
 
 
-def _unfolded(store: NoteStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
+def _unfolded(store: KvStore, spans: list[tuple[int, int]]) -> tuple[_Read, bool]:
     """Return the minutes not yet rolled up, and whether they are complete. The last hour is queried separately."""
-    asks = [InLine(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
+    asks = [InList(MINUTE, "", UNFOLDED_MAX, begin, end) for first, last in spans
             for begin, end in ((first, last - HOUR.steps), (max(first, last - HOUR.steps + 1), last)) if begin <= end]
     found = store.notes(asks).notes if asks else ()
     return (_Read(*by_minute(minute_note(note) for notes in found for note in notes)),
             all(len(notes) < UNFOLDED_MAX for notes in found))
 
 
-def read_period(store: NoteStore, scale: Scale, last: int | None = None) -> Period:
+def read_period(store: KvStore, scale: Scale, last: int | None = None) -> Period:
     """Read a period as `Periods.read` does, without a cache."""
     return Periods().read(store, scale, last)

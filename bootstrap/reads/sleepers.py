@@ -9,7 +9,7 @@ from callboard.core.errors import CodecError
 from callboard.core.kv.events import (
     AWAITED_MAX,
     Awaited,
-    For,
+    WaitKind,
     all_awaited_by,
     answer_in,
     awaited_at,
@@ -18,7 +18,7 @@ from callboard.core.kv.events import (
 )
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.runs import AWAITS, EVENT
-from callboard.core.kv.values import InLine, These
+from callboard.core.kv.values import ByIds, InList
 from callboard.core.lifecycle import LIVE
 from callboard.core.monitoring.asleep import is_asleep
 from callboard.core.monitoring.sleepers import Sleeper
@@ -28,7 +28,7 @@ from callboard.core.workflows.plan import At
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
     from callboard.core.workflows.plan import StepPlan
@@ -69,22 +69,22 @@ def step_name_of(job_id: str) -> str:
 
 
 def _sleepers(store: JobStore, jobs: Sequence[JobRecord], said: Mapping[str, Sequence[Awaited]]) -> list[Sleeper]:
-    waits = [(job, one) for job in jobs for one in said.get(job.id, ()) if one.what is not For.TIME]
-    ids = list({event_id(one.box, one.name) for _, one in waits if one.what is For.EVENT})
-    events = {note.id: note for part in in_parts(ids) for note in store.notes([These(EVENT, part)]).notes[0]}
+    waits = [(job, one) for job in jobs for one in said.get(job.id, ()) if one.what is not WaitKind.TIME]
+    ids = list({event_id(one.box, one.name) for _, one in waits if one.what is WaitKind.EVENT})
+    events = {note.id: note for part in in_parts(ids) for note in store.notes([ByIds(EVENT, part)]).notes[0]}
     states = states_of(store, list({one.box for job, one in waits if one.box != flow_of(job.id)}))
     live = {box for box, state in states.items() if state in LIVE}
     return [_sleeper(job, said.get(job.id, ()), events, live) for job in jobs]
 
 
-def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, Note], live: Collection[str]) -> Sleeper:
+def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, KvEntry], live: Collection[str]) -> Sleeper:
     """Name each event once, under the topmost ancestor that still takes it. The job's own box is stored first."""
-    own, shown, answered = flow_of(job.id), dict[tuple[For, str], Awaited](), list[Awaited]()
+    own, shown, answered = flow_of(job.id), dict[tuple[WaitKind, str], Awaited](), list[Awaited]()
     for one in waits:
         before = shown.setdefault((one.what, one.name), one)
-        if one.what is For.JOB and one.box not in live:
+        if one.what is WaitKind.JOB and one.box not in live:
             answered.append(one)
-        elif one.what is For.EVENT:
+        elif one.what is WaitKind.EVENT:
             event = events.get(event_id(one.box, one.name))
             if event is not None and (one.box == own or _was_sent(event)):
                 answered.append(one)
@@ -93,7 +93,7 @@ def _sleeper(job: JobRecord, waits: Sequence[Awaited], events: Mapping[str, Note
     return Sleeper(job, tuple(shown.values()), next(iter(answered), None))
 
 
-def _was_sent(event: Note) -> bool:
+def _was_sent(event: KvEntry) -> bool:
     """Return False if it only marks another job's deadline, or can't be read."""
     try:
         return answer_in(event).result is not None
@@ -107,7 +107,7 @@ def count_sleepers(store: JobStore) -> int:
     boxes = [box for box, state in states_of(store, list(lengths)).items() if state in LIVE]
     # Most jobs wait for one thing, alone in their own box: those are read by id, a thousand at a time.
     alone = {note.id for part in in_parts([box for box in boxes if lengths[box] == 1])
-             for note in store.notes([These(AWAITS, part)]).notes[0] if note.line == note.id}
+             for note in store.notes([ByIds(AWAITS, part)]).notes[0] if note.line == note.id}
     others = {waiter_of(note) for part in in_parts([box for box in boxes if box not in alone], _BOXES_MAX)
-              for notes in store.notes([InLine(AWAITS, box) for box in part]).notes for note in notes}
+              for notes in store.notes([InList(AWAITS, box) for box in part]).notes for note in notes}
     return len(alone) + sum(state in LIVE for state in states_of(store, list(others - alone)).values())

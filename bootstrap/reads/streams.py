@@ -19,7 +19,7 @@ from callboard.core.kv.debounce import record_of
 from callboard.core.kv.job_states import states_of
 from callboard.core.kv.runs import DATA
 from callboard.core.kv.streams import Cursor, Piece, topic_of
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.reads.results import LOOK_S, Outage, deadline_of, unknown
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Generator, Mapping, Sequence
     from datetime import timedelta
 
-    from callboard.core.ports import Bell, JobStore
+    from callboard.core.ports import JobStore, Subscription
 
 _POLL_MIN_S: Final = 1 / 32
 _READERS_MAX: Final = 100
@@ -130,7 +130,7 @@ class _Hub:
     def __init__(self, store: JobStore, first: Reader) -> None:
         self._store = store
         self._readers = {first}
-        self._bells: dict[str, Bell] = {}
+        self._bells: dict[str, Subscription] = {}
         self._notified: set[str] = set()
         self._changed = threading.Condition()
         self._is_over = False
@@ -196,7 +196,7 @@ class _Hub:
             record = record_of(store, job_id, store.job)
             states[job_id] = JobState.FORGOTTEN if record is None else record.state
         note_ids = dict.fromkeys(note_id for reader in readers for note_id in reader.cursor.note_ids())
-        notes = {note.id: note.data for note in store.notes([These(DATA, list(note_ids))]).notes[0]}
+        notes = {note.id: note.data for note in store.notes([ByIds(DATA, list(note_ids))]).notes[0]}
         for reader in readers:
             reader.take(notes, states.get(reader.job_id))
 

@@ -19,7 +19,7 @@ WAITING_MAX: Final = 100_000
 """The maximum pending items. Further ones are dropped."""
 
 
-class OwnThread(Generic[T]):
+class BackgroundThread(Generic[T]):
     """A thread that processes items in order. It starts with the first item.
 
     Args:

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _CLOSE_S: Final = 2.0
 
 
-class Chronicle:
+class ChangeRecorder:
     """A best-effort recorder. No decision depends on it: a failed write is logged, and the node goes on."""
 
     def __init__(self, store: JobStore, info: NodeInfo, emit: Callable[..., None]) -> None:

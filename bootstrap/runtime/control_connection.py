@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from callboard.backends.local_sockets import Door
+    from callboard.backends.local_sockets import SocketEndpoint
     from callboard.runtime.logs import EventLog
 
 READ_BYTES: Final = 64 << 10
@@ -118,7 +118,7 @@ class Stream:
 class Connection:
     """A client's connection. Used only by the control thread."""
 
-    def __init__(self, sock: socket.socket, number: int, now_s: float, door: Door | None = None) -> None:
+    def __init__(self, sock: socket.socket, number: int, now_s: float, door: SocketEndpoint | None = None) -> None:
         """Give a new client five seconds for its first frame. With a `door`, it must authenticate before that."""
         self._door = door
         self._greeting = b""

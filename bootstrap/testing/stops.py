@@ -36,7 +36,7 @@ def stopping(after: int = 0) -> Generator[None]:
 
 
 class _Looks:
-    """`callboard.core.execution.stop_signal.StopSign`."""
+    """`callboard.core.execution.stop_signal.StopSignal`."""
 
     def __init__(self, left: int) -> None:
         self._left = left

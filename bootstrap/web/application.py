@@ -42,10 +42,10 @@ from callboard.web.commands import is_sure, order_of
 from callboard.web.export import KINDS, export
 from callboard.web.installation import UNNAMED, Installation, installation_of
 from callboard.web.jobs import ElsewhereError
-from callboard.web.page_context import Links, Look, Times
+from callboard.web.page_context import Links, PageContext, Times
 from callboard.web.reads import FRESH_S, Reads
 from callboard.web.redaction import MASKED
-from callboard.web.request_origin import Arrival, without_slash
+from callboard.web.request_origin import RequestOrigin, without_slash
 from callboard.web.signin import asked_for, goes_on
 from callboard.web.snapshot import Kept
 from callboard.web.users import ANYBODY, UsersFileError
@@ -63,7 +63,7 @@ if TYPE_CHECKING:
 _KINDS: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _OF_ALL: Final = ("board", "axis", "jobtypes")
 """Names of what each page has."""
-PAGES: Final[dict[str, tuple[str, str, Callable[[Look], dict[str, Any]]]]] = {
+PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]] = {
     "": ("Board", "board.html", board.page),
     "queue": ("Queues", "queue.html", queues.page),
     "jobs": ("Jobs", "jobs.html", jobs.page),
@@ -212,21 +212,22 @@ class Site:
 
     def _check_ours(self, request: Request, what: str) -> None:
         """Refuse what comes from a page of somebody else's. Raises RefusedError."""
-        if not is_ours(request.headers, (*self._hosts, *Arrival.of(request.scope).hosts)):
+        if not is_ours(request.headers, (*self._hosts, *RequestOrigin.of(request.scope).hosts)):
             raise RefusedError(not_ours(request.headers, what))
 
-    def _look(self, request: Request, person: Person) -> Look:
-        return Look(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
+    def _look(self, request: Request, person: Person) -> PageContext:
+        return PageContext(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
                     Links.of(request), dict(request.query_params))
 
-    async def _page(self, path: str, answer: Callable[[str, Request, Look], Response], request: Request) -> Response:
+    async def _page(self, path: str, answer: Callable[[str, Request, PageContext], Response],
+                    request: Request) -> Response:
         person = await self._who(request)
         if person is None:
             page = "jobs" if path in KINDS else path  # a file would leave the page for signing in as it is
             return self._stranger(request, asked_for(page, request.query_params))
         return await run_in_threadpool(answer, path, request, self._look(request, person))
 
-    def _answer(self, path: str, request: Request, look: Look) -> Response:
+    def _answer(self, path: str, request: Request, look: PageContext) -> Response:
         """The page, or that it is what the browser has."""
         key = (path, str(request.query_params), look.person, look.times.name, look.times.is_his, look.to.root)
         try:
@@ -242,7 +243,7 @@ class Site:
             return Response(status_code=304, headers=headers)
         return Response(body, media_type="text/html", headers=headers)
 
-    def _export(self, kind: str, _: Request, look: Look) -> Response:
+    def _export(self, kind: str, _: Request, look: PageContext) -> Response:
         """What matches, as a file."""
         try:
             parts = export(look, kind)
@@ -251,12 +252,12 @@ class Site:
         return StreamingResponse(parts, media_type=KINDS[kind], headers={
             "Content-Disposition": f'attachment; filename="jobs.{kind}"', "Cache-Control": "no-store"})
 
-    def _draw(self, path: str, look: Look) -> bytes:
+    def _draw(self, path: str, look: PageContext) -> bytes:
         title, template, page = PAGES[path]
         tab = {"job": "jobs", "workflow": "workflows"}.get(path, path)
         return self._render(template, look, **{"title": title, "tab": tab, "snapshot": look.now, **page(look)})
 
-    def _render(self, template: str, look: Look, **more: Any) -> bytes:
+    def _render(self, template: str, look: PageContext, **more: Any) -> bytes:
         tabs = [(path, title) for path, (title, _, _) in PAGES.items() if title]
         base = {"signs": self._passwords is not None, "look": look, "to": look.to, "at": look.times.at, "tab": "-",
                 "marks_of_minutes": partial(marks_of_minutes, look),
@@ -265,7 +266,7 @@ class Site:
                 "may_give": partial(_may_give, look), "installation": self._installation}
         return self._templates.get_template(template).render({**base, **more}).encode()
 
-    def _failed(self, look: Look, error: QueueError) -> Response:
+    def _failed(self, look: PageContext, error: QueueError) -> Response:
         status = next((code for kind, code in _STATUS.items() if isinstance(error, kind)), 409)
         text = error.message if look.person.sees or not isinstance(error, Conflict) else _CONFLICT
         body = self._render("failed.html", look, title="Not done", text=text)
@@ -308,7 +309,7 @@ class Site:
             return self._stranger(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
         return await run_in_threadpool(self._obey, self._look(request, person), fields)
 
-    def _obey(self, look: Look, fields: Mapping[str, str]) -> Response:
+    def _obey(self, look: PageContext, fields: Mapping[str, str]) -> Response:
         try:
             order = order_of(fields)
             if not look.may(order.role):
@@ -325,7 +326,7 @@ class Site:
         return RedirectResponse(order.back(look.to, fields), 303)
 
 
-def _may_give(look: Look, order: str) -> bool:
+def _may_give(look: PageContext, order: str) -> bool:
     """Each button asks this, so no page can offer what would be refused."""
     return look.may(order_of({"order": order}).role)
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import Headers
 
-from callboard.web.request_origin import ARRIVAL, Arrival, hosts_of, inside, prefix_of, scheme_of
+from callboard.web.request_origin import ARRIVAL, RequestOrigin, hosts_of, inside, prefix_of, scheme_of
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from callboard.web.proxies import Proxies
 
 
-class Door:
+class Authenticator:
     """Believes the proxies that were named, and nobody else: neither a user's name, nor a scheme, a host or a path.
 
     Pages lie side by side, so links need no path where none is known: `./jobs` is right below any.
@@ -40,6 +40,6 @@ class Door:
         path, up = inside(scope["path"], below, self._pages)
         given: dict[str, Any] = {
             "path": path, "root_path": "", "scheme": scheme_of(headers) or scope["scheme"],
-            ARRIVAL: Arrival(below or up, peer, believed, hosts_of(headers)),
+            ARRIVAL: RequestOrigin(below or up, peer, believed, hosts_of(headers)),
         }
         await self._app({**scope, **given}, receive, send)

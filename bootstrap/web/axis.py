@@ -18,7 +18,7 @@ from callboard.web.charts import number
 
 if TYPE_CHECKING:
     from callboard.core.kv.changes import Changed, Changes
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 GAP: Final = 7.5
 """The least distance between two marks, in percent: a mark's width on the narrowest axis. Nearer changes share one."""
@@ -31,13 +31,13 @@ _MARK: Final = Markup('<a href="{}" class="mark {}"><title>{}</title><circle cx=
 _MARKS: Final = Markup('<svg class="marks" data-first="{}" data-last="{}" data-to="{}"{}>{}</svg>')
 
 
-def changes_since(look: Look, first_ms: int) -> Changes:
+def changes_since(look: PageContext, first_ms: int) -> Changes:
     """Read once for all who look. Raises StoreUnavailable."""
     first_ms = max(0, first_ms - first_ms % MINUTE_MS)
     return look.reads.get(("changes", first_ms), lambda: read_changes(look.client.store, first_ms))
 
 
-def link_to(look: Look, minute: int, **query: str) -> str:
+def link_to(look: PageContext, minute: int, **query: str) -> str:
     """The page Changes at a minute. It names that in UTC, so it is the same one for a colleague elsewhere."""
     return look.to.page("changes", at=(_EPOCH + timedelta(minutes=minute)).strftime(_FORM), **query)
 
@@ -61,7 +61,7 @@ def sign_of(one: Changed) -> tuple[str, str]:
     return next(filter(str.isalnum, text), "?"), kind
 
 
-def marks(look: Look, first_ms: int, last_ms: int, cause: Changed | None = None) -> Markup:
+def marks(look: PageContext, first_ms: int, last_ms: int, cause: Changed | None = None) -> Markup:
     """The changes of an axis, each a link. The script makes all `.past` cells of its table lead to their minutes.
 
     Args:
@@ -90,13 +90,13 @@ def marks(look: Look, first_ms: int, last_ms: int, cause: Changed | None = None)
     return _MARKS.format(first_ms, last_ms, look.to.page("changes"), hidden, Markup().join(drawn))
 
 
-def marks_of_minutes(look: Look, now_ms: int, minutes: int) -> Markup:
+def marks_of_minutes(look: PageContext, now_ms: int, minutes: int) -> Markup:
     """Of an axis that shows the last whole minutes."""
     last_ms = now_ms - now_ms % MINUTE_MS
     return marks(look, last_ms - minutes * MINUTE_MS, last_ms)
 
 
-def orders_about(look: Look, queue: str) -> list[tuple[str, str, str]]:
+def orders_about(look: PageContext, queue: str) -> list[tuple[str, str, str]]:
     """When, who and what of a queue's last orders, the newest first; who paused or resumed it is always among them."""
     about = [one for one in reversed(changes_since(look, 0).changes) if one.fields.get("queue") == queue]
     pause = next((one for one in about if one.what == "SetPaused"), None)

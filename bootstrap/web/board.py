@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.attention import Stuck
     from callboard.status import QueueView
     from callboard.web.commands import Ask
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
     from callboard.web.snapshot import Snapshot
 
 ROWS_MAX: Final = 200
@@ -67,7 +67,7 @@ class Want(NamedTuple):
     orders: tuple[Ask, ...] = ()
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows."""
     snapshot = look.now
     reasons = reasons_of(snapshot)
@@ -82,7 +82,7 @@ def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
     return sorted(busiest, key=lambda one: one.queue)
 
 
-def _urgent(look: Look) -> list[Want]:
+def _urgent(look: PageContext) -> list[Want]:
     """Causes of failures that can't wait."""
     groups, href = look.now.failed.urgent, look.to.page("failures")
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
@@ -94,7 +94,7 @@ def _urgent(look: Look) -> list[Want]:
     return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found
 
 
-def _wants(look: Look) -> list[Want]:
+def _wants(look: PageContext) -> list[Want]:
     waits = stuck_of(look.now)
     found = [_want(look, one) for one in most_telling(waits, WANTS_MAX)]
     more = len(waits) - len(found)
@@ -102,7 +102,7 @@ def _wants(look: Look) -> list[Want]:
     return [*found, rest] if more else found
 
 
-def _want(look: Look, one: Stuck) -> Want:
+def _want(look: PageContext, one: Stuck) -> Want:
     act = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "Look")
     href = look.to.flow(one.about) if one.kind == "step" else (
         look.to.page("work", key=one.about) if one.about else look.to.queue(one.queue))
@@ -135,7 +135,7 @@ def _longest(snapshot: Snapshot) -> Row:
                past=charts.waits(most, "The longest wait of each minute"), next="dotted: 1 min", kind="waits")
 
 
-def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
+def _row(look: PageContext, queue: QueueView, reason: Stuck | None) -> Row:
     snapshot = look.now
     line = snapshot.history.queue(queue.queue)
     minutes = None if reason else empties(snapshot, queue)
@@ -151,7 +151,7 @@ def _row(look: Look, queue: QueueView, reason: Stuck | None) -> Row:
         look.to.queue(queue.queue), idle=not queue.running)
 
 
-def _coming(look: Look, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
+def _coming(look: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
     """In a few words what comes next in a queue."""
     if queue.waits.keys:
         return queue.apart[-1]

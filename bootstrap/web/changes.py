@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.errors import NotFound
 from callboard.core.kv.changes import DEPLOY, KEPT_MS, LEADER
 from callboard.core.monitoring.anomalies import Sort, gravity, same_in, trouble_at
-from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, Suspect, suspects
+from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, RankedChange, suspects
 from callboard.core.monitoring.change_text import was_of, words_of
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.periods import HOUR, SCALES, finest_at
@@ -23,11 +23,11 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.kv.changes import Changed
-    from callboard.core.monitoring.anomalies import Trouble
+    from callboard.core.monitoring.anomalies import Anomaly
     from callboard.core.monitoring.periods import Period, Scale
-    from callboard.core.monitoring.rollups import Stretch
+    from callboard.core.monitoring.rollups import Rollup
     from callboard.web.commands import Ask
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 SUSPECTS_MAX: Final = 6
 LISTED_MAX: Final = 50
@@ -40,7 +40,7 @@ _BEGAN: Final = {Sort.FAILS: "{} began to fail", Sort.SLOWS: "{} became slow", S
 
 
 class Line(NamedTuple):
-    """A change in a list; `words`: as `Words.parts`."""
+    """A change in a list; `words`: as `ChangeText.parts`."""
 
     letter: str
     kind: str
@@ -61,10 +61,10 @@ class Then(NamedTuple):
     """
 
     minute: int | None
-    trouble: Trouble | None
+    trouble: Anomaly | None
     period: Period
 
-    def during(self) -> tuple[Stretch, Stretch, int, int]:
+    def during(self) -> tuple[Rollup, Rollup, int, int]:
         """The steps of the trouble, or the minute's, or all: as one, the same of the time before, first and last."""
         period, one = self.period, self.trouble
         minutes = (one.first, one.last) if one else (period.first, period.last) if self.minute is None else (
@@ -73,7 +73,7 @@ class Then(NamedTuple):
         return joined(period.steps[first:last + 1]), joined(period.before[first:last + 1]), first, last
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows. Raises InvalidArgument and NotFound for a wrong minute."""
     now_ms, asked = look.now.now_ms, _asked(look)
     kept = _kept(now_ms // MINUTE_MS, asked)
@@ -85,7 +85,7 @@ def page(look: Look) -> dict[str, Any]:
     before = _before(then, read.changes)
     cause = before[0].change if before and before[0].weight >= LIKELY else None
     listed = {id(one.change) for one in before}
-    rest = [Suspect(one) for one in reversed(read.changes)
+    rest = [RankedChange(one) for one in reversed(read.changes)
             if first_ms <= one.at_ms and (live or one.at_ms < last_ms) and id(one) not in listed]
     lines = _Lines(look, read.changes, then, cause)
     when = "" if then.minute is None else look.times.day(then.minute * MINUTE_MS, now_ms)
@@ -106,7 +106,7 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _axis(look: Look, shown: Period, minute: int | None) -> dict[str, Any]:
+def _axis(look: PageContext, shown: Period, minute: int | None) -> dict[str, Any]:
     """Where a minute is, in percent; and the times above the lines, but for one that its flag would cover."""
     minutes, form = shown.scale.steps * shown.scale.step_minutes, "%H:%M" if shown.scale is HOUR else "%a %H:%M"
     x = None if minute is None else max(0.0, min(100.0, (minute - shown.first) / minutes * 100))
@@ -115,7 +115,7 @@ def _axis(look: Look, shown: Period, minute: int | None) -> dict[str, Any]:
     return {"x": None if x is None else number(x), "ticks": ticks}
 
 
-def _asked(look: Look) -> int | None:
+def _asked(look: PageContext) -> int | None:
     """The minute in the address; one that is to come is the one that goes on."""
     if not look.query.get("at"):
         return None
@@ -132,13 +132,13 @@ def _kept(now_minute: int, minute: int | None) -> list[Scale]:
     return [one for one in SCALES.values() if one.step_minutes >= finest.step_minutes]
 
 
-def _around(look: Look, scale: Scale, minute: int | None) -> Period:
+def _around(look: PageContext, scale: Scale, minute: int | None) -> Period:
     """The period that has a minute at the begin of its last quarter, or that ends now."""
     last = None if minute is None else (minute // scale.step_minutes + scale.steps // TICKS) * scale.step_minutes - 1
     return period_of(look, scale, None if last is None or last >= look.now.now_ms // MINUTE_MS - 1 else last)
 
 
-def _then(look: Look, shown: Period, asked: int | None) -> Then:
+def _then(look: PageContext, shown: Period, asked: int | None) -> Then:
     """A minute is looked at most closely. Where that shows nothing, what is shown may have an older trouble."""
     if asked is None:
         # A short trouble is lost in long steps.
@@ -156,7 +156,7 @@ def _then(look: Look, shown: Period, asked: int | None) -> Then:
     return Then(asked, None, period)
 
 
-def _closely(look: Look, found: Then) -> Then:
+def _closely(look: PageContext, found: Then) -> Then:
     """The same trouble in finer steps, as far as those are kept and show it."""
     for scale in reversed(_kept(look.now.now_ms // MINUTE_MS, found.minute)):
         coarse = found.period.scale.step_minutes
@@ -167,7 +167,7 @@ def _closely(look: Look, found: Then) -> Then:
     return found
 
 
-def _before(then: Then, changes: Sequence[Changed]) -> list[Suspect]:
+def _before(then: Then, changes: Sequence[Changed]) -> list[RankedChange]:
     if then.minute is None:
         return []
     minutes = then.period.scale.step_minutes if then.trouble else 1
@@ -231,13 +231,13 @@ def _under(then: Then) -> str:
 class _Lines:
     """Makes lines of changes."""
 
-    def __init__(self, look: Look, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
+    def __init__(self, look: PageContext, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
         self._look = look
         self._newest = {one.subject: one for one in changes}
         self._trouble = then.trouble
         self._cause = cause
 
-    def suspect(self, found: Suspect) -> Line:
+    def suspect(self, found: RankedChange) -> Line:
         line = self.line(found)
         if self._trouble is None or found.change is not self._cause:
             return line
@@ -245,7 +245,7 @@ class _Lines:
         note = "; ".join(filter(None, (line.note, f"{apart} before it began" if apart else "just when it began")))
         return line._replace(kind="cause", note=f"{note}. {found.sign}".strip())
 
-    def line(self, found: Suspect) -> Line:
+    def line(self, found: RankedChange) -> Line:
         look, one = self._look, found.change
         when = look.times.day(one.at_ms, look.now.now_ms)
         was = was_of(one, lambda ms: look.times.day(ms, look.now.now_ms))

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
     from callboard.core.messages import Message
     from callboard.web.failed import Group
-    from callboard.web.page_context import Links, Look
+    from callboard.web.page_context import Links, PageContext
     Fields = Mapping[str, str]
     from collections.abc import Iterator
 
@@ -46,7 +46,7 @@ ANSWERS: Final = {"yes": True, "no": False}
 """The buttons for an event, and the values that they send."""
 
 
-def retry_the_rest(look: Look, key: str, until_ms: int, jobs: int) -> None:
+def retry_the_rest(look: PageContext, key: str, until_ms: int, jobs: int) -> None:
     """So many at most, of those that had failed for the cause of this key by then. They are looked for meanwhile."""
     store = look.client.store
     parts = failed_for(store, key, min(until_ms, store.store_now_ms()), jobs)
@@ -86,7 +86,7 @@ class Ask(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Order:
+class Command:
     """An order that a page can give.
 
     Attributes:
@@ -98,7 +98,7 @@ class Order:
 
     role: Role
     ask: Callable[[Fields], Ask]
-    act: Callable[[Look, Fields], None]
+    act: Callable[[PageContext, Fields], None]
     back: Callable[[Links, Fields], str]
 
 
@@ -123,7 +123,7 @@ def _jobs(fields: Fields) -> str:
     return f"{number:,} job{'s' * (number != 1)}"
 
 
-def gives(message: Callable[[Fields], Message]) -> Callable[[Look, Fields], None]:
+def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields], None]:
     """The act that gives one order, in the name of who pressed the button."""
     return lambda look, fields: look.order(message(fields))
 
@@ -184,14 +184,14 @@ def _pause_entry(fields: Fields) -> Ask:
                {"entry": name})
 
 
-def _run_now(look: Look, fields: Fields) -> None:
+def _run_now(look: PageContext, fields: Fields) -> None:
     look.client.run_entry(field(fields, "entry"), by=look.person.name)
 
 
 # Failures by their cause
 
 
-def _group(look: Look, fields: Fields) -> Group:
+def _group(look: PageContext, fields: Fields) -> Group:
     for group in look.now.failed.groups:
         if group.key == field(fields, "cause"):
             return group
@@ -204,7 +204,7 @@ def _retry_one(fields: Fields) -> Ask:
     return Ask("retry-one", f"Retry {what} {again}", "", {"cause": field(fields, "cause")})
 
 
-def _try(look: Look, fields: Fields) -> None:
+def _try(look: PageContext, fields: Fields) -> None:
     """The newest one: its arguments are the likeliest to be of use still."""
     group = _group(look, fields)
     newest, now_ms = group.known.newest, look.client.store.store_now_ms()
@@ -218,7 +218,7 @@ def _retry_cause(fields: Fields) -> Ask:
                {name: field(fields, name) for name in ("cause", "jobs", "until")}, tone="main")
 
 
-def _retry_others(look: Look, fields: Fields) -> None:
+def _retry_others(look: PageContext, fields: Fields) -> None:
     """Those that had failed when the button was drawn."""
     retry_the_rest(look, _group(look, fields).key, number_in(fields, "until"), number_in(fields, "jobs"))
 
@@ -266,7 +266,7 @@ def _answer(fields: Fields) -> Ask:
                tone="main" if ANSWERS[word] else "")
 
 
-def _send(look: Look, fields: Fields) -> None:
+def _send(look: PageContext, fields: Fields) -> None:
     """Only what the job waits for now: a page may be days old."""
     job_id, name, store = field(fields, "job"), field(fields, "event"), look.client.store
     job = store.job(job_id)
@@ -314,48 +314,48 @@ def _to_jobs(to: Links, fields: Fields) -> str:
     return to.job(fields["job"]) if fields.get("job") else to.page("jobs", q=fields.get("q", ""))
 
 
-ORDERS: Final[dict[str, Order]] = {
-    "pause": Order(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
-    "resume": Order(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
+ORDERS: Final[dict[str, Command]] = {
+    "pause": Command(Role.OPERATE, _pause, gives(lambda f: SetPaused(field(f, "queue"), paused=True)), _to_queue),
+    "resume": Command(Role.OPERATE, lambda f: Ask("resume", "Resume", "", {"queue": field(f, "queue")}, tone="main"),
                     gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
-    "scale": Order(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
+    "scale": Command(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
                    gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
-    "unscale": Order(Role.OPERATE, lambda f: Ask("unscale", "Lift this order", "", {"queue": field(f, "queue")}),
+    "unscale": Command(Role.OPERATE, lambda f: Ask("unscale", "Lift this order", "", {"queue": field(f, "queue")}),
                      gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
-    "limit": Order(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
+    "limit": Command(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
                    _to_queue),
-    "purge": Order(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
-    "drain": Order(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
-    "undrain": Order(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
+    "purge": Command(Role.DELETE, _purge, gives(lambda f: PurgeQueue(field(f, "queue"))), _to_queue),
+    "drain": Command(Role.OPERATE, _drain, gives(lambda f: DrainNode(field(f, "node"))), to_page("nodes")),
+    "undrain": Command(Role.OPERATE, lambda f: Ask("undrain", "Give it jobs again", "", {"node": field(f, "node")}),
                      gives(lambda f: DrainNode(field(f, "node"), draining=False)), to_page("nodes")),
-    "run": Order(Role.OPERATE, _run, _run_now, to_page("schedule")),
-    "pause-entry": Order(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
+    "run": Command(Role.OPERATE, _run, _run_now, to_page("schedule")),
+    "pause-entry": Command(Role.OPERATE, _pause_entry, gives(lambda f: PauseSchedule(field(f, "entry"))),
                          to_page("schedule")),
-    "resume-entry": Order(
+    "resume-entry": Command(
         Role.OPERATE, lambda f: Ask("resume-entry", "Resume", "", {"entry": field(f, "entry")}, tone="main"),
         gives(lambda f: PauseSchedule(field(f, "entry"), paused=False)), to_page("schedule")),
-    "remove": Order(Role.DELETE, _remove, gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
-    "retry-one": Order(Role.OPERATE, _retry_one, _try, to_page("failures")),
-    "retry-cause": Order(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
-    "retry-step": Order(Role.OPERATE, _retry_step, retry_steps, _to_flow),
-    "cancel-flow": Order(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
-    "send": Order(Role.OPERATE, _answer, _send, _to_asker),
-    "retry": Order(Role.OPERATE, _retry, retry, _to_jobs),
-    "cancel": Order(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
+    "remove": Command(Role.DELETE, _remove, gives(lambda f: RemoveSchedule(field(f, "entry"))), to_page("schedule")),
+    "retry-one": Command(Role.OPERATE, _retry_one, _try, to_page("failures")),
+    "retry-cause": Command(Role.OPERATE, _retry_cause, _retry_others, to_page("failures")),
+    "retry-step": Command(Role.OPERATE, _retry_step, retry_steps, _to_flow),
+    "cancel-flow": Command(Role.OPERATE, _cancel_flow, gives(lambda f: CancelJob(field(f, "flow"))), _to_flow),
+    "send": Command(Role.OPERATE, _answer, _send, _to_asker),
+    "retry": Command(Role.OPERATE, _retry, retry, _to_jobs),
+    "cancel": Command(Role.OPERATE, _of_jobs("cancel", "Cancel", "Cancel {}? What waits ends at once, what runs is "
                                                                "stopped.", "fail", typed=True), cancel, _to_jobs),
-    "forget": Order(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
+    "forget": Command(Role.DELETE, _of_jobs("forget", "Forget", "Forget {}? That can't be taken back.", "fail",
                                           typed=True), forget, _to_jobs),
 }
 
 
-def bring(orders: Mapping[str, Order]) -> None:
+def bring(orders: Mapping[str, Command]) -> None:
     """Add a module's orders to ORDERS, by the names that their buttons send. No name is given twice."""
     if taken := sorted(ORDERS.keys() & orders.keys()):
         raise ValueError(f"there are orders named {', '.join(taken)} already: choose other names")
     ORDERS.update(orders)
 
 
-def order_of(fields: Fields) -> Order:
+def order_of(fields: Fields) -> Command:
     """The order that a button sent. Raises NotFound."""
     name = fields.get("order", "")
     if name not in ORDERS:

@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
     from markupsafe import Markup
 
-    from callboard.core.monitoring.anomalies import Trouble
+    from callboard.core.monitoring.anomalies import Anomaly
     from callboard.core.monitoring.periods import Period, Scale
-    from callboard.core.monitoring.rollups import Stretch
+    from callboard.core.monitoring.rollups import Rollup
     from callboard.core.monitoring.runs import JobKey, Runs
 
 SAME_SHARE: Final = 0.2
@@ -46,7 +46,7 @@ class Row(NamedTuple):
 class Focus:
     """What a trouble is about; without one, everything."""
 
-    def __init__(self, period: Period, trouble: Trouble | None) -> None:
+    def __init__(self, period: Period, trouble: Anomaly | None) -> None:
         """Of this period."""
         self._period = period
         self._trouble = trouble
@@ -57,11 +57,11 @@ class Focus:
         one = self._trouble
         return one is None or (key[1] == one.name if one.name else key[0] in one.queues)
 
-    def runs(self, step: Stretch, *, others: bool = False) -> Runs:
+    def runs(self, step: Rollup, *, others: bool = False) -> Runs:
         """Its runs, or all but those."""
         return all_runs(runs for key, runs in step.jobs.items() if self._has(key) is not others)
 
-    def waiting(self, step: Stretch) -> int | None:
+    def waiting(self, step: Rollup) -> int | None:
         """Jobs that waited in its queues; None: no leader was there to count them."""
         one = self._trouble
         return sum(seen.ready for queue, seen in step.waiting.items()
@@ -86,17 +86,17 @@ class Focus:
             found.append(self._finished(some(names, len(names)) or "All others", "finished a minute", others=True))
         return found
 
-    def _lines(self, value: Callable[[Stretch], float | None]) -> tuple[list[float | None], list[float | None]]:
+    def _lines(self, value: Callable[[Rollup], float | None]) -> tuple[list[float | None], list[float | None]]:
         """Of each step, and of the one that it is compared with; None where nothing is known."""
         now, before = ([value(step) if step.minutes else None for step in steps]
                        for steps in (self._period.steps, self._period.before))
         return now, before
 
-    def _ends(self) -> tuple[Stretch, Stretch]:
+    def _ends(self) -> tuple[Rollup, Rollup]:
         return joined(self._period.steps[-self._last:]), joined(self._period.before[-self._last:])
 
     def _finished(self, name: str, note: str, *, others: bool) -> Row:
-        def rate(step: Stretch) -> float:
+        def rate(step: Rollup) -> float:
             return step.a_minute(self.runs(step, others=others).completed)
 
         (now, before), (end, end_before), word = self._lines(rate), self._ends(), self._period.scale.before

@@ -22,7 +22,7 @@ from callboard.core.storage.ids import is_member
 from callboard.core.text.printable import json_text
 from callboard.reads.workflows import is_flow
 from callboard.web.access import Role
-from callboard.web.commands import Ask, Order, bring, field
+from callboard.web.commands import Ask, Command, bring, field
 from callboard.web.job_texts import CALL_MAX, value_text
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from callboard.core.body import Body
     from callboard.core.records import JobRecord
-    from callboard.web.page_context import Links, Look
+    from callboard.web.page_context import Links, PageContext
 
 ORDER: Final = "run-edited"
 ROLE: Final = Role.DELETE
@@ -57,7 +57,7 @@ class Argument(NamedTuple):
     kind: str
 
 
-def refusal(look: Look, job: JobRecord) -> str:
+def refusal(look: PageContext, job: JobRecord) -> str:
     """Why he can't edit this job; empty: he can."""
     if not (look.may(ROLE) and look.person.sees):
         return f"to edit a job needs the role {ROLE.name.lower()}"
@@ -72,7 +72,7 @@ def refusal(look: Look, job: JobRecord) -> str:
     return ""
 
 
-def arguments_of(look: Look, job: JobRecord) -> list[Argument]:
+def arguments_of(look: PageContext, job: JobRecord) -> list[Argument]:
     """The form's fields, of a job that he can edit."""
     room_bytes, found = TEXTS_MAX_BYTES, list[Argument]()
     body = _made_of(read_body(job.body))
@@ -130,7 +130,7 @@ def _new_id(fields: Mapping[str, str]) -> str:
     return f"edited-{hashlib.sha256(json.dumps(said).encode()).hexdigest()[:24]}"
 
 
-def _run(look: Look, fields: Mapping[str, str]) -> None:
+def _run(look: PageContext, fields: Mapping[str, str]) -> None:
     job_id, new_id = field(fields, "job"), _new_id(fields)
     job = find_job(look.client.store, job_id)
     if job is None:
@@ -150,7 +150,7 @@ def _run(look: Look, fields: Mapping[str, str]) -> None:
         _LOG.warning("that %s was pushed is not kept among the changes: %s", new_id, error.message)
 
 
-def _options(look: Look, job: JobRecord, body: Body) -> dict[str, Any]:
+def _options(look: PageContext, job: JobRecord, body: Body) -> dict[str, Any]:
     """What the store knows of the old push. Keys and tags that were made of its arguments are made anew."""
     headers = {**body.options.get("headers", {}), FROM: job.id}
     if len(headers) > HEADERS_MAX:
@@ -162,7 +162,7 @@ def _options(look: Look, job: JobRecord, body: Body) -> dict[str, Any]:
             "max_attempts": job.max_attempts, "headers": headers, **own}
 
 
-def _made_of_arguments(look: Look, name: str, body: Body) -> JobOptions:
+def _made_of_arguments(look: PageContext, name: str, body: Body) -> JobOptions:
     """Raises UnknownJob."""
     spec = look.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
     if (patterns := patterns_in(spec.options, JobOptions())) is not None:
@@ -175,4 +175,4 @@ def _to_new(to: Links, fields: Mapping[str, str]) -> str:
     return to.job(_new_id(fields))
 
 
-bring({ORDER: Order(ROLE, ask, _run, _to_new)})
+bring({ORDER: Command(ROLE, ask, _run, _to_new)})

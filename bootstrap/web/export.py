@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from callboard.core.records import JobRecord
-    from callboard.web.page_context import Look, Times
+    from callboard.web.page_context import PageContext, Times
 
 KINDS: Final = {"csv": "text/csv", "json": "application/json"}
 _SLICE: Final = 100
@@ -35,7 +35,7 @@ _FIELDS: Final = ("id", "name", "queue", "state", "arguments", "tags", "priority
                   "error_kind", "error", "result", "pushed_at", "due_at", "started_at", "finished_at", "node")
 
 
-def export(look: Look, kind: str) -> Iterator[str]:
+def export(look: PageContext, kind: str) -> Iterator[str]:
     """The file, a part at a time. All that is found is found before the first part. Raises QueueError."""
     ids = [one.id for one in find(look, look.query.get("q", ""), looks_s=math.inf).targets]
     rows = _read(look, ids)
@@ -46,14 +46,14 @@ def export(look: Look, kind: str) -> Iterator[str]:
     return _csv(_FIELDS, ([_cell(value) for value in _plain(row).values()] for row in rows))
 
 
-def _read(look: Look, ids: Sequence[str]) -> Iterator[dict[str, Any]]:
+def _read(look: PageContext, ids: Sequence[str]) -> Iterator[dict[str, Any]]:
     for at in range(0, len(ids), _SLICE):
         part = ids[at : at + _SLICE]
         records = {record.id: record for record in look.client.store.records(part)}
         yield from (_row(look, records[job_id]) for job_id in part if job_id in records)
 
 
-def _row(look: Look, record: JobRecord) -> dict[str, Any]:
+def _row(look: PageContext, record: JobRecord) -> dict[str, Any]:
     shown = look.shown(record)
     view = view_of(shown)
     arguments = shown_body(shown)[0] if look.person.sees else HIDDEN

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.web.failed import Group
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 ROWS_MAX: Final = 100
 
@@ -35,7 +35,7 @@ class Row(NamedTuple):
     undo_href: str
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows."""
     snapshot = look.now
     groups, number, seen, whole, rare, parents = snapshot.failed
@@ -50,20 +50,20 @@ def page(look: Look) -> dict[str, Any]:
             "more": number - ROWS_MAX, "rare": rare, "parents": parents}
 
 
-def _most(look: Look, groups: Sequence[Group]) -> str:
+def _most(look: PageContext, groups: Sequence[Group]) -> str:
     if not groups:
         return "A job gets there when its attempts are used up."
     first = groups[0]
     return f"{first.number} of them {_when(look, first)}, with {first.cause.kind}."
 
 
-def _when(look: Look, group: Group) -> str:
+def _when(look: PageContext, group: Group) -> str:
     newest, oldest = group.known.newest.finished_ms, group.known.oldest_ms
     start, end = look.times.day(oldest, look.now.now_ms), look.times.day(newest, look.now.now_ms)
     return f"at {end}" if start == end else f"between {start} and {end}"
 
 
-def _row(look: Look, group: Group) -> Row:
+def _row(look: PageContext, group: Group) -> Row:
     said, tone = {"works": ("One was tried: it works.", "good"), "failed": ("One was tried: it failed again.", ""),
                   "waits": ("One is being tried.", "")}.get(group.tried, ("", ""))
     place = group.cause.place if group.cause.in_code else ""
@@ -73,7 +73,7 @@ def _row(look: Look, group: Group) -> Row:
         look.to.job(group.known.newest.id), look.to.flow(group.remedy.undo) if group.remedy.undo else "")
 
 
-def acts_of(look: Look, group: Group) -> list[Ask]:
+def acts_of(look: PageContext, group: Group) -> list[Ask]:
     """Retry one; when that went well, the others."""
     if group.tried == "waits" or group.remedy.compensated or not look.may(ORDERS["retry-one"].role):
         return []

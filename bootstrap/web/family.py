@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.family import ChildView, Remedy
     from callboard.core.records import JobRecord
     from callboard.web.commands import Ask
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 
 class ChildRow(NamedTuple):
@@ -24,12 +24,12 @@ class ChildRow(NamedTuple):
     note: str
 
 
-def remedy_for(look: Look, job: JobRecord) -> Remedy:
+def remedy_for(look: PageContext, job: JobRecord) -> Remedy:
     """Return what helps a job. Pass its record as stored: a redacted error names no child."""
     return look.reads.get(("remedy", job.id, job.state), lambda: remedy_of(look.client.store, job))
 
 
-def relatives(look: Look, job: JobRecord) -> list[tuple[str, str, str]]:
+def relatives(look: PageContext, job: JobRecord) -> list[tuple[str, str, str]]:
     """Return the words, the id and the address of each job that explains this one."""
     parent = look.reads.get(("parent", job.id), lambda: parent_id(look.client.store, job.id))
     remedy = remedy_for(look, job)
@@ -42,7 +42,7 @@ def relatives(look: Look, job: JobRecord) -> list[tuple[str, str, str]]:
     return found
 
 
-def retry_buttons(look: Look, job: JobRecord) -> list[Ask]:
+def retry_buttons(look: PageContext, job: JobRecord) -> list[Ask]:
     """Return the button that helps a failed job, if there is one."""
     remedy = remedy_for(look, job)
     if remedy.compensated or not look.may(ORDERS["retry"].role):
@@ -51,13 +51,13 @@ def retry_buttons(look: Look, job: JobRecord) -> list[Ask]:
     return [ORDERS["retry"].ask({"id": remedy.retry.id, "job": remedy.retry.id, **parent})]
 
 
-def child_rows(look: Look, job_id: str) -> tuple[list[ChildRow], int]:
+def child_rows(look: PageContext, job_id: str) -> tuple[list[ChildRow], int]:
     """Return a job's children, and how many are left out."""
     children, more = look.reads.get(("children", job_id), lambda: read_children(look.client.store, job_id, SHOWN_MAX))
     return [_row(look, child) for child in children], more
 
 
-def _row(look: Look, child: ChildView) -> ChildRow:
+def _row(look: PageContext, child: ChildView) -> ChildRow:
     under_way = child.state == "waiting" and child.job_id is None
     words = ("under way" if under_way else child.state, describe_progress(child, with_message=look.person.sees))
     return ChildRow(child.name or child.id, look.to.job(child.job_id) if child.job_id else look.to.flow(child.id),

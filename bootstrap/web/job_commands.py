@@ -17,12 +17,12 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.monitoring.causes import Failure
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 TICKED_MAX: Final = 1_000
 
 
-def _targets(look: Look, fields: Mapping[str, str]) -> Sequence[Target]:
+def _targets(look: PageContext, fields: Mapping[str, str]) -> Sequence[Target]:
     """Those that match now, and no more than the button said."""
     if ids := fields.get("id", "").split()[:TICKED_MAX]:
         tokens = {record.id: record.token for record in look.client.store.records(ids)}
@@ -44,11 +44,11 @@ def _whole_list(fields: Mapping[str, str]) -> Query | None:
     return query if query.state == "failed" and not query.terms and not fields.get("id") else None
 
 
-def _number(look: Look, query: Query) -> int:
+def _number(look: PageContext, query: Query) -> int:
     return sum(queue.failed for queue in look.now.status.queues if query.queue in (None, queue.queue))
 
 
-def retry(look: Look, fields: Mapping[str, str]) -> None:
+def retry(look: PageContext, fields: Mapping[str, str]) -> None:
     """Make failed jobs ready again, if they have not run since."""
     if query := _whole_list(fields):
         order = RetryAllFailed(query.queue, _given(fields, "until", look.now.now_ms))
@@ -57,7 +57,7 @@ def retry(look: Look, fields: Mapping[str, str]) -> None:
     retry_these(look, _targets(look, fields))
 
 
-def retry_these(look: Look, jobs: Sequence[Target | Failure]) -> None:
+def retry_these(look: PageContext, jobs: Sequence[Target | Failure]) -> None:
     """Make these ready again, many at a time; of a single one it is said why not."""
     look.kept.failures.forget([one.id for one in jobs])
     if len(jobs) == 1:
@@ -68,7 +68,7 @@ def retry_these(look: Look, jobs: Sequence[Target | Failure]) -> None:
                         for part in parts])
 
 
-def retry_steps(look: Look, fields: Mapping[str, str]) -> None:
+def retry_steps(look: PageContext, fields: Mapping[str, str]) -> None:
     """Begin anew what failed of a workflow's step, or of all of them. Raises NotFound."""
     flow_id = fields.get("flow", "")
     row = look.client.store.flow(flow_id)
@@ -82,12 +82,12 @@ def retry_steps(look: Look, fields: Mapping[str, str]) -> None:
     retry_these(look, [Target(job_id, None) for job_id in ids])
 
 
-def cancel(look: Look, fields: Mapping[str, str]) -> None:
+def cancel(look: PageContext, fields: Mapping[str, str]) -> None:
     """Cancel what waits, stop what runs."""
     look.many("Cancel", [(CancelJob(one.id), 1) for one in _targets(look, fields)])
 
 
-def forget(look: Look, fields: Mapping[str, str]) -> None:
+def forget(look: PageContext, fields: Mapping[str, str]) -> None:
     """Take failed jobs off the list."""
     if query := _whole_list(fields):
         order = ForgetFailed(None, query.queue, _given(fields, "until", look.now.now_ms))

@@ -34,7 +34,7 @@ from callboard.reads.workflows import is_flow
 from callboard.web import charts, edit_job, family, waits
 from callboard.web.access import Role
 from callboard.web.axis import marks
-from callboard.web.commands import ORDERS, Ask, Order, bring, field, gives, number_in
+from callboard.web.commands import ORDERS, Ask, Command, bring, field, gives, number_in
 from callboard.web.job_texts import CALL_MAX, value_text
 from callboard.web.redaction import HIDDEN
 from callboard.why import reason_of
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
     from callboard.core.monitoring.history import Entry
     from callboard.core.records import JobRecord, RunRecord
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 EVENTS_MAX: Final = 200
 ARGUMENTS_MAX: Final = 20_000
@@ -77,7 +77,7 @@ _ENDS: Final = {
 }
 
 
-class Said(NamedTuple):
+class JobOutput(NamedTuple):
     """A line on the page.
 
     Attributes:
@@ -89,10 +89,10 @@ class Said(NamedTuple):
     kind: str
 
 
-def said_of(look: Look, job_id: str) -> dict[str, Any]:
+def said_of(look: PageContext, job_id: str) -> dict[str, Any]:
     """What the template shows."""
     events = look.reads.get(("events", job_id), lambda: _events(look, job_id))
-    orders = [Said(look.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}", "order")
+    orders = [JobOutput(look.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}", "order")
               for at_ms, event in events if event["event"] == "order.given"]
     if not look.person.sees:
         return {"orders": orders, "printed": [], "not_printed": ""}
@@ -104,18 +104,18 @@ def said_of(look: Look, job_id: str) -> dict[str, Any]:
             "not_printed": f"What is kept can't be read: {kept.unreadable}." if kept.unreadable else missing}
 
 
-def _lines(look: Look, lines: Sequence[output.Line]) -> list[Said]:
-    found: list[Said] = []
+def _lines(look: PageContext, lines: Sequence[output.Line]) -> list[JobOutput]:
+    found: list[JobOutput] = []
     attempt = 1 if all(line.attempt == 1 for line in lines) else 0
     for line in lines:
         if line.attempt != attempt:
             attempt = line.attempt
-            found.append(Said("", f"Attempt {attempt:,}", "attempt"))
-        found.append(Said(look.times.at(line.at_ms, "%H:%M:%S"), line.text, line.stream))
+            found.append(JobOutput("", f"Attempt {attempt:,}", "attempt"))
+        found.append(JobOutput(look.times.at(line.at_ms, "%H:%M:%S"), line.text, line.stream))
     return found
 
 
-def _events(look: Look, job_id: str) -> list[tuple[int, Mapping[str, Any]]]:
+def _events(look: PageContext, job_id: str) -> list[tuple[int, Mapping[str, Any]]]:
     """As the nodes know them still."""
     found: list[tuple[int, Mapping[str, Any]]] = []
     with suppress(QueueError):  # no node is there to tell
@@ -135,7 +135,7 @@ class Run(NamedTuple):
     guess: Markup
 
 
-class Deed(NamedTuple):
+class HistoryRow(NamedTuple):
     """A line of its history; `href` leads to what it runs."""
 
     when: str
@@ -156,13 +156,13 @@ class Scale(NamedTuple):
         return max(0.0, min(100.0, (ms - self.start_ms) / max(1, self.end_ms - self.start_ms) * 100))
 
 
-def job_of(look: Look, job_id: str) -> JobRecord | None:
+def job_of(look: PageContext, job_id: str) -> JobRecord | None:
     """A job by its id, also one that is debounced."""
     store = look.client.store
     return look.reads.get(("job", job_id), lambda: find_job(store, job_id))
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows. Raises NotFound."""
     job_id = look.query.get("id", "")
     found = job_of(look, job_id)
@@ -195,7 +195,7 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _arguments(look: Look, record: JobRecord) -> list[tuple[str, str]]:
+def _arguments(look: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     """Each by its name; the long ones share the room."""
     arguments = shown_body(record)[0] if look.person.sees else {}
     texts = [(name, value_text(value, ARGUMENTS_MAX + 1)) for name, value in islice(arguments.items(), ENTRIES_MAX)]
@@ -204,7 +204,7 @@ def _arguments(look: Look, record: JobRecord) -> list[tuple[str, str]]:
     return [*((name, text if len(text) <= most else f"{text[:most]}…") for name, text in texts), *left_out]
 
 
-def _editing(look: Look, job: JobRecord) -> dict[str, Any]:
+def _editing(look: PageContext, job: JobRecord) -> dict[str, Any]:
     """The way to the form, or the form."""
     why_not = edit_job.refusal(look, job)
     if "edit" not in look.query:
@@ -215,7 +215,7 @@ def _editing(look: Look, job: JobRecord) -> dict[str, Any]:
     return {"edit": "", "form": (ask, edit_job.arguments_of(look, job)), "every": EDITING_S}
 
 
-def _sentence(look: Look, record: JobRecord) -> str:
+def _sentence(look: PageContext, record: JobRecord) -> str:
     """Why it is where it is. What to type is left out: there are buttons."""
     if record.state in _DONE and record.finished_ms is not None:
         ago = f"{span(max(0, look.now.now_ms - record.finished_ms))} ago"
@@ -228,7 +228,7 @@ def _sentence(look: Look, record: JobRecord) -> str:
     return f"{said[:1].upper()}{said[1:]}{'.' * (not said.endswith('?'))}"
 
 
-def _buttons(look: Look, record: JobRecord) -> dict[str, Any]:
+def _buttons(look: PageContext, record: JobRecord) -> dict[str, Any]:
     """Return the buttons beside the heading; several events get a row each instead."""
     asleep = look.reads.get(("asleep", record.id), lambda: sleeper_of(look.client.store, record))
     rows = [] if asleep is None else [waits.question(look, asleep, name, "It")
@@ -237,7 +237,7 @@ def _buttons(look: Look, record: JobRecord) -> dict[str, Any]:
     return {"acts": [*single, *_acts(look, record)], "questions": rows}
 
 
-def _acts(look: Look, record: JobRecord) -> list[Ask]:
+def _acts(look: PageContext, record: JobRecord) -> list[Ask]:
     names: tuple[str, ...] = (("forget",) if record.state is JobState.FAILED else
                               () if record.state in _DONE else ("cancel",))
     fields = {"id": record.id, "job": record.id}
@@ -257,20 +257,21 @@ def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
     return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
 
 
-bring({"retry-now": Order(Role.OPERATE, _ask_now, gives(_retry_now), lambda to, fields: to.job(field(fields, "job")))})
+bring({"retry-now": Command(Role.OPERATE, _ask_now, gives(_retry_now), lambda to,
+                            fields: to.job(field(fields, "job")))})
 
 
-def _deed(look: Look, record: JobRecord, entry: Entry) -> Deed:
+def _deed(look: PageContext, record: JobRecord, entry: Entry) -> HistoryRow:
     said = told_entry(entry, record, "" if entry.until_ms is None else look.times.day(entry.until_ms, look.now.now_ms))
     if entry.has_value:
         said += f": {value_text(_step_value(look, record, entry), CALL_MAX) if look.person.sees else HIDDEN}"
     if entry.error is not None:
         said += f": {first_line(entry.error[1], CALL_MAX) if look.person.sees else HIDDEN}"
     when = "" if entry.at_ms is None else look.times.at(entry.at_ms, "%d %b, %H:%M:%S")
-    return Deed(when, entry.what, entry.name, said, look.to.flow(entry.child) if entry.child else "")
+    return HistoryRow(when, entry.what, entry.name, said, look.to.flow(entry.child) if entry.child else "")
 
 
-def _step_value(look: Look, record: JobRecord, entry: Entry) -> Any:
+def _step_value(look: PageContext, record: JobRecord, entry: Entry) -> Any:
     """Return a step's value, masked if it holds the arguments of a Celery retry."""
     if not entry.name.startswith("celery:retry:") or not isinstance(shown_value(entry.value), dict):
         return entry.value
@@ -279,7 +280,7 @@ def _step_value(look: Look, record: JobRecord, entry: Entry) -> Any:
     return call
 
 
-def _runs(look: Look, record: JobRecord, scale: Scale) -> list[Run]:
+def _runs(look: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
     """Those that are over, the one that goes on, and the one that comes."""
     found: list[Run] = []
     before_ms, number = record.pushed_ms, 0
@@ -309,7 +310,7 @@ def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
     return Run(name, words, span(run.ended_ms - begun_ms) if run.assigned_ms else "", lane, "", charts.lane([]))
 
 
-def _last(look: Look, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+def _last(look: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
     """The run that goes on, or that completed the job."""
     begun_ms = record.started_ms or record.taken_ms or record.assigned_ms or scale.end_ms
     runs = record.state is JobState.RUNNING
@@ -325,7 +326,7 @@ def _last(look: Look, record: JobRecord, number: int, before_ms: int, scale: Sca
         charts.lane([charts.Stretch(0, AHEAD, "hope")] if done_ms is not None else []))
 
 
-def _to_come(look: Look, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
+def _to_come(look: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
     past = charts.lane([charts.Stretch(scale.at(before_ms), 100, "waits")])
     guess = charts.lane([charts.Stretch(0, AHEAD, "waits"), charts.Stretch(AHEAD, AHEAD, "due")])
     if is_asleep(record):
@@ -337,7 +338,7 @@ def _to_come(look: Look, record: JobRecord, number: int, before_ms: int, scale: 
     return Run(f"{number}", f"due at {look.times.at(record.due_ms, '%H:%M:%S')}", "", past, "", guess)
 
 
-def _facts(look: Look, record: JobRecord) -> list[tuple[str, str]]:
+def _facts(look: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     view = view_of(record)
     most = "" if record.max_attempts is None else f" of {record.max_attempts:,}"
     facts = [("Pushed", f"{look.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),

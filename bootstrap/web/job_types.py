@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
     from callboard.core.monitoring.job_types import JobType
     from callboard.core.monitoring.periods import Period
-    from callboard.core.monitoring.rollups import Stretch
-    from callboard.web.page_context import Look
+    from callboard.core.monitoring.rollups import Rollup
+    from callboard.web.page_context import PageContext
 
 SHOWN: Final = 20
 """Job types that have a line at first; those that are worse than before have one anyway."""
@@ -62,7 +62,7 @@ class JobTypes(NamedTuple):
     notes: list[str]
 
 
-def job_types(look: Look) -> JobTypes:
+def job_types(look: PageContext) -> JobTypes:
     """Of the hour, day or week that the address names; with `types=all` each has a line. Raises StoreUnavailable."""
     period, most = period_of(look), SHOWN_MAX if look.query.get("types") == "all" else SHOWN
     return look.reads.get(("job types", period.scale.name, most), lambda: _of(period, most))
@@ -90,8 +90,8 @@ def _failed(runs: Runs) -> str:
     return percent(runs.failed_share) if runs.raised else ""
 
 
-def _strip(name: str, now: Sequence[tuple[Stretch, dict[str, Runs]]],
-           before: Sequence[tuple[Stretch, dict[str, Runs]]], word: str) -> Markup:
+def _strip(name: str, now: Sequence[tuple[Rollup, dict[str, Runs]]],
+           before: Sequence[tuple[Rollup, dict[str, Runs]]], word: str) -> Markup:
     """The slots that it held, step by step. The ruler's number stands in the last column, which is Failed."""
     none = Runs()
     slots, usual = ([step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None

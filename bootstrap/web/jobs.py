@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
     from callboard.status import QueueView
     from callboard.web.job_texts import Line
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
     from callboard.web.search import Found
 
 SEARCH_EVERY_S: Final = 10.0
@@ -62,7 +62,7 @@ class ElsewhereError(Exception):
     """Raised by a page that another one answers better; its text is that page's address."""
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows. Raises ElsewhereError for a job's id."""
     text = look.query.get("q", "").strip() or "state:failed"
     query, after = Query.of(text), look.query.get("after", "")
@@ -88,18 +88,19 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _onward(look: Look, query: Query, found: Found, skip: int) -> search_links.Lead | None:
+def _onward(look: PageContext, query: Query, found: Found, skip: int) -> search_links.SearchLink | None:
     """The way to the next that match of those that were looked at, else to those that were not."""
     here = {"q": query.text, **({"after": after} if (after := look.query.get("after")) else {})}
     if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
-        return search_links.Lead(f"The next {min(left, SHOWN_MAX)}", look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
+        return search_links.SearchLink(f"The next {min(left, SHOWN_MAX)}",
+                                       look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
     if not found.next:
         return None
-    return search_links.Lead("Look further" if query.searches else "The next ones",
+    return search_links.SearchLink("Look further" if query.searches else "The next ones",
                       look.to.page("jobs", q=query.text, after=found.next))
 
 
-def _count(look: Look, query: Query) -> int:
+def _count(look: PageContext, query: Query) -> int:
     return sum(_in_state(queue, query.state) for queue in look.now.status.queues if query.queue in (None, queue.queue))
 
 
@@ -111,7 +112,7 @@ def _in_state(queue: QueueView, state: str) -> int:
     return number
 
 
-def _states(look: Look) -> list[State]:
+def _states(look: PageContext) -> list[State]:
     queues = look.now.status.queues
     return [State(name, f"{sum(_in_state(queue, name) for queue in queues):,}", look.to.page("jobs", q=f"state:{name}"))
             for name in _STATES]
@@ -143,7 +144,7 @@ def _under(found: Found, query: Query, number: int, skip: int) -> str:
     return f"{looked} looked at; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
 
 
-def _acts(look: Look, query: Query, number: int, found: Found) -> list[Ask]:
+def _acts(look: PageContext, query: Query, number: int, found: Found) -> list[Ask]:
     """About all that match: of a search, what it looked at; of the failed list the whole; else what one can look at."""
     names = [name for name in _ORDERS.get(query.state, ()) if look.may(ORDERS[name].role)]
     fields = {"q": query.text, "jobs": str(number)}
@@ -156,7 +157,7 @@ def _acts(look: Look, query: Query, number: int, found: Found) -> list[Ask]:
     return [ORDERS[name].ask(fields) for name in names] if number > 0 else []
 
 
-def _row(look: Look, job: JobRecord, state: str) -> Row:
+def _row(look: PageContext, job: JobRecord, state: str) -> Row:
     note, when = _said(look, job)
     if not state:
         note = ": ".join(filter(None, (job.state.name.lower(), note)))
@@ -165,7 +166,7 @@ def _row(look: Look, job: JobRecord, state: str) -> Row:
     return Row(look.line(job), href, job.queue, note, f"{job.attempts:,}{most}", when)
 
 
-def _said(look: Look, job: JobRecord) -> tuple[str, str]:
+def _said(look: PageContext, job: JobRecord) -> tuple[str, str]:
     """What a line says of a job, and when."""
     now_ms, day = look.now.now_ms, look.times.day
     error = error_of(job).kind

@@ -12,14 +12,14 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.messages import SetKeyLimit, StopKey
 from callboard.core.scheduling.cron import zone
 from callboard.web.access import Role
-from callboard.web.commands import Ask, Order, bring, field, gives, number_in
+from callboard.web.commands import Ask, Command, bring, field, gives, number_in
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from callboard.core.records import KeyLimit, KeyStop
     from callboard.web.commands import Fields
-    from callboard.web.page_context import Links, Look
+    from callboard.web.page_context import Links, PageContext
 
 STOP, START, LIMIT = "stop-key", "start-key", "limit-key"
 NEVER: Final = "never"
@@ -58,14 +58,14 @@ def _back(to: Links, fields: Fields) -> str:
     return to.page("work", did=field(fields, "order"), of=field(fields, "key"), **told)
 
 
-def _stop(look: Look, fields: Fields) -> None:
+def _stop(look: PageContext, fields: Fields) -> None:
     """A stop is shortened only by someone whose page showed it."""
     key, reason = field(fields, "key"), " ".join(fields.get("reason", "").split())
     seen = fields.get(f"{_WAS}until") == stop_fields(look.client.stopped_keys().get(key)).get("until")
     look.order(StopKey(key, until_ms=_until_ms(look, fields), reason=reason, replace=seen or "undoes" in fields))
 
 
-def _until_ms(look: Look, fields: Fields) -> int | None:
+def _until_ms(look: PageContext, fields: Fields) -> int | None:
     """A time of day that was typed goes before a choice. Minutes count from the end that the stop had, if to come."""
     if fields.get("until"):
         return None if fields["until"] == NEVER else number_in(fields, "until")
@@ -105,8 +105,8 @@ def _plain(order: str, label: str) -> Callable[[Fields], Ask]:
 
 
 bring({
-    STOP: Order(Role.OPERATE, _plain(STOP, "Stop"), _stop, _back),
-    START: Order(Role.OPERATE, _plain(START, "Start now"), gives(lambda f: StopKey(field(f, "key"), stopped=False)),
+    STOP: Command(Role.OPERATE, _plain(STOP, "Stop"), _stop, _back),
+    START: Command(Role.OPERATE, _plain(START, "Start now"), gives(lambda f: StopKey(field(f, "key"), stopped=False)),
                  _back),
-    LIMIT: Order(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_order), _back),
+    LIMIT: Command(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_order), _back),
 })

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from callboard.core.limits.wait_reason import Why
+from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.change_text import some
 from callboard.core.monitoring.forecast import growth, minutes_left
 from callboard.core.monitoring.key_rates import key_pace
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from callboard.core.records import KeyStop
     from callboard.reads.key_usage import KeyView
     from callboard.web.commands import Ask
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 
 class KeyLine(NamedTuple):
@@ -47,7 +47,7 @@ class KeyLine(NamedTuple):
     forms: tuple[tuple[str, str], ...]
 
 
-def line_of(look: Look, view: KeyView, keys: Keys) -> KeyLine:
+def line_of(look: PageContext, view: KeyView, keys: Keys) -> KeyLine:
     """`keys`: those that the view was made of."""
     now_ms, own = keys.now_ms, own_stop(view.name, keys)
     period = period_of(look)
@@ -59,7 +59,8 @@ def line_of(look: Look, view: KeyView, keys: Keys) -> KeyLine:
         forms = (("stop", "Stop…"), ("numbers", "Allow more…"))
     else:
         forms = (("stop", "Later…" if own.until_ms else "Set an end…"),)
-    start = own and key_commands.button(key_commands.START, "Start now", view.name, key_commands.stop_fields(own), "main")
+    start = own and key_commands.button(key_commands.START, "Start now", view.name, key_commands.stop_fields(own),
+                                        "main")
     return KeyLine(
         view, _about(view), view.stop and _stopper(look, view.name, view.stop, now_ms),
         "" if view.since_ms is None else f"for {span(max(0, now_ms - view.since_ms))}",
@@ -85,18 +86,18 @@ def _about(view: KeyView) -> str:
     return printable("; ".join(parts))
 
 
-def _stopper(look: Look, name: str, stop: KeyStop, now_ms: int) -> tuple[str, str]:
+def _stopper(look: PageContext, name: str, stop: KeyStop, now_ms: int) -> tuple[str, str]:
     when = f" at {look.times.day(stop.since_ms, now_ms)}" if stop.since_ms else ""
     what = "it" if stop.key == name else f"all of {stop.key}"
     return printable(stop.by) or "somebody", printable(f"stopped {what}{when}{': ' * bool(stop.reason)}{stop.reason}")
 
 
-def until(look: Look, stop: KeyStop, now_ms: int) -> str:
+def until(look: PageContext, stop: KeyStop, now_ms: int) -> str:
     """What follows "is stopped"."""
     return "until further notice" if stop.until_ms is None else f"until {look.times.day(stop.until_ms, now_ms)}"
 
 
-def _next(look: Look, view: KeyView, keys: Keys) -> tuple[str, str]:
+def _next(look: PageContext, view: KeyView, keys: Keys) -> tuple[str, str]:
     now_ms, stop = keys.now_ms, view.stop
     if stop is not None and stop.until_ms is None:
         return "stopped until further notice", ""
@@ -104,14 +105,14 @@ def _next(look: Look, view: KeyView, keys: Keys) -> tuple[str, str]:
         at = look.times.day(stop.until_ms or 0, now_ms)
         return (f"starts again at {at} by itself", "") if stop.holds(now_ms) else (
             f"was to start at {at}: no leader of this version has done so", "worse")
-    if keys.why(view.name) is Why.SHUT:
+    if keys.why(view.name) is HoldReason.SHUT:
         return "none starts: its limit is 0", "worse" if view.waiting else "same"
-    if keys.why(view.name) is Why.THROTTLED:
+    if keys.why(view.name) is HoldReason.THROTTLED:
         return f"told to come later: at {look.times.day(keys.throttled_until_ms(view.name), now_ms)}", ""
     return _forecast(look, view, now_ms) if view.waiting else ("nobody waits", "same")
 
 
-def _forecast(look: Look, view: KeyView, now_ms: int) -> tuple[str, str]:
+def _forecast(look: PageContext, view: KeyView, now_ms: int) -> tuple[str, str]:
     fast = key_pace(view.name, period_of(look, HOUR).steps)
     if (left := minutes_left(view.waiting, fast)) is not None:
         return f"empty at {look.times.day(now_ms + round(left * 60_000), now_ms)}", "same"

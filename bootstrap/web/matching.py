@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from callboard.core.records import JobRecord
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 _TEXT_MAX: Final = 2_000
 _TAGS_MAX: Final = 4
@@ -59,7 +59,7 @@ class Query:
         terms = sorted(self.terms, key=lambda term: term.key != "tag")
         return [tag for term in terms if (tag := self.as_tags[term]) and "*" not in tag][:_TAGS_MAX]
 
-    def matches(self, look: Look, job: JobRecord) -> bool:
+    def matches(self, look: PageContext, job: JobRecord) -> bool:
         """Whether its terms are true of the job. Nobody finds one by what he does not see, or he could guess that."""
         if not self.terms:
             return True

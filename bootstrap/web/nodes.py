@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
     from callboard.status import NodeView, RunningView
     from callboard.web.job_texts import Line
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 LONG_S: Final = 10.0
 """Jobs that run longer have a line of their own."""
@@ -55,7 +55,7 @@ class Row(NamedTuple):
     gone: bool = False
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows."""
     snapshot = look.now
     status = snapshot.status
@@ -79,18 +79,18 @@ def page(look: Look) -> dict[str, Any]:
             "rows": sorted(rows, key=lambda row: row.name)}
 
 
-def _records(look: Look, job_ids: Sequence[str]) -> dict[str, JobRecord]:
+def _records(look: PageContext, job_ids: Sequence[str]) -> dict[str, JobRecord]:
     return {record.id: record for record in look.client.store.records(job_ids)} if job_ids else {}
 
 
-def _versions(look: Look) -> dict[str, str]:
+def _versions(look: PageContext) -> dict[str, str]:
     """Of their apps, by the nodes' names."""
     store = look.client.store
     found = versions_of(store, [view.info.boot_id for view in store.sessions()])
     return {one.node: one.version for one in found.values()}
 
 
-def _losses(look: Look) -> dict[str, str]:
+def _losses(look: PageContext) -> dict[str, str]:
     """Nodes that died within the hour, as other nodes tell."""
     since_ms = look.now.now_ms - PAST_MINUTES * MINUTE_MS
     found: dict[str, str] = {}
@@ -106,7 +106,7 @@ def _losses(look: Look) -> dict[str, str]:
     return found
 
 
-def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
+def _row(look: PageContext, node: NodeView, jobs: Sequence[RunningView], records: Mapping[str, JobRecord],
          apps: Mapping[str, str]) -> Row:
     snapshot = look.now
     held = min(node.slots, sum(pool.held for pool in node.pools))
@@ -127,16 +127,16 @@ def _row(look: Look, node: NodeView, jobs: Sequence[RunningView], records: Mappi
         tuple(_run(look, job, records[job.id]) for job in jobs[:JOBS_MAX] if job.id in records))
 
 
-def _area(look: Look, node: str, slots: int) -> Markup:
+def _area(look: PageContext, node: str, slots: int) -> Markup:
     busy = look.now.history.nodes.get(node) or [0.0] * PAST_MINUTES
     return charts.area(busy, max(slots, *busy, 1), "Busy slots, by the minute")
 
 
-def _gone(look: Look, name: str, lost: Mapping[str, str]) -> Row:
+def _gone(look: PageContext, name: str, lost: Mapping[str, str]) -> Row:
     return Row(name, "", lost.get(name, "has ended"), "", _area(look, name, 1), gone=True)
 
 
-def _run(look: Look, job: RunningView, record: JobRecord) -> Run:
+def _run(look: PageContext, job: RunningView, record: JobRecord) -> Run:
     now_ms, seconds = look.now.now_ms, job.seconds or 0.0
     ends = ends_ms(round(now_ms - seconds * 1_000), now_ms, job.fraction)
     start = max(0.0, 100 - seconds / 60 / PAST_MINUTES * 100)

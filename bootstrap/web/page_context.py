@@ -11,7 +11,7 @@ from zoneinfo import ZoneInfo
 
 from callboard.web.job_texts import CALL_MAX, line_of
 from callboard.web.redaction import HIDDEN, Masks, veiled
-from callboard.web.request_origin import Arrival
+from callboard.web.request_origin import RequestOrigin
 from callboard.web.snapshot import Snapshot, read_snapshot
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class Links:
     @classmethod
     def of(cls, request: Request) -> Self:
         """Where the application is mounted that has this request."""
-        return cls(Arrival.of(request.scope).root)
+        return cls(RequestOrigin.of(request.scope).root)
 
     def page(self, name: str, /, **query: Any) -> str:
         """A page by its name; the board's is empty."""
@@ -98,7 +98,7 @@ class Times:
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class PageContext:
     """One look at a page."""
 
     client: Client

@@ -11,7 +11,7 @@ from callboard.reads.periods import Periods
 
 if TYPE_CHECKING:
     from callboard.core.monitoring.periods import Period, Scale
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
     from callboard.web.snapshot import Kept
 
 _LOCK: Final = threading.Lock()
@@ -19,12 +19,12 @@ _READERS: Final[WeakKeyDictionary[Kept, Periods]] = WeakKeyDictionary()
 """One for each board of this process."""
 
 
-def scale_of(look: Look) -> Scale:
+def scale_of(look: PageContext) -> Scale:
     """What `span` in the address says: hour, day or week. Anything else is the hour."""
     return SCALES.get(look.query.get("span", ""), HOUR)
 
 
-def period_of(look: Look, scale: Scale | None = None, last: int | None = None) -> Period:
+def period_of(look: PageContext, scale: Scale | None = None, last: int | None = None) -> Period:
     """Of this scale, or the address's; until this minute, or the last one that is over. Raises StoreUnavailable."""
     chosen = scale or scale_of(look)
     with _LOCK:

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.waiting import Wait
     from callboard.core.records import JobRecord, QueueCounts
     from callboard.status import PoolStatus, QueueView
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 ROWS_MAX: Final = 1_000
 _TYPED_MAX: Final = 200
@@ -61,7 +61,7 @@ class ListRow(NamedTuple):
     held: bool
 
 
-def listed(look: Look) -> dict[str, Any]:
+def listed(look: PageContext) -> dict[str, Any]:
     """What the template shows: those with the typed text in their names; with `stuck`, those that need a person."""
     typed, only_stuck = look.query.get("q", "").strip()[:_TYPED_MAX], bool(look.query.get("stuck"))
     queues, reasons = look.now.status.queues, reasons_of(look.now)
@@ -75,9 +75,10 @@ def listed(look: Look) -> dict[str, Any]:
             "listed": [_row(look, one, reasons.get(one.queue)) for one in found[:ROWS_MAX]]}
 
 
-def _row(look: Look, queue: QueueView, reason: Stuck | None) -> ListRow:
+def _row(look: PageContext, queue: QueueView, reason: Stuck | None) -> ListRow:
     told = outlook(look.now, queue, reason, lambda minutes: empty_at(look, minutes))
-    return ListRow(queue.queue, waiting_told(queue), look.now.age(queue.waits.since_ms), queue.busy if queue.slots else "",
+    return ListRow(queue.queue, waiting_told(queue), look.now.age(queue.waits.since_ms), queue.busy if queue.slots
+                   else "",
                f"{queue.failed:,}" if queue.failed else "",
                told or ("paused" if queue.paused else "; ".join(queue.apart)), held=reason is not None)
 
@@ -123,7 +124,7 @@ class Details(NamedTuple):
     nexts: Sequence[JobRecord]
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows. Raises NotFound."""
     snapshot = look.now
     queues = snapshot.status.queues
@@ -155,7 +156,7 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _read(look: Look, name: str) -> Details:
+def _read(look: PageContext, name: str) -> Details:
     store = look.client.store
     (counts,) = store.counts([name])
     begun = [job.id for job in look.now.status.running if job.queue == name][:SHOWN]
@@ -163,7 +164,7 @@ def _read(look: Look, name: str) -> Details:
     return Details(counts, running, store.in_order(JobState.READY, name, SHOWN).jobs)
 
 
-def _tenants(look: Look, queue: QueueView) -> tuple[TenantWait, ...]:
+def _tenants(look: PageContext, queue: QueueView) -> tuple[TenantWait, ...]:
     """Return whose jobs wait for their turn in this queue, or for a key that its jobs wait for."""
     if not queue.waits.limit.jobs:
         return ()
@@ -177,13 +178,13 @@ def _names(queues: Sequence[QueueView], name: str) -> list[str]:
     return sorted(one.queue for one in busiest)
 
 
-def _acts(look: Look, queue: QueueView) -> list[Ask]:
+def _acts(look: PageContext, queue: QueueView) -> list[Ask]:
     fields = {"queue": queue.queue, "jobs": str(max(0, queue.ready + queue.delayed))}
     names = ["resume" if queue.paused else "pause", *(["purge"] if queue.ready + queue.delayed > 0 else [])]
     return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
 
 
-def _sentence(look: Look, queue: QueueView, reason: Stuck | None, minutes: float | None) -> str:
+def _sentence(look: PageContext, queue: QueueView, reason: Stuck | None, minutes: float | None) -> str:
     if reason:
         return f"{reason.what}; {reason.text}."
     if queue.paused:
@@ -204,12 +205,12 @@ def _sentence(look: Look, queue: QueueView, reason: Stuck | None, minutes: float
     return f"{wait} in {queue.queue}{why}{'; ' * bool(goes)}{goes}."
 
 
-def _needs(look: Look, queue: QueueView) -> str:
+def _needs(look: PageContext, queue: QueueView) -> str:
     """For who misses a button."""
     return " It takes the role operate to resume it." if queue.paused and not look.may(Role.OPERATE) else ""
 
 
-def _held(look: Look, queue: QueueView) -> list[Held]:
+def _held(look: PageContext, queue: QueueView) -> list[Held]:
     """What its jobs wait for; nothing where that is a slot alone."""
     waits, to = queue.waits, look.to
     stopped = {one.key for one in queue.stopped}
@@ -223,7 +224,7 @@ def _held(look: Look, queue: QueueView) -> list[Held]:
                  look.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]
 
 
-def _under(look: Look, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
+def _under(look: PageContext, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
     """Its slots, and what a job takes: known where no other queue shares them."""
     if not pools:
         return "No node serves it: start one with --queue, or wait for one."
@@ -245,14 +246,14 @@ def _hours(queue: QueueView) -> str:
     return f" Open {hours.open} {hours.zone}: it {'opens' if hours.closed else 'closes'} in {left}."
 
 
-def _busy(look: Look, pools: Iterable[tuple[str, PoolStatus]]) -> list[float]:
+def _busy(look: PageContext, pools: Iterable[tuple[str, PoolStatus]]) -> list[float]:
     """Busy slots of these pools together, by minutes."""
     history = look.now.history
     lines = [history.pools.get((node, pool.name)) for node, pool in pools]
     return [sum(column) for column in zip(*(line for line in lines if line), strict=True)]
 
 
-def _rows(look: Look, queue: QueueView, line: QueueLine, fast: Pace | None, minutes: float | None,
+def _rows(look: PageContext, queue: QueueView, line: QueueLine, fast: Pace | None, minutes: float | None,
           pools: Sequence[tuple[str, PoolStatus]]) -> list[Row]:
     snapshot = look.now
     waiting = [one or 0 for one in line.waiting]
@@ -277,7 +278,7 @@ def _rows(look: Look, queue: QueueView, line: QueueLine, fast: Pace | None, minu
     ]
 
 
-def _choices(look: Look, queue: QueueView, fast: Pace | None, slots: Sequence[int]) -> list[Choice]:
+def _choices(look: PageContext, queue: QueueView, fast: Pace | None, slots: Sequence[int]) -> list[Choice]:
     """Half of what it has, the same, and more; none where no node serves it."""
     if not slots:
         return []
@@ -295,10 +296,10 @@ def _choices(look: Look, queue: QueueView, fast: Pace | None, slots: Sequence[in
     return found
 
 
-def _since(look: Look, job: JobRecord) -> str:
+def _since(look: PageContext, job: JobRecord) -> str:
     since_ms = job.started_ms or job.taken_ms
     return job.node or "" if since_ms is None else f"{job.node}, {span(max(0, look.now.now_ms - since_ms))}"
 
 
-def _waits(look: Look, job: JobRecord) -> str:
+def _waits(look: PageContext, job: JobRecord) -> str:
     return f"waits {span(max(0, look.now.now_ms - job.due_ms))}"

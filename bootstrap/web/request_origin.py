@@ -21,7 +21,7 @@ _PATH: Final = re.compile(r"(/(?!\.{1,2}(/|$))[A-Za-z0-9._~%@:+-]+)+")
 _PATH_MAX: Final = 500
 
 
-class Arrival(NamedTuple):
+class RequestOrigin(NamedTuple):
     """What is known of a request beside what it says itself.
 
     Attributes:
@@ -38,9 +38,9 @@ class Arrival(NamedTuple):
     hosts: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, scope: Mapping[str, Any]) -> Arrival:
+    def of(cls, scope: Mapping[str, Any]) -> RequestOrigin:
         """Of a request; where another application has mounted the board, by what that one says."""
-        found: Arrival | None = scope.get(ARRIVAL)
+        found: RequestOrigin | None = scope.get(ARRIVAL)
         return cls(mounted_at(scope)) if found is None else found
 
 

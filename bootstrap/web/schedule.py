@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from markupsafe import Markup
 
     from callboard.core.records import JobRecord, ScheduleRow
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 DAY_MINUTES: Final = 1_440
 ROWS_MAX: Final = 500
@@ -45,7 +45,7 @@ class Row(NamedTuple):
     acts: tuple[Ask, ...]
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows."""
     now_ms = look.now.now_ms
     entries = look.now.schedules
@@ -63,12 +63,12 @@ def page(look: Look) -> dict[str, Any]:
             "rows": [_row(look, row, nexts[row.name], records) for row in rows]}
 
 
-def _last_runs(look: Look, rows: list[ScheduleRow]) -> dict[str, JobRecord]:
+def _last_runs(look: PageContext, rows: list[ScheduleRow]) -> dict[str, JobRecord]:
     ids = [tick_job_id(row.name, row.fired_ms) for row in rows if row.fired_ms is not None]
     return {record.id: record for record in look.client.store.records(ids)} if ids else {}
 
 
-def _row(look: Look, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> Row:
+def _row(look: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapping[str, JobRecord]) -> Row:
     now_ms = look.now.now_ms
     last = "has not run yet"
     if row.fired_ms is not None:
@@ -88,7 +88,7 @@ def _row(look: Look, row: ScheduleRow, next_ms: int | None, records: Mapping[str
         tuple(ORDERS[name].ask({"entry": row.name}) for name in names))
 
 
-def _day(look: Look, row: ScheduleRow, next_ms: int | None) -> Markup | str:
+def _day(look: PageContext, row: ScheduleRow, next_ms: int | None) -> Markup | str:
     """Its runs of the next 24 hours."""
     now_ms = look.now.now_ms
     if next_ms is None:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, Token
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 LOOKED_AT_MAX: Final = 10_000
 LOOKS_S: Final = 1.0
@@ -69,7 +69,7 @@ class Found(NamedTuple):
     tag_whole: bool = False
 
 
-def find(look: Look, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str = "",
+def find(look: PageContext, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str = "",
          looks_s: float | None = None, skip: int = 0) -> Found:
     """Look for jobs; the same for all who type the same and see the same, and one search at a time.
 
@@ -94,7 +94,7 @@ def find(look: Look, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str =
 class _Search:
     """One search, while it goes on."""
 
-    look: Look
+    look: PageContext
     query: Query
     left: int
     until_s: float
@@ -196,7 +196,7 @@ def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, mo
                "" if mark is None else _index_text(query.tags.index(tag), mark))
 
 
-def _slices(look: Look, state: JobState, queue: str | None, most: int, after: str,
+def _slices(look: PageContext, state: JobState, queue: str | None, most: int, after: str,
             ) -> Iterator[tuple[Sequence[JobRecord], str]]:
     """Jobs in the state's own order where it has one, else the newest push first; and where to go on after them."""
     size, store = min(_SLICE, most), look.client.store

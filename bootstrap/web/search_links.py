@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import JobRecord
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 HINTS_MAX: Final = 6
 HINT_MAX: Final = 40
@@ -24,7 +24,7 @@ NAMED_MAX: Final = 12
 """Queues, and keys, that are shown."""
 
 
-class Lead(NamedTuple):
+class SearchLink(NamedTuple):
     """A link."""
 
     text: str
@@ -39,11 +39,11 @@ class Named(NamedTuple):
     """
 
     title: str
-    leads: Sequence[Lead]
+    leads: Sequence[SearchLink]
     more: int
 
 
-def named(look: Look, query: Query) -> list[Named]:
+def named(look: PageContext, query: Query) -> list[Named]:
     """The queues and keys that one word is a part of; `queue:` or `key:` before it leaves out the others."""
     words = words_of(query.text)
     if len(words) != 1 or query.state:
@@ -56,7 +56,7 @@ def named(look: Look, query: Query) -> list[Named]:
     for title, names, page, field in (("Queue", queues, "queue", "name"), ("Key", keys, "work", "key")):
         some = sorted((name for name in names if _is_named(name, part)), key=lambda name: (len(name), name))
         if some:
-            leads = [Lead(name, look.to.page(page, **{field: name})) for name in some[:NAMED_MAX]]
+            leads = [SearchLink(name, look.to.page(page, **{field: name})) for name in some[:NAMED_MAX]]
             found.append(Named(title + "s" * (len(some) > 1), leads, len(some) - len(leads)))
     return found
 
@@ -66,13 +66,13 @@ def _is_named(name: str, part: str) -> bool:
     return fits(Term("", part), (name,)) or (name.endswith("*") and part.startswith(name[:-1].lower()))
 
 
-def _keys(look: Look) -> list[str]:
+def _keys(look: PageContext) -> list[str]:
     """Those that have numbers or a stop, and those that many wait for."""
     waits = key_waits(look.client.store)
     return list({*waits.keys.rows, *filter(None, map(key_of_line, waits.fronts))})
 
 
-def narrower(look: Look, query: Query, jobs: Sequence[JobRecord]) -> list[Lead]:
+def narrower(look: PageContext, query: Query, jobs: Sequence[JobRecord]) -> list[SearchLink]:
     """What could be added, by the first jobs. Each finds the job that it is made of."""
     used = {term.key for term in query.terms} | {"state", "queue" if query.queue else ""}
     found: dict[str, str] = {}
@@ -86,17 +86,18 @@ def narrower(look: Look, query: Query, jobs: Sequence[JobRecord]) -> list[Lead]:
                 hint = typed(key, value)
                 if _finds(look, f"{query.text} {hint}", job):
                     found[key] = hint
-    return [Lead(hint, look.to.page("jobs", q=f"{query.text} {hint}")) for hint in list(found.values())[:HINTS_MAX]]
+    return [SearchLink(hint, look.to.page("jobs", q=f"{query.text} {hint}"))
+            for hint in list(found.values())[:HINTS_MAX]]
 
 
-def _finds(look: Look, text: str, job: JobRecord) -> bool:
+def _finds(look: PageContext, text: str, job: JobRecord) -> bool:
     """Not each name or value can be typed."""
     query = Query.of(text)
     return (len(text) <= SEARCH_MAX and query.state in {"", job.state.name.lower()}
             and query.queue in (None, job.queue) and query.matches(look, job))
 
 
-def wider(look: Look, query: Query) -> list[Lead]:
+def wider(look: PageContext, query: Query) -> list[SearchLink]:
     """What could be tried where nothing matches."""
     words = words_of(query.text)
     found: dict[str, str] = {}
@@ -107,5 +108,5 @@ def wider(look: Look, query: Query) -> list[Lead]:
             found[" ".join(others)] = "in any state" if key == "state" else f"without {word}"
         if key not in {"", "state"} and value.strip('"*'):
             found[" ".join([*words[:at], value, *words[at + 1 :]])] = f"{value} anywhere"
-    leads = [Lead(said, look.to.page("jobs", q=text)) for text, said in found.items()]
-    return [*leads[:HINTS_MAX], Lead("all jobs", look.to.page("jobs", q="queue:*"))]
+    leads = [SearchLink(said, look.to.page("jobs", q=text)) for text, said in found.items()]
+    return [*leads[:HINTS_MAX], SearchLink("all jobs", look.to.page("jobs", q="queue:*"))]

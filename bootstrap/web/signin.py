@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from callboard.web.page_context import Links
-    from callboard.web.users import People
+    from callboard.web.users import Users
 
 COOKIE: Final = "callboard_session"
 SESSION_S: Final = 12 * 3_600
@@ -34,7 +34,7 @@ WRONG_S: Final = 1.0
 class Passwords:
     """People who signed in, here or at another board with the same users; they do so again after twelve hours."""
 
-    def __init__(self, people: People, keys: Sequence[str] = ("",)) -> None:
+    def __init__(self, people: Users, keys: Sequence[str] = ("",)) -> None:
         """`keys`: what the cluster's members share beside the users: the first signs, each verifies."""
         self._people = people
         self._secrets = keys

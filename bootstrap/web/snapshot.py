@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.client import Client
     from callboard.core.ports import JobStore
-    from callboard.core.records import DueTime, MinuteNote, ScheduleRow
+    from callboard.core.records import DueTime, MinuteEntry, ScheduleRow
     from callboard.status import QueueView, Status
     from callboard.web.failed import Failed
 
@@ -62,7 +62,7 @@ class Past:
     def __init__(self) -> None:
         """Nothing was read yet."""
         self._lock = threading.Lock()
-        self._notes: dict[tuple[int, str], MinuteNote] = {}
+        self._notes: dict[tuple[int, str], MinuteEntry] = {}
         self._until = 0
 
     def read(self, store: JobStore, now_ms: int) -> History:

@@ -14,13 +14,13 @@ from callboard.core.errors import InvalidArgument, Unavailable
 from callboard.core.text.printable import printable
 from callboard.web.access import RefusedError, is_loopback, role_of
 from callboard.web.application import PAGES, Site
-from callboard.web.authentication import Door
+from callboard.web.authentication import Authenticator
 from callboard.web.installation import installation_of
 from callboard.web.proxies import Proxies
-from callboard.web.request_origin import Arrival, path_of
+from callboard.web.request_origin import RequestOrigin, path_of
 from callboard.web.server import WebServer, address_of
 from callboard.web.signin import Passwords
-from callboard.web.users import People
+from callboard.web.users import Users
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -51,7 +51,7 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
         raise InvalidArgument(f"{address} can be reached from other machines, and nobody would ask who comes: name the "
                               "users who may sign in (--users FILE), or the header in which a proxy names them "
                               "(--user-header)")
-    people = People(Path(users)) if users else None
+    people = Users(Path(users)) if users else None
     passwords = None
     if people is not None and not header:
         passwords = Passwords(people, [key.strip() for key in config.cluster_key.split(",")])
@@ -62,7 +62,7 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     application = Site(client, login, passwords, seeing=seeing, masks=_words(config, "web_masks"),
                        installation=installation).application(names)
     proxies = Proxies(_words(config, "web_proxies") or (LOOPBACK if header else ()))
-    return Door(application, proxies, path_of(config.get("web_path") or ""), PAGES), address
+    return Authenticator(application, proxies, path_of(config.get("web_path") or ""), PAGES), address
 
 
 def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]]:
@@ -104,11 +104,11 @@ def _words(config: Config, name: str) -> list[str]:
     return [word for text in config.get(name) or () for word in text.replace(",", " ").split()]
 
 
-def _by_proxy(config: Config, header: str, people: People | None) -> Login:
+def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
     """A proxy names who comes. Only what comes from it is believed."""
 
     def login(request: Request) -> Who:
-        arrival = Arrival.of(request.scope)
+        arrival = RequestOrigin.of(request.scope)
         if not arrival.believed:
             raise RefusedError(f"a proxy says who comes, and this request comes from {arrival.peer}, which is no proxy "
                                "that was named (--proxy)")

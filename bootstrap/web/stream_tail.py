@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.errors import CodecError, StreamReset
 from callboard.core.kv.runs import DATA
 from callboard.core.kv.streams import Cursor
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.text.pieces import running_text
 from callboard.core.text.printable import printable, printable_lines
 from callboard.web.job_texts import value_text
@@ -56,7 +56,7 @@ class _Tail:
 
     def read(self, store: JobStore, masks: Masks) -> Shown:
         for _ in range(_READS_MAX):
-            (notes,) = store.notes([These(DATA, self._cursor.note_ids())]).notes
+            (notes,) = store.notes([ByIds(DATA, self._cursor.note_ids())]).notes
             try:
                 for piece in self._cursor.advance({note.id: note.data for note in notes}):
                     self._add(piece, masks)

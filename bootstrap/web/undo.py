@@ -15,9 +15,9 @@ from callboard.core.kv.versions import versions_of
 from callboard.core.messages import ORDERS as MESSAGES
 from callboard.core.messages import DrainNode, StopKey
 from callboard.core.messages.base import message_from
-from callboard.core.monitoring.change_text import Words, did_of, some, value_of
+from callboard.core.monitoring.change_text import ChangeText, did_of, some, value_of
 from callboard.web.access import Role
-from callboard.web.commands import Ask, Order, bring, field, number_in
+from callboard.web.commands import Ask, Command, bring, field, number_in
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from callboard.core.messages import Message
     from callboard.core.ports import JobStore
     from callboard.core.records import SessionView
-    from callboard.web.page_context import Links, Look
+    from callboard.web.page_context import Links, PageContext
 
     Fields = Mapping[str, str]
 
@@ -49,7 +49,7 @@ class Serving(NamedTuple):
     started: Started | None
 
 
-def way_back(look: Look, one: Changed) -> Ask | None:
+def way_back(look: PageContext, one: Changed) -> Ask | None:
     """Of the newest change of its subject; None where there is none, or nothing is left to take back."""
     place = {name: look.query[name] for name in _PLACE if name in look.query}
     if one.what == DEPLOY:
@@ -105,7 +105,7 @@ def _undoing(fields: Fields) -> _Undoing:
 def _set_back(fields: Fields) -> Ask:
     about, given, before = _undoing(fields)
     what, was = type(before).__name__, msgspec.structs.asdict(before)
-    done = Words("Somebody", did_of(what, msgspec.structs.asdict(given)), about).text
+    done = ChangeText("Somebody", did_of(what, msgspec.structs.asdict(given)), about).text
     if what in _SWITCHES:
         name, true, false = _SWITCHES[what]
         label = (true if was.get(name) else false).format(about)
@@ -117,7 +117,7 @@ def _set_back(fields: Fields) -> Ask:
     return Ask("set-back", label, question, {"change": fields["change"], **_place(fields)})
 
 
-def _undo(look: Look, fields: Fields) -> None:
+def _undo(look: PageContext, fields: Fields) -> None:
     """Only while the change holds: a page may be hours old."""
     about, given, before = _undoing(fields)
     if in_force(look.client.store, before) != given:
@@ -150,7 +150,7 @@ def _drain_new(fields: Fields) -> Ask:
                tone="" if left else "fail")
 
 
-def _drain(look: Look, fields: Fields) -> None:
+def _drain(look: PageContext, fields: Fields) -> None:
     """Those that have the version now, unless it has reached the last ones since the question was put."""
     serving = _serving(look.client.store)
     new = _with_version(serving, field(fields, "app"), field(fields, "version"))
@@ -162,5 +162,5 @@ def _drain(look: Look, fields: Fields) -> None:
         look.order(DrainNode(node))
 
 
-bring({"set-back": Order(Role.OPERATE, _set_back, _undo, _to_changes),
-       "drain-new": Order(Role.OPERATE, _drain_new, _drain, _to_changes)})
+bring({"set-back": Command(Role.OPERATE, _set_back, _undo, _to_changes),
+       "drain-new": Command(Role.OPERATE, _drain_new, _drain, _to_changes)})

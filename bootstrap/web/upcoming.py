@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import ScheduleRow
     from callboard.status import QueueView
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
     from callboard.web.snapshot import Snapshot
 
 SOON_MINUTES: Final = 30
@@ -36,7 +36,7 @@ def empties(snapshot: Snapshot, queue: QueueView, factor: float = 1.0) -> float 
     return minutes_left(queue.waits.due, pace_of(snapshot, queue.queue), factor)
 
 
-def empty_at(look: Look, minutes: float | None) -> str:
+def empty_at(look: PageContext, minutes: float | None) -> str:
     """When that is, as a person reads it; empty where it can't be known."""
     now_ms = look.now.now_ms
     return "" if minutes is None else look.times.day(round(now_ms + minutes * MINUTE_MS), now_ms)

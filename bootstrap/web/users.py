@@ -65,7 +65,7 @@ def _text(data: bytes) -> str:
     return base64.b64encode(data).decode()
 
 
-class People:
+class Users:
     """The accounts in a file. What is changed there holds at once: who is taken out of it is signed out."""
 
     def __init__(self, path: Path) -> None:

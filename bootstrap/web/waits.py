@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.kv.events import For
+from callboard.core.kv.events import WaitKind
 from callboard.core.monitoring.asleep import wakes_ms
 from callboard.core.monitoring.sleepers import told_asleep
 from callboard.web.commands import ANSWERS, ORDERS
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.sleepers import Sleeper
     from callboard.core.records import JobRecord
     from callboard.web.commands import Ask
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 _REMEDY: Final = re.compile(r"; `callboard (?:send .*?` sends (?:it|an event)|[^`]*`(?:(?!\. [A-Z])[^;])*)")
 """Up to the end of its sentence. An event's name may have any characters."""
@@ -34,36 +34,36 @@ class Question(NamedTuple):
     acts: Sequence[Ask]
 
 
-def answers(look: Look, one: Sleeper, name: str, flow: str = "") -> list[Ask]:
+def answers(look: PageContext, one: Sleeper, name: str, flow: str = "") -> list[Ask]:
     """Return yes and no for an event, if the user may send it; `flow`: they stand on that workflow's page."""
     if not look.may(ORDERS["send"].role):
         return []
     return [ORDERS["send"].ask({"job": one.job.id, "event": name, "answer": word, "flow": flow}) for word in ANSWERS]
 
 
-def question(look: Look, one: Sleeper, name: str, who: str, flow: str = "") -> Question:
+def question(look: PageContext, one: Sleeper, name: str, who: str, flow: str = "") -> Question:
     """Return the sentence and the buttons for one of the events that a job waits for."""
     if len(one.waits) == 1:
         sentence = without_commands(told_asleep(one, look.now.now_ms, who)[1])
     else:
-        until_ms = next(each.until_ms for each in one.waits if (each.what, each.name) == (For.EVENT, name))
+        until_ms = next(each.until_ms for each in one.waits if (each.what, each.name) == (WaitKind.EVENT, name))
         end = "" if until_ms is None else f" until {look.times.day(until_ms, look.now.now_ms)}"
         sentence = f"{who} waits for the event {name}{end}"
     return Question(f"{sentence}.", answers(look, one, name, flow))
 
 
-def until(look: Look, job: JobRecord) -> str:
+def until(look: PageContext, job: JobRecord) -> str:
     """When one that is asleep runs again at the latest; empty: no clock wakes it."""
     at_ms = wakes_ms(job)
     return "" if at_ms is None else look.times.day(at_ms, look.now.now_ms)
 
 
-def brief(look: Look, one: Sleeper) -> str:
+def brief(look: PageContext, one: Sleeper) -> str:
     """What it does, in a few words."""
     if one.answered or one.is_due(look.now.now_ms):
         return "wakes up"
-    things = sorted((each for each in one.waits if each.what is not For.TIME), key=lambda each: each.what)
+    things = sorted((each for each in one.waits if each.what is not WaitKind.TIME), key=lambda each: each.what)
     if not things:
         return "sleeps"
     more = f" and {len(things) - 1:,} more" * (len(things) > 1)
-    return f"{'awaits' if things[0].what is For.EVENT else 'runs'} {things[0].name}{more}"
+    return f"{'awaits' if things[0].what is WaitKind.EVENT else 'runs'} {things[0].name}{more}"

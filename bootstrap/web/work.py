@@ -18,13 +18,13 @@ from callboard.web.periods import period_of
 if TYPE_CHECKING:
     from callboard.reads.key_usage import KeyUses, KeyView
     from callboard.web.commands import Ask
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 _CHOICES: Final = (("15", "15 min"), ("30", "30 min"), ("60", "1 h"), ("240", "4 h"))
 """For how long a stop may be chosen: minutes, and their words."""
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What its template shows."""
     if "key" in look.query:
         return _of_key(look, look.query["key"])
@@ -49,7 +49,7 @@ def _clause(uses: KeyUses) -> str:
     return f"{_wait(worst.waiting, at_least=uses.waits.at_least)} for {worst.name}{stopped}"
 
 
-def _toast(look: Look, uses: KeyUses) -> tuple[str, Ask | None] | None:
+def _toast(look: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None:
     """What the order did that the address tells of. It says what the store has, for anybody can make up an address."""
     query, now_ms = look.query, uses.keys.now_ms
     did, name = query.get("did"), query.get("of", "")
@@ -75,7 +75,7 @@ def _toast(look: Look, uses: KeyUses) -> tuple[str, Ask | None] | None:
     return text, None if query.get("undoes") or over else undo
 
 
-def _of_key(look: Look, name: str) -> dict[str, Any]:
+def _of_key(look: PageContext, name: str) -> dict[str, Any]:
     check_key_name(name)
     one = look.reads.get(("key", name), lambda: one_key(look.client.store, name))
     view, keys = one.view, one.keys
@@ -92,7 +92,8 @@ def _of_key(look: Look, name: str) -> dict[str, Any]:
         "choices": [*((minutes, f"{words} later" if later else f"for {words}") for minutes, words in _CHOICES),
                     (key_commands.NEVER, "until further notice")],
         "reason": own.reason if own else "", "reason_max": REASON_MAX,
-        "limit": key_commands.button(key_commands.LIMIT, "Set", name, key_commands.limit_fields(row.limit if row else None)),
+        "limit": key_commands.button(key_commands.LIMIT, "Set", name,
+                                     key_commands.limit_fields(row.limit if row else None)),
         "numbers": key_commands.limit_fields(view.limit or KeyLimit(1))}
 
 

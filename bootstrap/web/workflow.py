@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
     from callboard.core.workflows.plan import FlowPlan, StepPlan
     from callboard.web.job_texts import Line
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 STEPS_MAX: Final = 200
 """Steps on the page; of more, those that are done are left out first."""
@@ -77,7 +77,7 @@ class Row(NamedTuple):
     acts: tuple[Ask, ...]
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows. Raises NotFound."""
     flow_id = look.query.get("id", "")
     found = look.reads.get(("flow", flow_id), lambda: _read(look.client.store, flow_id))
@@ -95,7 +95,7 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def name_of(look: Look, root: JobRecord) -> str:
+def name_of(look: PageContext, root: JobRecord) -> str:
     """What its program calls it."""
     return str(view_of(look.shown(root)).arguments.get("name") or "workflow")[:SAID_MAX]
 
@@ -127,7 +127,7 @@ def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
     return held
 
 
-def _asking(look: Look, found: Details) -> dict[str, Sleeper]:
+def _asking(look: PageContext, found: Details) -> dict[str, Sleeper]:
     """By the event's name, the first job that waits for it: they all get the same answer."""
     asking: dict[str, Sleeper] = {}
     for one in found.asleep:
@@ -136,7 +136,7 @@ def _asking(look: Look, found: Details) -> dict[str, Sleeper]:
     return asking
 
 
-def _sleeper(look: Look, found: Details, step: StepPlan) -> Sleeper | None:
+def _sleeper(look: PageContext, found: Details, step: StepPlan) -> Sleeper | None:
     """Of a step; one that waits for an event, if there is one."""
     return min((one for one in found.asleep if step_name_of(one.job.id) == step.name),
                key=lambda one: not one.asks(look.now.now_ms), default=None)
@@ -164,7 +164,7 @@ def _in(found: Details, *which: Stage) -> list[str]:
     return [name for name, stage in found.stages.items() if stage in which]
 
 
-def _sentence(look: Look, found: Details) -> str:
+def _sentence(look: PageContext, found: Details) -> str:
     name, state = name_of(look, found.root), found.root.state
     if state in {JobState.COMPLETED, JobState.CANCELLED}:
         return f"{name} {'is done' if state is JobState.COMPLETED else 'was cancelled'}."
@@ -179,7 +179,7 @@ def _sentence(look: Look, found: Details) -> str:
     return f"{name}: the next step begins within a second."
 
 
-def _under(look: Look, found: Details) -> str:
+def _under(look: PageContext, found: Details) -> str:
     done, going, steps = len(_in(found, Stage.DONE)), len(_in(found, Stage.OPEN)), len(found.stages)
     end_ms = found.root.finished_ms or look.now.now_ms
     under_way = f", {going:,} {'is' if going == 1 else 'are'} under way" if going else ""
@@ -191,7 +191,7 @@ def _under(look: Look, found: Details) -> str:
 # Orders
 
 
-def _acts(look: Look, found: Details) -> list[Ask]:
+def _acts(look: PageContext, found: Details) -> list[Ask]:
     """Go on from what failed; cancel the rest."""
     if _failed_with_parent(look, found):
         return family.retry_buttons(look, found.root)
@@ -201,7 +201,7 @@ def _acts(look: Look, found: Details) -> list[Ask]:
     return [ORDERS[name].ask(fields) for name in names if look.may(ORDERS[name].role)]
 
 
-def _failed_with_parent(look: Look, found: Details) -> bool:
+def _failed_with_parent(look: PageContext, found: Details) -> bool:
     return family.remedy_for(look, found.root).retry.id != found.root.id
 
 
@@ -211,12 +211,12 @@ def _to_retry(found: Details, step: StepPlan) -> bool:
     return step.count(At.FAILED) > compensated and found.stages[step.name] is not Stage.DONE
 
 
-def _questions(look: Look, found: Details) -> list[waits.Question]:
+def _questions(look: PageContext, found: Details) -> list[waits.Question]:
     return [waits.question(look, one, name, f"Step {step_name_of(one.job.id)}", found.root.id)
             for name, one in _asking(look, found).items()]
 
 
-def _row(look: Look, found: Details, step: StepPlan) -> Row:
+def _row(look: PageContext, found: Details, step: StepPlan) -> Row:
     record = found.told.get(step.name)
     several = sum(_to_retry(found, one) for one in found.plan.steps) > 1 and not _failed_with_parent(look, found)
     retries = several and _to_retry(found, step) and look.may(ORDERS["retry-step"].role)
@@ -235,17 +235,17 @@ def _state(found: Details, step: StepPlan) -> str:
     return "never" if step.name in found.held else _STATES[found.stages[step.name]]
 
 
-def _href(look: Look, found: Details, step: StepPlan) -> str:
+def _href(look: PageContext, found: Details, step: StepPlan) -> str:
     return look.to.flow(found.root.id, step=step.name) if step.many else look.to.job(step.job_id(found.root.id, 0))
 
 
-def _took(look: Look, record: JobRecord) -> str:
+def _took(look: PageContext, record: JobRecord) -> str:
     if record.started_ms is None or record.state not in {JobState.RUNNING, JobState.COMPLETED, JobState.FAILED}:
         return ""
     return span(max(0, (record.finished_ms or look.now.now_ms) - record.started_ms))
 
 
-def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
+def _said(look: PageContext, step: StepPlan, record: JobRecord) -> str:
     """What the step's job returned, failed of, or does."""
     shown = look.shown(record)
     error = error_of(shown)
@@ -262,19 +262,19 @@ def _said(look: Look, step: StepPlan, record: JobRecord) -> str:
 # The drawing
 
 
-def _drawn(look: Look, found: Details) -> dict[str, graph.Step]:
+def _drawn(look: PageContext, found: Details) -> dict[str, graph.Step]:
     after = graph.direct({step.name: step.after for step in found.plan.steps})
     return {step.name: graph.Step(after[step.name], _state(found, step), _words(look, found, step),
                                   _href(look, found, step), _fraction(found, step), _mark(look, found, step))
             for step in found.plan.steps}
 
 
-def _mark(look: Look, found: Details, step: StepPlan) -> str:
+def _mark(look: PageContext, found: Details, step: StepPlan) -> str:
     one = _sleeper(look, found, step)
     return "" if one is None else "asks" if one.asks(look.now.now_ms) else "asleep"
 
 
-def _words(look: Look, found: Details, step: StepPlan) -> str:
+def _words(look: PageContext, found: Details, step: StepPlan) -> str:
     """A few words in the step's box."""
     stage = found.stages[step.name]
     if step.name in found.held:
@@ -308,7 +308,7 @@ def _fraction(found: Details, step: StepPlan) -> float:
 # The jobs of one step
 
 
-def _step_page(look: Look, found: Details, name: str) -> dict[str, Any]:
+def _step_page(look: PageContext, found: Details, name: str) -> dict[str, Any]:
     """Those that need somebody first."""
     step = found.plan.step(name)
     if step is None:
@@ -333,11 +333,11 @@ def _step_page(look: Look, found: Details, name: str) -> dict[str, Any]:
     }
 
 
-def _records(look: Look, ids: Iterable[str]) -> dict[str, JobRecord]:
+def _records(look: PageContext, ids: Iterable[str]) -> dict[str, JobRecord]:
     return {record.id: record for record in look.client.store.records(list(ids))}
 
 
-def _line(look: Look, step: StepPlan, record: JobRecord) -> Line:
+def _line(look: PageContext, step: StepPlan, record: JobRecord) -> Line:
     result = shown_result(view_of(look.shown(record))) if record.state is JobState.COMPLETED else None
     note = _said(look, step, record) if result is None else f"returned {value_text(result, SAID_MAX)}"
     return look.line(record, note)

@@ -16,7 +16,7 @@ from callboard.web.workflow import SAID_MAX, name_of
 if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, JobsInOrder
-    from callboard.web.page_context import Look
+    from callboard.web.page_context import PageContext
 
 SHOWN_MAX: Final = 50
 """Of one state."""
@@ -49,7 +49,7 @@ class Part(NamedTuple):
     steps: dict[str, tuple[int, int]]
 
 
-def page(look: Look) -> dict[str, Any]:
+def page(look: PageContext) -> dict[str, Any]:
     """What the template shows. Raises NotFound."""
     chosen = look.query.get("state", "")
     if chosen and chosen not in STATES:
@@ -68,7 +68,7 @@ def page(look: Look) -> dict[str, Any]:
     }
 
 
-def _part(look: Look, state: JobState, most: int, after: PageMark | None) -> Part:
+def _part(look: PageContext, state: JobState, most: int, after: PageMark | None) -> Part:
     part: Part = look.reads.get(("flows", state, most, after), lambda: _read(look.client.store, state, most, after))
     return part
 
@@ -95,7 +95,7 @@ def _sentence(parts: dict[str, Part]) -> str:
     return "There is no workflow among the newest jobs." if more else "There are no workflows."
 
 
-def _row(look: Look, name: str, record: JobRecord, part: Part) -> Row:
+def _row(look: PageContext, name: str, record: JobRecord, part: Part) -> Row:
     done, steps = part.steps.get(record.id, (0, 0))
     now_ms = look.now.now_ms
     end_ms = record.finished_ms if record.finished_ms is not None else now_ms

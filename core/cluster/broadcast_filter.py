@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.cluster.envelope import ClusterKeys, Sealed
+    from callboard.core.cluster.envelope import ClusterKeys, SignedEnvelope
 
 SENDERS_MAX: Final = 1_024
 """Senders whose numbers are remembered."""
@@ -18,7 +18,7 @@ AHEAD_MAX_S: Final = 86_400.0
 """The most by which a sender's clock may be ahead. Evicting one that is years ahead would make all others seem old."""
 
 
-class _Heard(NamedTuple):
+class _Received(NamedTuple):
     """A sender's highest sequence number, its highest forgotten one, and its recent ones."""
 
     highest: int
@@ -38,7 +38,7 @@ class Replays:
         """Start with no known senders."""
         self._senders_max = senders_max
         self._window = window
-        self._seen: dict[str, _Heard] = {}
+        self._seen: dict[str, _Received] = {}
         self._lowest: list[tuple[int, str]] = []  # a heap of the senders, by a number that each has reached
         self._floor = 0
 
@@ -49,14 +49,14 @@ class Replays:
     def accept(self, sender: str, sequence: int) -> bool:
         """Record a sequence number, and return True if it is new."""
         heard = self._seen.get(sender)
-        highest, floor, numbers = heard or _Heard(0, self._floor, set())
+        highest, floor, numbers = heard or _Received(0, self._floor, set())
         if sequence <= floor or sequence in numbers:
             return False
         numbers.add(sequence)
         if len(numbers) > self._window:
             floor = min(numbers)
             numbers.discard(floor)
-        self._seen[sender] = _Heard(max(highest, sequence), floor, numbers)
+        self._seen[sender] = _Received(max(highest, sequence), floor, numbers)
         if heard is None:
             heapq.heappush(self._lowest, (sequence, sender))
         if len(self._seen) > self._senders_max:
@@ -74,7 +74,7 @@ class Replays:
         self._floor = max(self._floor, highest)
 
 
-class Gate:
+class BroadcastFilter:
     """One receiver's filter for broadcasts. Not thread-safe."""
 
     def __init__(self, cluster_id: str, keys: ClusterKeys, replays: Replays | None = None) -> None:
@@ -83,7 +83,7 @@ class Gate:
         self._keys = keys
         self._replays = Replays() if replays is None else replays
 
-    def refusal(self, sealed: Sealed, known: Callable[[str], bool], wall_s: float) -> str:
+    def refusal(self, sealed: SignedEnvelope, known: Callable[[str], bool], wall_s: float) -> str:
         """Return the reason to refuse a broadcast, or an empty string to accept it. Each is accepted only once.
 
         Args:

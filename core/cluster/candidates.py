@@ -22,7 +22,7 @@ PATIENCE_S: Final = 1.0
 """Seconds without a leader after which a node campaigns even if it is not a candidate."""
 
 
-class Standing(NamedTuple):
+class Candidate(NamedTuple):
     """A node's view of its own candidacy.
 
     Attributes:
@@ -37,8 +37,8 @@ class Standing(NamedTuple):
 
 
 def looked(
-    state: Standing, me: NodeInfo, members: Iterable[NodeInfo], candidates_max: int, look_at_s: float
-) -> Standing:
+    state: Candidate, me: NodeInfo, members: Iterable[NodeInfo], candidates_max: int, look_at_s: float
+) -> Candidate:
     """Update the candidacy from the list of members.
 
     Args:
@@ -53,7 +53,7 @@ def looked(
     return state._replace(stands=older < candidates_max, look_at_s=look_at_s)
 
 
-def may_campaign(state: Standing, now_s: float, *, led: bool) -> tuple[Standing, bool]:
+def may_campaign(state: Candidate, now_s: float, *, led: bool) -> tuple[Candidate, bool]:
     """Return the new state, and whether a node that is not a candidate may campaign anyway.
 
     Args:

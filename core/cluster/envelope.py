@@ -73,7 +73,7 @@ class Envelope(NamedTuple):
     parts: int = 1
 
 
-class Sealed(NamedTuple):
+class SignedEnvelope(NamedTuple):
     """A parsed broadcast that is well formed but not yet verified."""
 
     envelope: Envelope
@@ -115,7 +115,7 @@ class ClusterKeys:
             return key_id, _mac(key, inner)
         return "", b""
 
-    def verify(self, sealed: Sealed) -> bool:
+    def verify(self, sealed: SignedEnvelope) -> bool:
         """Return True if one of the keys made this MAC, or if there is no key."""
         if not self._keys:
             return True
@@ -142,7 +142,7 @@ def seal(envelope: Envelope, keys: ClusterKeys) -> bytes:
     return encode([VERSION, *keys.sign(inner), inner], max_bytes=BROADCAST_MAX_BYTES, what="broadcast")
 
 
-def unseal(data: bytes) -> Sealed:
+def unseal(data: bytes) -> SignedEnvelope:
     """Parse a broadcast from untrusted bytes, without verifying its MAC.
 
     Raises:
@@ -159,7 +159,7 @@ def unseal(data: bytes) -> Sealed:
     except (msgspec.MsgspecError, ValueError, RecursionError, OverflowError) as error:
         raise CodecError(f"no broadcast of ours: {error}"[:300], cause=error) from error
     _check(envelope)
-    return Sealed(envelope, key_id, mac, inner)
+    return SignedEnvelope(envelope, key_id, mac, inner)
 
 
 def _check(e: Envelope) -> None:

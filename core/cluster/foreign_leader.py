@@ -21,7 +21,7 @@ DOUBT_TTLS: Final = 3.0
 """The same wait, in lease TTLs, if the leader may be one of ours that can't reach the store."""
 
 
-class Rivalry(NamedTuple):
+class ForeignLeader(NamedTuple):
     """A node's observations of the terms in its cluster backend.
 
     Attributes:
@@ -43,8 +43,8 @@ class Rivalry(NamedTuple):
     stands_from_s: float = -math.inf
 
 
-def looked(state: Rivalry, term: Term, fence: FenceView, session: SessionView | None, now_s: float,
-           lease_ttl_s: float) -> Rivalry:
+def looked(state: ForeignLeader, term: Term, fence: FenceView, session: SessionView | None, now_s: float,
+           lease_ttl_s: float) -> ForeignLeader:
     """Update the state after checking a current term that another node holds.
 
     Args:
@@ -70,7 +70,7 @@ def looked(state: Rivalry, term: Term, fence: FenceView, session: SessionView | 
     return state._replace(rival=term.owner, stands_from_s=-math.inf if state.home else now_s + wait_s)
 
 
-def unread(state: Rivalry) -> Rivalry:
+def unread(state: ForeignLeader) -> ForeignLeader:
     """Restart the observation of the term after a failed check, during which no heartbeat could be seen."""
     return state if state.ours else state._replace(number=0)
 

@@ -1,7 +1,7 @@
 """Process identity in boot ids, by which nodes on the same machine detect that a node's process has exited.
 
 Leases and heartbeats need a timeout, because a remote node can't tell dead from partitioned or slow. The operating
-system knows at once, but its answer counts only if it is about the very same process: see `Life`.
+system knows at once, but its answer counts only if it is about the very same process: see `ProcessIdentity`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ GONE: Final = -1
 _FORM: Final = re.compile(r"[0-9a-z-]{1,64}\.([0-9a-f]{16})\.([1-9][0-9]{0,8})\.([0-9]{1,18})", re.ASCII)
 
 
-class Life(NamedTuple):
+class ProcessIdentity(NamedTuple):
     """A globally unique identity of a process.
 
     Attributes:
@@ -32,7 +32,7 @@ class Life(NamedTuple):
     started: int
 
 
-def boot_id_of(unique: str, life: Life | None) -> str:
+def boot_id_of(unique: str, life: ProcessIdentity | None) -> str:
     """Build a node's boot id. Other code compares it as an opaque string.
 
     Args:
@@ -43,10 +43,10 @@ def boot_id_of(unique: str, life: Life | None) -> str:
 
 
 @lru_cache(maxsize=4096)
-def life_of(boot_id: str) -> Life | None:
+def life_of(boot_id: str) -> ProcessIdentity | None:
     """Return the process identity in a boot id, or None if it has none."""
     found = _FORM.fullmatch(boot_id)
-    return Life(found[1], int(found[2]), int(found[3])) if found else None
+    return ProcessIdentity(found[1], int(found[2]), int(found[3])) if found else None
 
 
 def is_seen(boot_id: str, space: str) -> bool:
@@ -60,7 +60,7 @@ def has_ended(boot_id: str, space: str, started_of: Callable[[int], int | None])
 
     Args:
         boot_id: The node's boot id.
-        space: The caller's `Life.space`; empty if unknown.
+        space: The caller's `ProcessIdentity.space`; empty if unknown.
         started_of: Returns a pid's start time as the caller sees it, GONE, or None if unknown.
     """
     life = life_of(boot_id)

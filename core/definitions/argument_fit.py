@@ -1,4 +1,4 @@
-"""Whether a job's arguments fit its function on this node, and if not, what they need: see `core/definitions/signature_compat.py`."""
+"""Whether a job's arguments fit its function on this node, and if not, what they need: see `signature_compat.py`."""
 
 from __future__ import annotations
 

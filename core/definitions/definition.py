@@ -108,7 +108,7 @@ class JobDefinition(NamedTuple):
         return callee.call(body.arguments, body.by_place)
 
     def lacks(self, body: Body) -> str:
-        """What these arguments need and this code does not meet (`core/definitions/signature_compat.py`); empty where they fit."""
+        """What these arguments need and this code does not meet (`signature_compat.py`); empty where they fit."""
         return lacking(self.callee, self.annotations, self.calls, body)
 
     def instance(self, body: Body) -> Any:

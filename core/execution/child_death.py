@@ -27,7 +27,7 @@ class SlotState(IntEnum):
     PASSED = 6  # it was to be taken back, and the child has passed over it
 
 
-class Fates(NamedTuple):
+class DeathOutcomes(NamedTuple):
     """What became of them.
 
     Attributes:
@@ -57,7 +57,7 @@ def fates(
     cancelled: AbstractSet[int] = frozenset(),
     interrupted: bool = False,
     displaced: bool = False,
-) -> Fates:
+) -> DeathOutcomes:
     """Decide what became of the jobs whose ends have not been heard of.
 
     Args:
@@ -80,4 +80,4 @@ def fates(
         for index in running
     )
     waiting = tuple(index for index, state in states.items() if state == SlotState.QUEUED)
-    return Fates(completed, ended, waiting)
+    return DeathOutcomes(completed, ended, waiting)

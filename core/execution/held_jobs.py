@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from callboard.core.records import Completed, Hand, Outcome, OutcomeKind, TakenJob, Token, TokenRun, jobs_in
+from callboard.core.records import AssignedRange, Completed, Outcome, OutcomeKind, TakenJob, Token, TokenRange, jobs_in
 from callboard.core.storage.assignments import HAND_PLACES, hands_of
 
 if TYPE_CHECKING:
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 class _Open:
     """A hand of many, and a bit for each of its jobs that is still held."""
 
-    hand: Hand
+    hand: AssignedRange
     seq: int
     bits: int
 
-    def among(self, run: TokenRun) -> int:
+    def among(self, run: TokenRange) -> int:
         """The bits of those that are in the run."""
         shift, bits = run.token.seq - self.seq, (1 << run.jobs) - 1
         return self.bits & (bits << shift if shift >= 0 else bits >> -shift)
@@ -40,7 +40,7 @@ def _key(token: Token) -> tuple[int, int]:
     return token.epoch, token.seq // HAND_PLACES
 
 
-class Holding(Mapping[Token, TakenJob]):
+class HeldJobs(Mapping[Token, TakenJob]):
     """One thread changes it; others may look a job up."""
 
     def __init__(self) -> None:
@@ -49,7 +49,7 @@ class Holding(Mapping[Token, TakenJob]):
         self._many: dict[tuple[int, int], list[_Open]] = {}
         self._in_many = 0
 
-    def lacks(self, hand: Hand) -> list[Hand]:
+    def lacks(self, hand: AssignedRange) -> list[AssignedRange]:
         """Those of these jobs that are not held."""
         if len(hand.bodies) == 1:
             return [] if hand.job.token in self else [hand]
@@ -58,7 +58,7 @@ class Holding(Mapping[Token, TakenJob]):
             return hands_of(job for job in hand.each() if job.token not in self)
         return [hand]
 
-    def add(self, hand: Hand) -> None:
+    def add(self, hand: AssignedRange) -> None:
         """Hold jobs that it lacks."""
         token, jobs = hand.job.token, len(hand.bodies)
         if jobs == 1:
@@ -67,7 +67,7 @@ class Holding(Mapping[Token, TakenJob]):
             self._many.setdefault(_key(token), []).append(_Open(hand, token.seq, (1 << jobs) - 1))
             self._in_many += jobs
 
-    def completed(self, run: TokenRun) -> list[Outcome | Completed]:
+    def completed(self, run: TokenRange) -> list[Outcome | Completed]:
         """What the store is to be told of those of a run that are held, and have completed."""
         if run.jobs == 1 and (job := self._single.get(run.token)) is not None:
             return [Outcome(job.held, OutcomeKind.COMPLETED)]
@@ -75,10 +75,10 @@ class Holding(Mapping[Token, TakenJob]):
             Completed(one.hand.held(start), stop - start)
             for one in self._many.get(_key(run.token), ()) for start, stop in _runs(one.among(run))]
         if self._single and jobs_in(found) < run.jobs:
-            found += [end for token in run.among(self._single) for end in self.completed(TokenRun(token))]
+            found += [end for token in run.among(self._single) for end in self.completed(TokenRange(token))]
         return found
 
-    def release(self, run: TokenRun) -> TakenJob | None:
+    def release(self, run: TokenRange) -> TakenJob | None:
         """Hold these no more. Returns a job that is like them but for id, token and body; None: none was held."""
         key, like, before = _key(run.token), None, self._in_many
         opens = self._many.get(key, ())
@@ -100,7 +100,7 @@ class Holding(Mapping[Token, TakenJob]):
         """Hold one job no more; None: it was not held."""
         job = self._single.pop(token, None)
         if job is None and (job := self.get(token)) is not None:
-            self.release(TokenRun(token))
+            self.release(TokenRange(token))
         return job
 
     def clear(self) -> None:
@@ -140,7 +140,7 @@ class Holding(Mapping[Token, TakenJob]):
         for (epoch, _), opens in self._many.items():
             for one in opens:
                 for start, stop in _runs(one.bits):
-                    yield from TokenRun(Token(epoch, one.seq + start), stop - start).each()
+                    yield from TokenRange(Token(epoch, one.seq + start), stop - start).each()
 
     def __len__(self) -> int:
         """How many jobs."""

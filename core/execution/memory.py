@@ -67,7 +67,7 @@ class Begun(NamedTuple):
         return encode(list(self))
 
 
-class Did(NamedTuple):
+class StepRecord(NamedTuple):
     """A line of what a job did.
 
     Attributes:
@@ -167,9 +167,9 @@ def _fits(page: Mapping[str, bytes]) -> bool:
     return len(page) <= ARRAY_MAX
 
 
-def deeds(memory: Mapping[str, bytes]) -> list[Did]:
+def deeds(memory: Mapping[str, bytes]) -> list[StepRecord]:
     """What a job did, in the order in which it came to it. Raises CodecError."""
-    found: list[Did] = []
+    found: list[StepRecord] = []
     attempts = {_name_in(name, TRIES): numbers_of(data)[0] for name, data in memory.items()
                 if data and name.startswith(TRIES)}
     for name, data in memory.items():
@@ -177,23 +177,24 @@ def deeds(memory: Mapping[str, bytes]) -> list[Did]:
             found += _own_entry(memory, name, data) if data else []  # an empty entry was dropped
         elif _kind_of(memory, name) == "step":
             at = memory.get(DONE_AT + name)
-            found.append(Did("step", name, begun_of(at) if at else Begun(0), done=True, attempts=attempts.get(name, 0)))
+            found.append(StepRecord("step", name, begun_of(at) if at else Begun(0), done=True,
+                                    attempts=attempts.get(name, 0)))
     return found
 
 
-def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[Did]:
+def _own_entry(memory: Mapping[str, bytes], entry: str, data: bytes) -> list[StepRecord]:
     if prefix := next((one for one in _KINDS if entry.startswith(one)), None):
         name = entry.removeprefix(prefix)
         done = prefix in (CHILD, FIRST) and name in memory
         winner = _winner_in(memory[name]) if done and prefix == FIRST else ""
-        return [Did(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
+        return [StepRecord(_KINDS[prefix], name, begun_of(data), done=done, winner=winner)]
     if entry.startswith(FAILED):
         name = _name_in(entry, FAILED)
-        return [Did(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
+        return [StepRecord(_kind_of(memory, name), name, Begun(0), done=False, error=_error_in(data))]
     if entry.startswith(TRIES):
         name, (attempts, due_ms) = _name_in(entry, TRIES), numbers_of(data)
         if name not in memory and not memory.get(FAILED + entry.removeprefix(TRIES)):
-            return [Did("step", name, Begun(0, due_ms), done=False, attempts=attempts)]
+            return [StepRecord("step", name, Begun(0, due_ms), done=False, attempts=attempts)]
     return []
 
 

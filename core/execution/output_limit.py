@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class LineLimit(Generic[T]):
+class OutputLimit(Generic[T]):
     """Passes `per_s` lines each second, and holds the newest `per_s` of the rest until the second is over.
 
     Held lines count against the next second, so a steady flood passes no more than `per_s` a second.

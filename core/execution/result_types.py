@@ -19,12 +19,12 @@ from callboard.core.registry import registry
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
 
 _UNKNOWN: Final = object()
 
 
-def returned_in(store: NoteStore, data: bytes) -> Any:
+def returned_in(store: KvStore, data: bytes) -> Any:
     """What a job returned, of the bytes that the store has in its place. Raises as `whole` and `as_returned`."""
     return as_returned(packed_in(whole(store, data)))
 

@@ -65,7 +65,7 @@ class RunningJob(NamedTuple):
     begun: bool = True
 
 
-class ChildNote(NamedTuple):
+class ChildEvent(NamedTuple):
     """Something a child said, or that happened to one; becomes an event.
 
     Attributes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class StopSign(Protocol):
+class StopSignal(Protocol):
     """It says no until its node begins to stop, and yes from then on."""
 
     def seen(self, timeout_s: float | None) -> bool:
@@ -17,10 +17,10 @@ class StopSign(Protocol):
         ...
 
 
-_here: list[StopSign] = []
+_here: list[StopSignal] = []
 
 
-def put_up(sign: StopSign) -> None:
+def put_up(sign: StopSignal) -> None:
     """Have the jobs of this process look at this one."""
     _here[:] = [sign]
 
@@ -30,6 +30,6 @@ def take_down() -> None:
     _here.clear()
 
 
-def stop_sign() -> StopSign | None:
+def stop_sign() -> StopSignal | None:
     """The one of this process, if there is any."""
     return _here[0] if _here else None

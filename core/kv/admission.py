@@ -1,6 +1,7 @@
 """What is kept of limits by key and fair shares; `core/limits/admission.py` decides whom to let in.
 
-A job that was pushed with `NewJob.gate` waits in a line (`core/limits/wait_lists.py`), which is news. Once let in it has a
+A job that was pushed with `NewJob.gate` waits in a line (`core/limits/wait_lists.py`), which is news. Once let in it
+has a
 note, and is as any other, until it ends or waits for another attempt: that is news, with GATE in front of its id.
 """
 
@@ -15,23 +16,23 @@ from callboard.core.errors import CodecError
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.job_states import in_parts
 from callboard.core.kv.runs import STEP
-from callboard.core.kv.store import NoteStore
+from callboard.core.kv.store import KvStore
 from callboard.core.kv.turns import TURN, put_ticket, read_tickets
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Move, Put, These
-from callboard.core.kv.wait_lists import LineStore
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Move, Put
+from callboard.core.kv.wait_lists import WaitListStore
 from callboard.core.lifecycle import Event
 from callboard.core.limits.permits import FREE, SUCCESSOR
 from callboard.core.records import (
     GONE,
     LET_IN,
-    Front,
-    GatedRow,
-    GateReceipt,
-    GateView,
+    AdmissionReceipt,
+    AdmissionView,
     JobState,
     KeyLimit,
     KeyRow,
     KeyStop,
+    LimitedRow,
+    ListHead,
 )
 from callboard.core.storage.change_feed import GATE
 from callboard.core.storage.wait_lists import FOR_GATE
@@ -39,11 +40,11 @@ from callboard.core.storage.wait_lists import FOR_GATE
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.values import Found, Note
-    from callboard.core.records import Epoch, GateStep
+    from callboard.core.kv.values import Found, KvEntry
+    from callboard.core.records import AdmissionStep, Epoch
 
 HOLDS: Final = "holds"
-"""A job that was let in; its data are `GatedRow.about`, its place the flags of `permits.py`."""
+"""A job that was let in; its data are `LimitedRow.about`, its place the flags of `permits.py`."""
 SUCCESSORS_TOPIC: Final = "successors"
 """Rung when the leader or an operator has changed the flags of a successor."""
 STARTED: Final = JobState.ASSIGNED
@@ -62,32 +63,33 @@ ANEW: Final = ((GATE, JobState.RUNNING, None),)
 """The news that have the leader read all keys again."""
 _PAGES_MAX: Final = 50
 """Pages of steps that are read in one request: they come with their data."""
-_KEYS: Final = InLine(LIMIT), InLine(SPENT), InLine(STOP)
+_KEYS: Final = InList(LIMIT), InList(SPENT), InList(STOP)
 _SHUT: Final = (0, None, 1.0)
 """What leaders that know no stops read as the numbers of a stopped key. The true ones follow, as a fourth field."""
 
 
-class GateStore(NoteStore, LineStore, Protocol):
+class AdmissionStore(KvStore, WaitListStore, Protocol):
     """Jobs that wait until the leader lets them in, and the numbers of keys."""
 
-    def gates(self, epoch: Epoch) -> GateView:
+    def gates(self, epoch: Epoch) -> AdmissionView:
         """Read who was let in, how long the lines are, and the keys' numbers: once a term."""
-        found = self.notes([ask_guard(GATES), InLine(HOLDS), *_KEYS], epoch, lengths_of=TURN)
+        found = self.notes([ask_guard(GATES), InList(HOLDS), *_KEYS], epoch, lengths_of=TURN)
         guard, let_in, *keys = found.notes
-        return GateView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), keys_in(*keys),
+        return AdmissionView(_rows(let_in), dict(self.lines([], lengths_of=FOR_GATE).lengths), keys_in(*keys),
                         hold_guard(GATES, guard).version, read_tickets(self, found.lengths))
 
-    def in_line(self, line: str, limit: int) -> tuple[GatedRow, ...]:
+    def in_line(self, line: str, limit: int) -> tuple[LimitedRow, ...]:
         """The first jobs of a line."""
         return fronts_of(self, [(line, limit)])[0]
 
-    def holders(self, job_ids: Sequence[str]) -> tuple[GatedRow, ...]:
+    def holders(self, job_ids: Sequence[str]) -> tuple[LimitedRow, ...]:
         """Those of these jobs, 1,000 at most, that hold their keys; in any order."""
-        return _rows(*self.notes([These(HOLDS, job_ids)]).notes)
+        return _rows(*self.notes([ByIds(HOLDS, job_ids)]).notes)
 
     def advance_gates(
-        self, epoch: Epoch, version: int, heard: Sequence[int], steps: Sequence[GateStep], spent: Mapping[str, bytes]
-    ) -> GateReceipt:
+        self, epoch: Epoch, version: int, heard: Sequence[int], steps: Sequence[AdmissionStep],
+        spent: Mapping[str, bytes]
+    ) -> AdmissionReceipt:
         """Carry out each step whose job is where it was taken to be; the news that were heard are over.
 
         `spent` is kept beside the keys. `version` is that of the view, or of the advance before.
@@ -100,7 +102,7 @@ class GateStore(NoteStore, LineStore, Protocol):
         noted = self.note([Change(drops, guard), *(_change(step, guard) for step in others),
                            Change(expects=guard, hears=heard), own], epoch)
         moved = [*(gone if noted.done[0] else ()), *compress(others, noted.done[1:])]
-        return GateReceipt(frozenset(step.row.id for step in moved), noted.ready,
+        return AdmissionReceipt(frozenset(step.row.id for step in moved), noted.ready,
                            noted.version if noted.done[-1] else None)
 
     def throttle(self, job_id: str, after_s: float) -> None:
@@ -119,7 +121,7 @@ class GateStore(NoteStore, LineStore, Protocol):
         """
         write = Drop(LIMIT, key) if limit is None else put_limit(key, limit)
         if not self.note([Change([write], [Expect(GUARD, STOPS, ABSENT)], tells=ANEW)], durable=True).done[0]:
-            decide_and_write(self, [ask_guard(STOPS), InLine(STOP)], partial(_set_beside_stops, key, limit),
+            decide_and_write(self, [ask_guard(STOPS), InList(STOP)], partial(_set_beside_stops, key, limit),
                              "the stops of keys", durable=True)
 
 
@@ -129,28 +131,28 @@ def _set_beside_stops(key: str, limit: KeyLimit | None, found: Found) -> tuple[C
     return Change([*writes, move_guard(STOPS)] if guard else writes, [hold_guard(STOPS, guard)], tells=ANEW), None
 
 
-def fronts_of(store: LineStore, wanted: Sequence[tuple[str, int]]) -> list[tuple[GatedRow, ...]]:
+def fronts_of(store: WaitListStore, wanted: Sequence[tuple[str, int]]) -> list[tuple[LimitedRow, ...]]:
     """Return so many of the first jobs of each line, read in one request."""
-    found = store.lines([Front(*one) for one in wanted]).fronts
-    return [tuple(GatedRow(one.id, line, one.place, one.gate or b"") for one in first)
+    found = store.lines([ListHead(*one) for one in wanted]).fronts
+    return [tuple(LimitedRow(one.id, line, one.place, one.gate or b"") for one in first)
             for (line, _), first in zip(wanted, found, strict=True)]
 
 
-def begun_among(store: NoteStore, job_ids: Sequence[str]) -> set[str]:
+def begun_among(store: KvStore, job_ids: Sequence[str]) -> set[str]:
     """Return those of these jobs that have stored a step, a sleep or a wait. For no ids, the store is not asked."""
     return {note.id for at in range(0, len(job_ids), _PAGES_MAX)
-            for note in store.notes([These(STEP, job_ids[at : at + _PAGES_MAX])]).notes[0]}
+            for note in store.notes([ByIds(STEP, job_ids[at : at + _PAGES_MAX])]).notes[0]}
 
 
-def holders_now(store: NoteStore, job_ids: Sequence[str]) -> tuple[tuple[GatedRow, ...], int]:
-    """As `GateStore.holders`, and the store's time: in one round trip, for a key stands idle meanwhile."""
-    found = store.notes([These(HOLDS, job_ids)])
+def holders_now(store: KvStore, job_ids: Sequence[str]) -> tuple[tuple[LimitedRow, ...], int]:
+    """As `AdmissionStore.holders`, and the store's time: in one round trip, for a key stands idle meanwhile."""
+    found = store.notes([ByIds(HOLDS, job_ids)])
     return _rows(*found.notes), found.now_ms
 
 
-def holds_of(store: NoteStore, job_ids: Sequence[str]) -> dict[str, Note]:
+def holds_of(store: KvStore, job_ids: Sequence[str]) -> dict[str, KvEntry]:
     """The notes of those of these jobs that were let in, by id. For no ids, the store is not asked."""
-    return {note.id: note for part in in_parts(job_ids) for note in store.notes([These(HOLDS, part)]).notes[0]}
+    return {note.id: note for part in in_parts(job_ids) for note in store.notes([ByIds(HOLDS, part)]).notes[0]}
 
 
 def put_holds(job_id: str, about: bytes, flags: int = FREE) -> Put:
@@ -190,12 +192,12 @@ def put_spent(key: str, spent: bytes) -> Put:
     return Put(SPENT, key, spent)
 
 
-def _change(step: GateStep, guard: Sequence[Expect]) -> Change:
+def _change(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
     change = _move(step, guard)
     return change if step.ticket is None else change._replace(writes=[*change.writes, put_ticket(step.ticket)])
 
 
-def _move(step: GateStep, guard: Sequence[Expect]) -> Change:
+def _move(step: AdmissionStep, guard: Sequence[Expect]) -> Change:
     job_id, was, flags, about = step.row
     if step.line == LET_IN == was:
         return Change([put_flags(job_id, step.place)], guard, rings=rings_for(flags))
@@ -206,11 +208,11 @@ def _move(step: GateStep, guard: Sequence[Expect]) -> Change:
     return Change([Drop(HOLDS, job_id)] if was == LET_IN else [], guard, moves=[back])
 
 
-def _rows(notes: Sequence[Note]) -> tuple[GatedRow, ...]:
-    return tuple(GatedRow(note.id, LET_IN, note.place, note.data) for note in notes)
+def _rows(notes: Sequence[KvEntry]) -> tuple[LimitedRow, ...]:
+    return tuple(LimitedRow(note.id, LET_IN, note.place, note.data) for note in notes)
 
 
-def keys_in(limits: Sequence[Note], spent: Sequence[Note], stops: Sequence[Note]) -> tuple[KeyRow, ...]:
+def keys_in(limits: Sequence[KvEntry], spent: Sequence[KvEntry], stops: Sequence[KvEntry]) -> tuple[KeyRow, ...]:
     """What notes of these three kinds say, by name."""
     numbers = {note.id: limit_in(note.data)[0] for note in limits}
     used = {note.id: note.data for note in spent}
@@ -231,7 +233,7 @@ def limit_in(data: bytes) -> tuple[KeyLimit | None, bool]:
             return _limit(numbers), False
 
 
-def stop_in(note: Note) -> KeyStop:
+def stop_in(note: KvEntry) -> KeyStop:
     """What can't be read stops its key all the same."""
     match _decoded(note.data):
         case [str(reason), str(by), int(since_ms), *_]:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.kv.runs import DATA
-from callboard.core.kv.values import Put, These
+from callboard.core.kv.values import ByIds, Put
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.records import TakenJob
 
 _PREFIX: Final = "attempts "
@@ -21,9 +21,9 @@ def put_forgiven(job_id: str, attempts: int) -> Put:
     return Put(DATA, _PREFIX + job_id, b"", job_id, attempts)
 
 
-def recounted(store: NoteStore, jobs: Sequence[TakenJob]) -> list[TakenJob]:
+def recounted(store: KvStore, jobs: Sequence[TakenJob]) -> list[TakenJob]:
     """Return the jobs with `attempt` counted from their last wait."""
     ids = [_PREFIX + job.id for job in jobs if job.attempt > 1]
-    forgiven = {note.line: note.place for note in store.notes([These(DATA, ids)]).notes[0]} if ids else {}
+    forgiven = {note.line: note.place for note in store.notes([ByIds(DATA, ids)]).notes[0]} if ids else {}
     return [job._replace(attempt=job.attempt - count) if 0 < (count := forgiven.get(job.id, 0)) < job.attempt else job
             for job in jobs]

@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.codec import encode
 from callboard.core.kv.cluster import KIND, SENT, TOPIC, Damaged, counter_of, fields
-from callboard.core.kv.values import NUMBER_MAX, Change, Expect, InLine, Put, Sweep, These
+from callboard.core.kv.values import NUMBER_MAX, ByIds, Change, Expect, InList, Put, Sweep
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
 
 MESSAGE: Final = "message"
-NUMBERS: Final = These(KIND, (SENT,))
+NUMBERS: Final = ByIds(KIND, (SENT,))
 MESSAGES_MAX: Final = 10_000
 MESSAGES_MAX_BYTES: Final = 64 << 20
 MESSAGES_AGE_MS: Final = 600_000
@@ -28,7 +28,7 @@ _STRETCHES: Final = 32
 _SLACK_MS: Final = 1_000
 
 
-class Stretch(NamedTuple):
+class Segment(NamedTuple):
     """A segment of consecutive broadcasts.
 
     Attributes:
@@ -41,7 +41,7 @@ class Stretch(NamedTuple):
     sent_ms: int
 
 
-def newest(notes: Sequence[Note]) -> int:
+def newest(notes: Sequence[KvEntry]) -> int:
     """Return the last broadcast's number from the result of `NUMBERS`.
 
     Raises:
@@ -55,15 +55,15 @@ def newest(notes: Sequence[Note]) -> int:
     return last
 
 
-def after(number: int, limit: int) -> InLine:
+def after(number: int, limit: int) -> InList:
     """Return the query for the broadcasts after this number."""
-    return InLine(MESSAGE, limit=limit, first=number + 1)
+    return InList(MESSAGE, limit=limit, first=number + 1)
 
 
-def sending(message: bytes, notes: Sequence[Note], now_ms: int) -> Change:
+def sending(message: bytes, notes: Sequence[KvEntry], now_ms: int) -> Change:
     """Return the change that sends a broadcast and drops the oldest ones beyond a limit. Raises Damaged."""
     number = newest(notes) + 1
-    stretches = _with(_stretches(notes[0]), Stretch(number, len(message), now_ms))
+    stretches = _with(_stretches(notes[0]), Segment(number, len(message), now_ms))
     dropped = number - MESSAGES_MAX
     while len(stretches) > 1 and _is_over(stretches, dropped, now_ms):
         dropped = max(dropped, stretches.pop(0).last)
@@ -74,7 +74,7 @@ def sending(message: bytes, notes: Sequence[Note], now_ms: int) -> Change:
     return Change(writes, (Expect(KIND, SENT, notes[0].version),), rings=(TOPIC,))
 
 
-def _stretches(note: Note) -> list[Stretch]:
+def _stretches(note: KvEntry) -> list[Segment]:
     match fields(note):
         case [_, [*listed], *_]:
             return [_stretch(one) for one in listed]
@@ -82,15 +82,15 @@ def _stretches(note: Note) -> list[Stretch]:
             raise Damaged("the broadcasts' numbers are damaged")
 
 
-def _stretch(value: object) -> Stretch:
+def _stretch(value: object) -> Segment:
     match value:
         case [int(last), int(size_bytes), int(sent_ms), *_] if 0 <= last < NUMBER_MAX and 0 <= size_bytes < NUMBER_MAX:
-            return Stretch(last, size_bytes, sent_ms)
+            return Segment(last, size_bytes, sent_ms)
         case _:
             raise Damaged("the broadcasts' numbers are damaged")
 
 
-def _with(stretches: list[Stretch], new: Stretch) -> list[Stretch]:
+def _with(stretches: list[Segment], new: Segment) -> list[Segment]:
     """Add a broadcast to the last segment if that stays small and within one time span, or else start a new one."""
     if stretches:
         last, span_ms = stretches[-1], MESSAGES_AGE_MS // _STRETCHES
@@ -100,7 +100,7 @@ def _with(stretches: list[Stretch], new: Stretch) -> list[Stretch]:
     return [*stretches, new]
 
 
-def _is_over(stretches: Sequence[Stretch], dropped: int, now_ms: int) -> bool:
+def _is_over(stretches: Sequence[Segment], dropped: int, now_ms: int) -> bool:
     """Return True if the first segment must go. One dated in the future predates a clock reset, and goes too."""
     first = stretches[0]
     young = now_ms - MESSAGES_AGE_MS < first.sent_ms <= now_ms + _SLACK_MS

@@ -11,7 +11,7 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.runs import CAUSES
-from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Put, These
+from callboard.core.kv.values import NUMBER_MAX, ByIds, Change, Drop, Put
 from callboard.core.monitoring.causes import (
     CAUSES_MAX,
     SLICES_MAX,
@@ -30,7 +30,7 @@ from callboard.core.records import JobState, PageMark
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator, Sequence
 
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord
 
@@ -41,9 +41,9 @@ _HEAD: Final = 20
 _SAMPLES_MAX: Final = 200
 
 
-def read_counted(store: NoteStore) -> Counted:
+def read_counted(store: KvStore) -> Counted:
     """Read the leader's cached count. Raises CodecError if it is unreadable, and the store's errors."""
-    (notes,) = store.notes([These(CAUSES, (_ID,))]).notes
+    (notes,) = store.notes([ByIds(CAUSES, (_ID,))]).notes
     if not notes:
         return Counted()
     match decode(notes[0].data, max_bytes=_MAX_BYTES):
@@ -71,7 +71,7 @@ def _count_in(found: Any) -> Count:
             raise CodecError("not the count of a cause")
 
 
-def keep_counted(store: NoteStore, counted: Counted) -> None:
+def keep_counted(store: KvStore, counted: Counted) -> None:
     """Cache a count. This needs no fencing, as a stale count is updated like any other. Raises the store's errors."""
     slices = [[*one.top, {key: [*count[:4], [number for pair in count.minutes.items() for number in pair]]
                           for key, count in one.counts.items()}] for one in counted.slices]

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.compare_and_set import decide_and_write
-from callboard.core.kv.values import ABSENT, NUMBER_MAX, Change, Expect, InLine, Put, Sweep, These
+from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Expect, InList, Put, Sweep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Found, Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import Found, KvEntry
 
     Fields = Mapping[str, Any]
 
@@ -103,7 +103,7 @@ class Changes(NamedTuple):
     unreadable: int = 0
 
 
-def record(store: NoteStore, changed: Changed) -> None:
+def record(store: KvStore, changed: Changed) -> None:
     """Record a change that was just made. Raises the store's errors.
 
     Commands on single jobs that one user issues within a minute are merged into one change.
@@ -118,7 +118,7 @@ def record(store: NoteStore, changed: Changed) -> None:
     _write(store, changed, joined)
 
 
-def record_start(store: NoteStore, program: str, node: str, version: str, was: str | None) -> None:
+def record_start(store: KvStore, program: str, node: str, version: str, was: str | None) -> None:
     """Record that a node started with a version of its app. Raises the store's errors.
 
     Args:
@@ -143,7 +143,7 @@ def record_start(store: NoteStore, program: str, node: str, version: str, was: s
     _write(store, changed, joined)
 
 
-def record_leader(store: NoteStore, node: str, epoch: int) -> None:
+def record_leader(store: KvStore, node: str, epoch: int) -> None:
     """Record that a node became leader. Raises the store's errors."""
     changed = Changed(LEADER, fields={"leader": node, "epoch": epoch})
 
@@ -156,15 +156,15 @@ def record_leader(store: NoteStore, node: str, epoch: int) -> None:
     _write(store, changed, joined)
 
 
-def read_changes(store: NoteStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -> Changes:
+def read_changes(store: KvStore, first_ms: int = 0, last_ms: int = NUMBER_MAX) -> Changes:
     """Return the last week's changes between two times, inclusive, in one read."""
-    found = store.notes([InLine(CHANGE, line, LINE_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for line in _LINES])
+    found = store.notes([InList(CHANGE, line, LINE_CHANGES_MAX + _DROPS_MAX, first_ms, last_ms) for line in _LINES])
     notes = [note for line in found.notes for note in line if note.place > found.now_ms - KEPT_MS]
     changes = [one for note in notes if (one := _changed(note, found.now_ms)) is not None]
     return Changes(found.now_ms, tuple(sorted(changes, key=lambda one: one.at_ms)), len(notes) - len(changes))
 
 
-def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None, int], Changed | None]) -> None:
+def _write(store: KvStore, changed: Changed, joined: Callable[[Changed | None, int], Changed | None]) -> None:
     """Write a change.
 
     `joined` gets the subject's last change and the time, and returns it extended, a new one, or None.
@@ -187,13 +187,13 @@ def _write(store: NoteStore, changed: Changed, joined: Callable[[Changed | None,
         writes.append(Put(CHANGE, name, _packed(one._replace(last_ms=found.now_ms)), line, one.at_ms))
         return Change(writes, [Expect(CHANGE, name, ABSENT if note is None else note.version)]), is_new
 
-    if decide_and_write(store, [These(CHANGE, [name])], decide, "the list of changes"):
+    if decide_and_write(store, [ByIds(CHANGE, [name])], decide, "the list of changes"):
         _trim(store, line)
 
 
-def _trim(store: NoteStore, line: str) -> None:
+def _trim(store: KvStore, line: str) -> None:
     """Remove changes older than a week, and the oldest of a list that is too long."""
-    found = store.notes([InLine(CHANGE, one, _DROPS_MAX if one == line else 1) for one in _LINES], lengths_of=CHANGE)
+    found = store.notes([InList(CHANGE, one, _DROPS_MAX if one == line else 1) for one in _LINES], lengths_of=CHANGE)
     sweeps: list[Sweep] = []
     for one, oldest in zip(_LINES, found.notes, strict=True):
         over = oldest[:max(0, found.lengths.get(one, 0) - LINE_CHANGES_MAX)]
@@ -210,7 +210,7 @@ def _packed(one: Changed) -> bytes:
                    one.last_ms], max_bytes=_DATA_MAX_BYTES, what="a change")
 
 
-def _changed(note: Note, now_ms: int) -> Changed | None:
+def _changed(note: KvEntry, now_ms: int) -> Changed | None:
     """Decode an entry. Return None, which readers count, if it is malformed or dated far in the future."""
     if note.place > now_ms + _AHEAD_MAX_MS:
         return None

@@ -11,14 +11,14 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.events import CHILD
 from callboard.core.kv.runs import DATA
-from callboard.core.kv.values import InLine, Put, These
+from callboard.core.kv.values import ByIds, InList, Put
 from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
 
 ANCESTORS_MAX: Final = 10
 """Ancestors whose events a child receives: the topmost one, and the nearest ones."""
@@ -48,28 +48,28 @@ def put_link(link: Link) -> Put:
     return Put(DATA, _PREFIX + link.child, encode([link.name, boxes, link.last_step]), link.parent, _PLACE)
 
 
-def parents_of(store: NoteStore, job_ids: Iterable[str]) -> dict[str, Link]:
+def parents_of(store: KvStore, job_ids: Iterable[str]) -> dict[str, Link]:
     """Return the links of the child workflows that these jobs are or belong to, by workflow id."""
     ids = [_PREFIX + flow_of(job_id) for job_id in job_ids if job_id.startswith(CHILD)]
-    return {link.child: link for link in map(_link_in, store.notes([These(DATA, ids)]).notes[0])} if ids else {}
+    return {link.child: link for link in map(_link_in, store.notes([ByIds(DATA, ids)]).notes[0])} if ids else {}
 
 
-def parent_of(store: NoteStore, job_id: str) -> Link | None:
+def parent_of(store: KvStore, job_id: str) -> Link | None:
     """Return the link of the child workflow that this job is or belongs to."""
     return parents_of(store, [job_id]).get(flow_of(job_id))
 
 
-def children_of(store: NoteStore, job_id: str, limit: int) -> list[Link]:
+def children_of(store: KvStore, job_id: str, limit: int) -> list[Link]:
     """Return the links to a job's children, oldest first."""
     return list(map(_link_in, store.notes([ask_links(job_id, limit)]).notes[0]))
 
 
-def ask_links(job_id: str, limit: int) -> InLine:
+def ask_links(job_id: str, limit: int) -> InList:
     """Return the request for those links."""
-    return InLine(DATA, job_id, limit, _PLACE, _PLACE)
+    return InList(DATA, job_id, limit, _PLACE, _PLACE)
 
 
-def _link_in(note: Note) -> Link:
+def _link_in(note: KvEntry) -> Link:
     link = Link(note.id.removeprefix(_PREFIX), note.line)
     try:
         found: Any = decode(note.data)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from callboard.core.kv.store import NoteStore
+from callboard.core.kv.store import KvStore
 
 
-class StoreTime(NoteStore, Protocol):
+class StoreTime(KvStore, Protocol):
     """Access to the store's clock through an empty read."""
 
     def store_now_ms(self) -> int:

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import ClusterUnavailable, CodecError
-from callboard.core.kv.values import ABSENT, Change, Expect, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
 
 KIND: Final = "cluster"
 TOPIC: Final = "cluster"
@@ -23,7 +23,7 @@ TERMS: Final = "terms"
 LOCKS: Final = "locks"
 SENT: Final = "sent"
 CHANGED: Final = "changed"
-HEAD: Final = These(KIND, (ID, TERMS, LOCKS, CHANGED))
+HEAD: Final = ByIds(KIND, (ID, TERMS, LOCKS, CHANGED))
 """The query included in every read."""
 TOUCH: Final = Put(KIND, CHANGED, encode([]))
 """Written when a member comes, changes or goes: watchers compare its version."""
@@ -73,7 +73,7 @@ def found(cluster_id: str) -> Change:
     return Change(puts, [Expect(put.kind, put.id, ABSENT) for put in puts])
 
 
-def head_of(notes: Sequence[Note]) -> Head:
+def head_of(notes: Sequence[KvEntry]) -> Head:
     """Parse the result of `HEAD`.
 
     Raises:
@@ -90,7 +90,7 @@ def head_of(notes: Sequence[Note]) -> Head:
             raise Damaged("the cluster's id is damaged")
 
 
-def counter_of(note: Note) -> Counter:
+def counter_of(note: KvEntry) -> Counter:
     """Parse an entry that begins with a number.
 
     Raises:
@@ -103,7 +103,7 @@ def counter_of(note: Note) -> Counter:
             raise Damaged("the cluster's numbers are damaged")
 
 
-def fields(note: Note) -> list[Any]:
+def fields(note: KvEntry) -> list[Any]:
     """Decode an entry's data as a list. Return an empty list if it is anything else."""
     try:
         value = decode(note.data)

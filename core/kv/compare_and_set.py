@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from callboard.core.errors import Conflict
-from callboard.core.kv.values import ABSENT, Expect, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Expect, Put
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Ask, Change, Found, Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import Ask, Change, Found, KvEntry
 
 T = TypeVar("T")
 
@@ -22,7 +22,7 @@ TRIES_MAX: Final = 200
 
 
 def decide_and_write(
-    store: NoteStore, asks: Sequence[Ask], decide: Callable[[Found], tuple[Change | None, T]], what: str, *,
+    store: KvStore, asks: Sequence[Ask], decide: Callable[[Found], tuple[Change | None, T]], what: str, *,
     durable: bool = False,
 ) -> T:
     """Read `asks`, apply the change that `decide` returns, if any, and return its answer. Retry on conflict.
@@ -38,12 +38,12 @@ def decide_and_write(
                    "and look for a program that writes there in a loop")
 
 
-def ask_guard(name: str) -> These:
+def ask_guard(name: str) -> ByIds:
     """Return the query for a guard. Put it before the guarded entries, because one read is not a snapshot."""
-    return These(GUARD, (name,))
+    return ByIds(GUARD, (name,))
 
 
-def hold_guard(name: str, found: Sequence[Note]) -> Expect:
+def hold_guard(name: str, found: Sequence[KvEntry]) -> Expect:
     """Return the condition that a guard is unchanged since `ask_guard` read it."""
     return Expect(GUARD, name, found[0].version if found else ABSENT)
 

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from callboard.core.kv.admission import GateStore
+from callboard.core.kv.admission import AdmissionStore
 from callboard.core.kv.clock import StoreTime
 from callboard.core.kv.cron import CronEntries
 from callboard.core.kv.minutes import Minutes
 from callboard.core.kv.queues import QueueSettings
-from callboard.core.kv.runs import RunNotes
+from callboard.core.kv.runs import RunEntries
 from callboard.core.kv.slots import Slots
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.wait_lists import LineReads
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.wait_lists import WaitListReads
 from callboard.core.kv.workflows import FlowStore
 
 
@@ -22,11 +22,11 @@ class Composed(
     QueueSettings,
     Slots,
     FlowStore,
-    GateStore,
-    RunNotes,
-    LineReads,
+    AdmissionStore,
+    RunEntries,
+    WaitListReads,
     StoreTime,
-    NoteStore,
+    KvStore,
     Protocol,
 ):
-    """A closed set of mixins. A new feature is instead a file of functions over `NoteStore`."""
+    """A closed set of mixins. A new feature is instead a file of functions over `KvStore`."""

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError, PayloadTooLarge
 from callboard.core.kv.compare_and_set import ask_guard, decide_and_write, hold_guard, move_guard
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.records import Backoff, NewJob, ScheduleRow, UniqueUntil
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.values import Found, Note
+    from callboard.core.kv.values import Found, KvEntry
     from callboard.core.records import Epoch, Tick
 
 CRON: Final = "cron"
@@ -77,7 +77,7 @@ def job_data(job: NewJob) -> dict[str, Any]:
     return {name: getattr(job, name) for name in _JOB_FIELDS}
 
 
-def entry_of(note: Note) -> ScheduleRow:
+def entry_of(note: KvEntry) -> ScheduleRow:
     """Decode a cron entry, ignoring fields of newer versions. Return a placeholder if it is unreadable."""
     program = ""
     try:
@@ -92,12 +92,12 @@ def entry_of(note: Note) -> ScheduleRow:
         return ScheduleRow.not_read(note.id, f"it can't be read from the store: {error!r}", program)
 
 
-class CronEntries(NoteStore, Protocol):
+class CronEntries(KvStore, Protocol):
     """Store methods for managing cron entries and firing their ticks. Each write is durable."""
 
     def schedules(self, names: Sequence[str] | None = None) -> tuple[ScheduleRow, ...]:
         """Return the named cron entries (None: all), sorted by name."""
-        (found,) = self.notes([InLine(CRON) if names is None else These(CRON, names)]).notes
+        (found,) = self.notes([InList(CRON) if names is None else ByIds(CRON, names)]).notes
         return tuple(map(entry_of, sorted(found, key=lambda note: note.id)))
 
     def put_schedule(self, row: ScheduleRow) -> None:
@@ -106,7 +106,7 @@ class CronEntries(NoteStore, Protocol):
             notes = _by_name(found.notes[0])
             return _change(_puts([row], notes), notes), None
 
-        decide_and_write(self, [These(CRON, (row.name,))], decide, f"schedule {row.name!r}", durable=True)
+        decide_and_write(self, [ByIds(CRON, (row.name,))], decide, f"schedule {row.name!r}", durable=True)
 
     def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
         """Replace a program's entries atomically: write these, and remove its others.
@@ -126,7 +126,7 @@ class CronEntries(NoteStore, Protocol):
                 return None, gone
             return Change((*change.writes, move_guard(_SYNCED)), (*change.expects, hold_guard(_SYNCED, guard))), gone
 
-        return decide_and_write(self, [ask_guard(_SYNCED), InLine(CRON)], decide,
+        return decide_and_write(self, [ask_guard(_SYNCED), InList(CRON)], decide,
                                 f"the schedules of program {program!r}", durable=True)
 
     def set_schedule_paused(self, name: str, *, paused: bool) -> bool:
@@ -142,7 +142,7 @@ class CronEntries(NoteStore, Protocol):
             after = row.set_paused(paused=paused, now_ms=found.now_ms)
             return _change([] if after == row else [_moved(notes[name], after)], notes), True
 
-        return decide_and_write(self, [These(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
+        return decide_and_write(self, [ByIds(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
 
     def remove_schedule(self, name: str) -> bool:
         """Remove an entry. Returns True if it was there."""
@@ -150,7 +150,7 @@ class CronEntries(NoteStore, Protocol):
             notes = _by_name(found.notes[0])
             return _change([Drop(CRON, one) for one in notes], notes), bool(notes)
 
-        return decide_and_write(self, [These(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
+        return decide_and_write(self, [ByIds(CRON, (name,))], decide, f"schedule {name!r}", durable=True)
 
     def fire_ticks(self, epoch: Epoch, ticks: Sequence[Tick]) -> tuple[bool, ...]:
         """Advance each entry's last tick and push its jobs, tick by tick, in one fenced transaction.
@@ -163,7 +163,7 @@ class CronEntries(NoteStore, Protocol):
             QueueFull: A queue is full. No tick is consumed.
             StaleEpoch: The epoch has ended.
         """
-        (found,) = self.notes([These(CRON, sorted({tick.schedule for tick in ticks}))], epoch).notes
+        (found,) = self.notes([ByIds(CRON, sorted({tick.schedule for tick in ticks}))], epoch).notes
         changes, follows = _fired(_by_name(found), ticks)
         if not changes:
             return tuple(follows)
@@ -171,7 +171,7 @@ class CronEntries(NoteStore, Protocol):
         return tuple(is_next and done[tick.schedule] for tick, is_next in zip(ticks, follows, strict=True))
 
 
-def _fired(notes: Mapping[str, Note], ticks: Sequence[Tick]) -> tuple[dict[str, Change], list[bool]]:
+def _fired(notes: Mapping[str, KvEntry], ticks: Sequence[Tick]) -> tuple[dict[str, Change], list[bool]]:
     """Return a change for each entry that advances, and for each tick whether it is its entry's next."""
     rows = {one.name: one for one in map(entry_of, notes.values()) if not one.paused and not one.unreadable}
     jobs: dict[str, list[NewJob]] = {}
@@ -188,11 +188,11 @@ def _fired(notes: Mapping[str, Note], ticks: Sequence[Tick]) -> tuple[dict[str, 
             for name, pushed in jobs.items()}, follows
 
 
-def _by_name(notes: Sequence[Note]) -> dict[str, Note]:
+def _by_name(notes: Sequence[KvEntry]) -> dict[str, KvEntry]:
     return {note.id: note for note in notes}
 
 
-def _puts(rows: Sequence[ScheduleRow], notes: Mapping[str, Note]) -> list[Put]:
+def _puts(rows: Sequence[ScheduleRow], notes: Mapping[str, KvEntry]) -> list[Put]:
     """Return the writes for the entries that differ from the stored ones."""
     puts: list[Put] = []
     for name, row in {row.name: row for row in rows}.items():
@@ -202,7 +202,7 @@ def _puts(rows: Sequence[ScheduleRow], notes: Mapping[str, Note]) -> list[Put]:
     return puts
 
 
-def _change(writes: Sequence[Put | Drop], notes: Mapping[str, Note]) -> Change | None:
+def _change(writes: Sequence[Put | Drop], notes: Mapping[str, KvEntry]) -> Change | None:
     """Make writes conditional on their entries being unchanged. Return None if there are none."""
     if not writes:
         return None
@@ -210,12 +210,12 @@ def _change(writes: Sequence[Put | Drop], notes: Mapping[str, Note]) -> Change |
                   [Expect(CRON, one.id, notes[one.id].version if one.id in notes else ABSENT) for one in writes])
 
 
-def _moved(note: Note, row: ScheduleRow) -> Put:
+def _moved(note: KvEntry, row: ScheduleRow) -> Put:
     """Update a readable entry's ticks and pause flag, and preserve the rest, as a newer version may store more."""
     return _put(row, _data(note) | {"fired_ms": row.fired_ms, "paused": row.paused})
 
 
-def _data(note: Note) -> Any:
+def _data(note: KvEntry) -> Any:
     return decode(note.data, max_bytes=_MAX_BYTES, array_max=_ELEMENTS_MAX)
 
 

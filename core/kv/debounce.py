@@ -25,15 +25,15 @@ from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError, QueueFull
 from callboard.core.kv.compare_and_set import decide_and_write, move_guard
 from callboard.core.kv.cron import DEBOUNCED, WRITTEN, job_data, job_in
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.limits.wait_lists import is_of_tenant
 from callboard.core.records import CancelResult, JobRecord, JobState
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Found, Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import Found, KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, NewJob
 
@@ -78,7 +78,7 @@ def due_ms(first_ms: int, now_ms: int, debounce_s: float) -> int:
     return min(now_ms + round(debounce_s * 1000), first_ms + round(PUT_OFF_MAX * debounce_s * 1000))
 
 
-def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
+def push(store: KvStore, key: str, job: NewJob, debounce_s: float) -> str:
     """Durably make this the key's pending job. Return its id, which is that of the first push."""
     second = f"{key} ~job {sha256(job.name.encode()).hexdigest()[:24]}"
 
@@ -103,20 +103,20 @@ def push(store: NoteStore, key: str, job: NewJob, debounce_s: float) -> str:
             expects.append(Expect(DEBOUNCE, key, plain[0].version))
         return Change(writes, expects), head.job_id
 
-    return decide_and_write(store, [These(DEBOUNCE, [key]), These(DEBOUNCE, [second])], decide,
+    return decide_and_write(store, [ByIds(DEBOUNCE, [key]), ByIds(DEBOUNCE, [second])], decide,
                             f"the debounced job of {key!r}", durable=True)
 
 
 def release_due(store: JobStore, epoch: Epoch) -> Released:
     """Push the next batch of debounced jobs that are due. Raises as `LeaderStore` operations do."""
-    found = store.notes([InLine(DEBOUNCE, limit=_PART)])
+    found = store.notes([InList(DEBOUNCE, limit=_PART)])
     (first,) = found.notes
     due = [note for note in first if note.place <= found.now_ms]
     if not due:
         return Released((first[0].place - found.now_ms) / 1000 if first else None, {})
     stuck: dict[str, CodecError | QueueFull] = {}
     changes: dict[str, Change] = {}
-    for note, kept in zip(due, store.notes([InLine(DEBOUNCED, one.id) for one in due]).notes, strict=True):
+    for note, kept in zip(due, store.notes([InList(DEBOUNCED, one.id) for one in due]).notes, strict=True):
         try:
             changes[note.id] = _end(note, kept)._replace(jobs=[_job(note, kept)])
         except CodecError as error:
@@ -137,7 +137,7 @@ def _index(store: JobStore, jobs: Sequence[NewJob]) -> None:
         tags.index(store, jobs)
 
 
-def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> dict[str, QueueFull]:
+def _carry_out(store: KvStore, epoch: Epoch, changes: dict[str, Change]) -> dict[str, QueueFull]:
     """Apply the changes, and return the errors of the keys whose queue was full."""
     try:
         if changes:
@@ -149,9 +149,9 @@ def _carry_out(store: NoteStore, epoch: Epoch, changes: dict[str, Change]) -> di
     return {}
 
 
-def waiting_in(store: NoteStore, queues: Sequence[str] | None) -> list[Note]:
+def waiting_in(store: KvStore, queues: Sequence[str] | None) -> list[KvEntry]:
     """Return the `debounce` entries for these queues (None: all), earliest first."""
-    return [note for note in store.notes([InLine(DEBOUNCE)]).notes[0]
+    return [note for note in store.notes([InList(DEBOUNCE)]).notes[0]
             if (head := _head(note)) is not None and (queues is None or head.queue in queues)]
 
 
@@ -160,10 +160,10 @@ def find_job(store: JobStore, job_id: str) -> JobRecord | None:
     return store.job(job_id) or record_of(store, job_id, store.job)
 
 
-def record_of(store: NoteStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
+def record_of(store: KvStore, job_id: str, row: Callable[[str], JobRecord | None]) -> JobRecord | None:
     """Return the record of a debounced job that `row` did not find. If it is not debounced now, ask `row` again."""
-    (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
-    own = next(iter(store.notes([These(DEBOUNCE, [kept[0].line])]).notes[0]), None) if kept else None
+    (kept,) = store.notes([ByIds(DEBOUNCED, [job_id])]).notes
+    own = next(iter(store.notes([ByIds(DEBOUNCE, [kept[0].line])]).notes[0]), None) if kept else None
     head = None if own is None else _head(own)
     if own is None or head is None or head.job_id != job_id:
         return row(job_id)
@@ -184,7 +184,7 @@ def cancel(store: JobStore, job_id: str) -> CancelResult:
 
     If its queue is full or this process can't decrypt it, it is deleted instead.
     """
-    (kept,) = store.notes([These(DEBOUNCED, [job_id])]).notes
+    (kept,) = store.notes([ByIds(DEBOUNCED, [job_id])]).notes
     if kept:
         key = kept[0].line
         try:
@@ -195,7 +195,7 @@ def cancel(store: JobStore, job_id: str) -> CancelResult:
     return store.cancel(job_id)
 
 
-def purge(store: NoteStore, queue: str, tenant: str | None = None) -> tuple[int, int]:
+def purge(store: KvStore, queue: str, tenant: str | None = None) -> tuple[int, int]:
     """Delete the debounced jobs of a queue, or of one tenant in it. Call it before purging rows, which they become.
 
     Returns:
@@ -211,7 +211,7 @@ def purge(store: NoteStore, queue: str, tenant: str | None = None) -> tuple[int,
     return purged, unreadable
 
 
-def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool, tenant: str | None = None) -> bool:
+def _take_out(store: KvStore, key: str, job_id: str, *, pushes: bool, tenant: str | None = None) -> bool:
     """Remove a key's entries early if they still belong to this job and tenant. Return True if they did."""
     def decide(found: Found) -> tuple[Change | None, bool]:
         own, kept = found.notes
@@ -222,17 +222,17 @@ def _take_out(store: NoteStore, key: str, job_id: str, *, pushes: bool, tenant: 
         jobs = [replace(_job(own[0], kept), delay_s=_CANCEL_S, expires_s=None)] if pushes else []
         return _end(own[0], kept)._replace(jobs=jobs), True
 
-    return decide_and_write(store, [These(DEBOUNCE, [key]), These(DEBOUNCED, [job_id])], decide,
+    return decide_and_write(store, [ByIds(DEBOUNCE, [key]), ByIds(DEBOUNCED, [job_id])], decide,
                             f"the debounced job of {key!r}", durable=True)
 
 
-def _end(note: Note, kept: Sequence[Note]) -> Change:
+def _end(note: KvEntry, kept: Sequence[KvEntry]) -> Change:
     """Return the change that deletes both entries. `kept` was read second, so a push in between makes it fail."""
     return Change([Drop(DEBOUNCE, note.id), *(Drop(DEBOUNCED, one.id) for one in kept)],
                   [Expect(DEBOUNCE, note.id, note.version)])
 
 
-def _head(note: Note) -> Head | None:
+def _head(note: KvEntry) -> Head | None:
     """Decode a `debounce` entry, or return None if it is malformed. The next push then replaces it."""
     try:
         found = decode(note.data)
@@ -245,7 +245,7 @@ def _head(note: Note) -> Head | None:
             return None
 
 
-def _job(note: Note, kept: Sequence[Note]) -> NewJob:
+def _job(note: KvEntry, kept: Sequence[KvEntry]) -> NewJob:
     """Decode the job that a `debounce` entry refers to. Raises CodecError."""
     head = _head(note)
     try:

@@ -1,4 +1,4 @@
-"""Events, and who waits for them: three kinds of notes. `docs/internals/days.md` has the rules.
+"""Events, and who waits for them: three kinds of notes. `docs/internals/durable.md` has the rules.
 
 Events lie in a box: that of a workflow, or of a job that is in none. The box has its id.
 
@@ -23,7 +23,7 @@ from callboard.core.execution.result import RESULT_MAX_BYTES, decode_result, enc
 from callboard.core.execution.steps import step_name
 from callboard.core.kv.job_states import in_parts
 from callboard.core.kv.runs import AWAITS, EVENT, SAGA_CHECK_MS, TOPIC, WAKES, put_saga
-from callboard.core.kv.values import ABSENT, NUMBER_MAX, Change, Drop, Expect, InLine, Move, Put, These
+from callboard.core.kv.values import ABSENT, NUMBER_MAX, ByIds, Change, Drop, Expect, InList, Move, Put
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import JobState
 from callboard.core.storage.ids import flow_of
@@ -31,8 +31,8 @@ from callboard.core.storage.ids import flow_of
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
 
 AWAITED_MAX: Final = 2_000
 """Notes of what one job waits for."""
@@ -43,7 +43,7 @@ _EVENT_MAX_BYTES: Final = RESULT_MAX_BYTES + 1024  # with its name
 
 
 class EventStore(Protocol):
-    """Beside `NoteStore`."""
+    """Beside `KvStore`."""
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
         """`OperatorStore.job_states`."""
@@ -62,7 +62,7 @@ class Joining(Protocol):
         ...
 
 
-class For(IntEnum):
+class WaitKind(IntEnum):
     """What a job waits for. The numbers are stored, so they never change."""
 
     TIME = 0
@@ -79,7 +79,7 @@ class Awaited(NamedTuple):
         box: the event's; the id of the job that it runs; else its own id.
     """
 
-    what: For
+    what: WaitKind
     name: str
     since_ms: int
     until_ms: int | None
@@ -135,7 +135,7 @@ def awaits_id(job_id: str, number: int) -> str:
     return f"{job_id} {number}" if number else job_id
 
 
-def waiter_of(note: Note) -> str:
+def waiter_of(note: KvEntry) -> str:
     """Return the id of the job that has written such a note."""
     return note.id.partition(" ")[0]
 
@@ -147,7 +147,7 @@ def put_awaits(job_id: str, awaited: Awaited, number: int = 0, count: int = 1) -
                _NO_DEADLINE if awaited.until_ms is None else awaited.until_ms)
 
 
-def answer_in(note: Note) -> Answer:
+def answer_in(note: KvEntry) -> Answer:
     """What an event's note says. Raises CodecError."""
     match decode(note.data, max_bytes=_EVENT_MAX_BYTES):
         case [str(name), bytes() | None as result, *more]:
@@ -156,16 +156,17 @@ def answer_in(note: Note) -> Answer:
             raise CodecError(f"an event of job {note.line} can't be read: another program has written it")
 
 
-def awaited_in(note: Note) -> Awaited | None:
+def awaited_in(note: KvEntry) -> Awaited | None:
     """What the note of who waits says; None: another program, or a newer version, has written it."""
     match _plain(note):
-        case [int(what), str(name), int(since_ms), *_] if what in set(For):
-            return Awaited(For(what), name, since_ms, None if note.place >= _NO_DEADLINE else note.place, note.line)
+        case [int(what), str(name), int(since_ms), *_] if what in set(WaitKind):
+            return Awaited(WaitKind(what), name, since_ms, None if note.place >= _NO_DEADLINE else note.place,
+                           note.line)
         case _:
             return None
 
 
-def call_in(note: Note) -> Call | None:
+def call_in(note: KvEntry) -> Call | None:
     """What a call says; None: as above."""
     match _plain(note):
         case [str(box), str(name), int(tries), *_] if box:
@@ -174,33 +175,33 @@ def call_in(note: Note) -> Call | None:
             return None
 
 
-def _plain(note: Note) -> Any:
+def _plain(note: KvEntry) -> Any:
     try:
         return decode(note.data)
     except CodecError:
         return None
 
 
-def awaited_by(store: NoteStore, job_ids: Sequence[str]) -> dict[str, Awaited]:
+def awaited_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, Awaited]:
     """What those of these jobs wait for that have said so."""
-    return _awaited(*store.notes([These(AWAITS, job_ids)]).notes)
+    return _awaited(*store.notes([ByIds(AWAITS, job_ids)]).notes)
 
 
-def awaited_at(store: NoteStore, box: str, limit: int) -> dict[str, Awaited]:
+def awaited_at(store: KvStore, box: str, limit: int) -> dict[str, Awaited]:
     """The same of the jobs that wait at a box, the nearest deadline first."""
-    return _awaited(*store.notes([InLine(AWAITS, box, limit)]).notes)
+    return _awaited(*store.notes([InList(AWAITS, box, limit)]).notes)
 
 
-def all_awaited_by(store: NoteStore, job_ids: Sequence[str], limit: int) -> dict[str, list[Awaited]]:
+def all_awaited_by(store: KvStore, job_ids: Sequence[str], limit: int) -> dict[str, list[Awaited]]:
     """Return the first things that each of these sleeping jobs waits for, and its nearest timer."""
-    notes, ids = list(store.notes([These(AWAITS, job_ids)]).notes[0]), list[str]()
+    notes, ids = list(store.notes([ByIds(AWAITS, job_ids)]).notes[0]), list[str]()
     for note in notes:
         match _plain(note):
             case [_, _, _, int(count), *_] if count > 1:
                 ids += [awaits_id(note.id, number) for number in {*range(1, min(count, limit)), count - 1}]
             case _:
                 pass
-    notes += [note for part in in_parts(ids) for note in store.notes([These(AWAITS, part)]).notes[0]]
+    notes += [note for part in in_parts(ids) for note in store.notes([ByIds(AWAITS, part)]).notes[0]]
     found: dict[str, list[Awaited]] = {}
     for note in sorted(notes, key=lambda note: (len(note.id), note.id)):
         if (awaited := awaited_in(note)) is not None:
@@ -208,25 +209,25 @@ def all_awaited_by(store: NoteStore, job_ids: Sequence[str], limit: int) -> dict
     return found
 
 
-def is_awaited(store: NoteStore, box: str, name: str, now_ms: int) -> bool:
+def is_awaited(store: KvStore, box: str, name: str, now_ms: int) -> bool:
     """Return True if a job waits for this event, and its deadline has not passed."""
-    return any(_is_for(note, name) for note in store.notes([InLine(AWAITS, box, first=now_ms + 1)]).notes[0])
+    return any(_is_for(note, name) for note in store.notes([InList(AWAITS, box, first=now_ms + 1)]).notes[0])
 
 
-def _is_for(note: Note, name: str) -> bool:
-    return (awaited := awaited_in(note)) is not None and awaited[:2] == (For.EVENT, name)
+def _is_for(note: KvEntry, name: str) -> bool:
+    return (awaited := awaited_in(note)) is not None and awaited[:2] == (WaitKind.EVENT, name)
 
 
-def _awaited(notes: Sequence[Note]) -> dict[str, Awaited]:
+def _awaited(notes: Sequence[KvEntry]) -> dict[str, Awaited]:
     return {waiter_of(note): found for note in notes if (found := awaited_in(note)) is not None}
 
 
-def answers_at(store: NoteStore, box: str, limit: int) -> list[Answer]:
+def answers_at(store: KvStore, box: str, limit: int) -> list[Answer]:
     """The events of a box, oldest first. Raises CodecError."""
-    return [answer_in(note) for note in store.notes([InLine(EVENT, box, limit)]).notes[0]]
+    return [answer_in(note) for note in store.notes([InList(EVENT, box, limit)]).notes[0]]
 
 
-def send(store: NoteStore, job_id: str, name: str, value: object, connection: object = None) -> bool:
+def send(store: KvStore, job_id: str, name: str, value: object, connection: object = None) -> bool:
     """See `Queue.send`. The store is an `EventStore`, and with a connection a `Joining` one."""
     box = flow_of(job_id)
     result = encode_result(value, f"the value of the event {step_name(name)!r}")
@@ -235,7 +236,7 @@ def send(store: NoteStore, job_id: str, name: str, value: object, connection: ob
         state = cast("Joining", store).state_within(box, connection) if state in (None, JobState.FORGOTTEN) else state
     if state not in LIVE:
         raise _nobody(box, name, state)
-    found = store.notes([These(EVENT, [event_id(box, name)]), InLine(AWAITS, box, last=None)])
+    found = store.notes([ByIds(EVENT, [event_id(box, name)]), InList(AWAITS, box, last=None)])
     given, overdue = found.notes
     if given:
         return False
@@ -249,14 +250,14 @@ def send(store: NoteStore, job_id: str, name: str, value: object, connection: ob
     return cast("Joining", store).claim_within(puts, connection, rings=TOPIC) and not late
 
 
-def send_and_wake(note: Note, name: str, value: object, now_ms: int) -> Change | None:
+def send_and_wake(note: KvEntry, name: str, value: object, now_ms: int) -> Change | None:
     """Return the change that writes an event and wakes the job of this note, if that still waits for it alone.
 
     It leaves no call for the leader. So it is not for a job with keys, or with children that may wait for the event.
     """
     job_id = note.id
     match _plain(note):
-        case [For.EVENT, awaited, _, 1] if awaited == name and note.line == job_id and note.place > now_ms:
+        case [WaitKind.EVENT, awaited, _, 1] if awaited == name and note.line == job_id and note.place > now_ms:
             sent = answer(job_id, name, encode_result(value, f"the value of the event {name!r}"))
             return Change([sent.writes[0], Drop(AWAITS, job_id), put_saga(job_id, SAGA_CHECK_MS)],
                           [*sent.expects, Expect(AWAITS, job_id, note.version)],

@@ -13,7 +13,7 @@ IDS_MAX: Final = 1_000
 """The maximum number of ids in one store call."""
 
 
-class TellsStates(Protocol):
+class StateReader(Protocol):
     """A store that reports job states."""
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
@@ -26,6 +26,6 @@ def in_parts(job_ids: Sequence[str], size: int = IDS_MAX) -> Iterator[Sequence[s
     return (job_ids[start : start + size] for start in range(0, len(job_ids), size))
 
 
-def states_of(store: TellsStates, job_ids: Sequence[str]) -> dict[str, JobState]:
+def states_of(store: StateReader, job_ids: Sequence[str]) -> dict[str, JobState]:
     """Return the jobs' states, omitting those that are gone. Without ids, the store is not called."""
     return {job_id: state for part in in_parts(job_ids) for job_id, state in store.job_states(part).items()}

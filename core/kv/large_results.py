@@ -18,7 +18,7 @@ from callboard.core.execution.result import LARGE_MAX_BYTES, Reference, is_name,
 from callboard.core.kv.children import parent_of
 from callboard.core.kv.runs import DATA
 from callboard.core.kv.tags import ANY_DUE
-from callboard.core.kv.values import Change, Drop, Expect, InLine, Put, Sweep, These
+from callboard.core.kv.values import ByIds, Change, Drop, Expect, InList, Put, Sweep
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import JobState
 from callboard.core.storage.ids import MEMBER, flow_of
@@ -28,8 +28,8 @@ from callboard.core.workflows.plan import MORE
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobRecord, Token
 
@@ -83,13 +83,13 @@ class Kept(NamedTuple):
     files: Sequence[str] = ()
 
 
-def files_of(store: NoteStore) -> ResultFiles | None:
+def files_of(store: KvStore) -> ResultFiles | None:
     """Return the result files of a store that was opened with CALLBOARD_RESULTS, or None."""
     found: ResultFiles | None = getattr(store, "result_files", None)
     return found
 
 
-def kept_in(note: Note) -> Kept | None:
+def kept_in(note: KvEntry) -> Kept | None:
     """Decode a `large` entry, or return None if it is malformed."""
     try:
         found = decode(note.data)
@@ -102,7 +102,7 @@ def kept_in(note: Note) -> Kept | None:
             return None
 
 
-def put_aside(store: NoteStore, run: tuple[str, Token], data: bytes, step: str = "") -> bytes:
+def put_aside(store: KvStore, run: tuple[str, Token], data: bytes, step: str = "") -> bytes:
     """Store the result of a running job or of one of its steps, and return a reference to it. Safe to retry.
 
     Raises:
@@ -124,7 +124,7 @@ def put_aside(store: NoteStore, run: tuple[str, Token], data: bytes, step: str =
     return Reference(name, len(data), sha256(data).digest(), in_file=files is not None).pack()
 
 
-def _put_parts(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes) -> None:
+def _put_parts(store: KvStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes) -> None:
     if len(data) > LARGE_MAX_BYTES:
         raise PayloadTooLarge(f"it is {len(data):,} bytes encoded, the limit is {LARGE_MAX_BYTES:,}; name a folder or "
                               "an address in CALLBOARD_RESULTS, or store the data elsewhere and return where")
@@ -138,7 +138,7 @@ def _put_parts(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, 
         _write(store, run, kept, [part] if number else [part, *first])
 
 
-def _put_file(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes, *,
+def _put_file(store: KvStore, run: tuple[str, Token], name: str, kept: Kept, data: bytes, *,
               files: ResultFiles) -> str:
     """Write a result file. It is recorded in the store first, so that a crash leaves no orphan."""
     before, new = _files_before(store, name), files.new_name()
@@ -159,9 +159,9 @@ def _put_file(store: NoteStore, run: tuple[str, Token], name: str, kept: Kept, d
     return new
 
 
-def _files_before(store: NoteStore, name: str) -> list[str]:
+def _files_before(store: KvStore, name: str) -> list[str]:
     """Return the files of earlier attempts."""
-    (found,) = store.notes([These(LARGE, [name])]).notes
+    (found,) = store.notes([ByIds(LARGE, [name])]).notes
     return [file for note in found if (kept := kept_in(note)) is not None for file in kept.files]
 
 
@@ -169,7 +169,7 @@ def _put_kept(name: str, kept: Kept) -> Put:
     return Put(LARGE, name, encode(list(kept)), place=SOON_MS, from_now=True)
 
 
-def _write(store: NoteStore, run: tuple[str, Token], kept: Kept, writes: Sequence[Put | Drop]) -> None:
+def _write(store: KvStore, run: tuple[str, Token], kept: Kept, writes: Sequence[Put | Drop]) -> None:
     change = Change(writes, run=run, owner="" if kept.owner == run[0] else kept.owner)
     if not store.note([change], durable=True).done[0]:
         raise StaleToken(f"job {run[0]} runs elsewhere by now, or its workflow is gone: what it returned is not kept")
@@ -179,7 +179,7 @@ def _parts(size_bytes: int) -> int:
     return -(-size_bytes // PART_BYTES)
 
 
-def whole(store: NoteStore, data: bytes) -> bytes:
+def whole(store: KvStore, data: bytes) -> bytes:
     """Load the result that a reference points to. Return any other bytes unchanged.
 
     Raises:
@@ -197,10 +197,10 @@ def whole(store: NoteStore, data: bytes) -> bytes:
     return data
 
 
-def _read_parts(store: NoteStore, reference: Reference) -> bytes:
+def _read_parts(store: KvStore, reference: Reference) -> bytes:
     parts: list[bytes] = []
     for number in range(_parts(reference.size_bytes)):
-        (found,) = store.notes([These(DATA, [f"{reference.name} {number}"])]).notes
+        (found,) = store.notes([ByIds(DATA, [f"{reference.name} {number}"])]).notes
         if not found:
             raise ResultLost(f"a large result of {reference.size_bytes:,} bytes is gone: it goes with its job or "
                              "workflow, or when its result_ttl is over")
@@ -208,7 +208,7 @@ def _read_parts(store: NoteStore, reference: Reference) -> bytes:
     return b"".join(parts)
 
 
-def _read_file(store: NoteStore, reference: Reference) -> bytes:
+def _read_file(store: KvStore, reference: Reference) -> bytes:
     what, files = f"a large result of {reference.size_bytes:,} bytes", files_of(store)
     if files is None:
         raise ResultLost(f"{what} lies in a file, and this process does not know where: set CALLBOARD_RESULTS as on "
@@ -257,7 +257,7 @@ def result_stays_ms(record: JobRecord | None, now_ms: int) -> int:
 
 def look(store: JobStore, epoch: Epoch) -> Looked:
     """Process the first due entries, and delete expired parts. Raises as `LeaderStore` operations do."""
-    found = store.notes([InLine(LARGE, limit=LOOKS_MAX, last=None), ANY_DUE], epoch)
+    found = store.notes([InList(LARGE, limit=LOOKS_MAX, last=None), ANY_DUE], epoch)
     due = _first(found.notes[0])
     if not due:
         return Looked((), more=False, tags_due=bool(found.notes[1]))
@@ -279,9 +279,9 @@ def look(store: JobStore, epoch: Epoch) -> Looked:
     return Looked(over, more=len(due) == LOOKS_MAX or len(due) < len(found.notes[0]), tags_due=bool(found.notes[1]))
 
 
-def _first(notes: Sequence[Note]) -> list[tuple[Note, Kept | None]]:
+def _first(notes: Sequence[KvEntry]) -> list[tuple[KvEntry, Kept | None]]:
     """Decode as many entries as one transaction may clean up."""
-    taken: list[tuple[Note, Kept | None]] = []
+    taken: list[tuple[KvEntry, Kept | None]] = []
     room_bytes = LARGE_MAX_BYTES
     for note in notes:
         if room_bytes <= 0:
@@ -291,7 +291,7 @@ def _first(notes: Sequence[Note]) -> list[tuple[Note, Kept | None]]:
     return taken
 
 
-def _change(note: Note, kept: Kept | None, stays_ms: int) -> Change:
+def _change(note: KvEntry, kept: Kept | None, stays_ms: int) -> Change:
     writes: list[Put | Drop | Sweep] = [Put(LARGE, note.id, None, place=stays_ms or LATER_MS, from_now=True)]
     if kept is not None and not stays_ms:
         writes = writes if kept.files else [Drop(LARGE, note.id)]  # keep the entry until its files are gone

@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from callboard.core.codec import encode
 from callboard.core.kv.cluster import NUMBER_MAX, TOPIC, TOUCH, fields
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, Put
 from callboard.core.records import LockToken, Term
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.kv.cluster import Head
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
 
 TERM: Final = "term"
 LOCK: Final = "lock"
 MEMBER: Final = "member"
-THE_TERM: Final = These(TERM, (TERM,))
+THE_TERM: Final = ByIds(TERM, (TERM,))
 LEASE_TTL_MAX_S: Final = 3_600.0
 """The maximum TTL of a term or membership."""
 LOCK_TTL_MAX_S: Final = 86_400.0
@@ -57,7 +57,7 @@ class Lease(NamedTuple):
     what: list[Any]
 
 
-def lease_of(note: Note) -> Lease | None:
+def lease_of(note: KvEntry) -> Lease | None:
     """Decode a lease's entry, or return None if it is malformed."""
     match fields(note):
         case [float(ttl_s), str(machine), *what]:
@@ -66,7 +66,7 @@ def lease_of(note: Note) -> Lease | None:
             return None
 
 
-def live(note: Note | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) -> Lease | None:
+def live(note: KvEntry | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) -> Lease | None:
     """Return the lease if it is valid. One from another boot, over the TTL limit or from the future is not."""
     if note is None or note.place <= now.ms or (lease := lease_of(note)) is None:
         return None
@@ -75,7 +75,7 @@ def live(note: Note | None, now: Now, ttl_max_s: float = LEASE_TTL_MAX_S) -> Lea
     return lease if note.place - _ms(lease.ttl_s) <= now.ms + _SLACK_MS else None
 
 
-def tidy(kind: str, notes: Sequence[Note], now: Now) -> list[Change]:
+def tidy(kind: str, notes: Sequence[KvEntry], now: Now) -> list[Change]:
     """Return the changes that delete the expired or invalid ones among these leases."""
     ttl_max_s = LOCK_TTL_MAX_S if kind == LOCK else LEASE_TTL_MAX_S
     return [Change((Drop(kind, note.id),), (Expect(kind, note.id, note.version),))
@@ -94,14 +94,14 @@ def _ms(ttl_s: float) -> int:
     return math.ceil(ttl_s * 1000)
 
 
-def _version(note: Note | None) -> int:
+def _version(note: KvEntry | None) -> int:
     return ABSENT if note is None else note.version
 
 
 # The term -------------------------------------------------------------------------------------------------------------
 
 
-def in_force(note: Note | None, now: Now) -> Term | None:
+def in_force(note: KvEntry | None, now: Now) -> Term | None:
     """Return the term while it lasts."""
     match live(note, now):
         case Lease(ttl_s, _, [int(number), str(owner), str(handle), *_]) if _is_sound(number, owner, handle):
@@ -115,13 +115,13 @@ def same(one: Term, other: Term) -> bool:
     return (one.number, one.owner, one.handle) == (other.number, other.owner, other.handle)
 
 
-def holds(term: Term, note: Note | None, now: Now) -> bool:
+def holds(term: Term, note: KvEntry | None, now: Now) -> bool:
     """Return True if exactly this term is in force."""
     held = in_force(note, now)
     return held is not None and same(held, term)
 
 
-def campaign(head: Head, note: Note | None, now: Now, wish: Term) -> tuple[Term, Change] | None:
+def campaign(head: Head, note: KvEntry | None, now: Now, wish: Term) -> tuple[Term, Change] | None:
     """Return the requested term with the next number, and the change that begins it. None if a term is in force."""
     if in_force(note, now) is not None:
         return None
@@ -148,7 +148,7 @@ def _term(term: Term, machine: str) -> Put:
 # Locks ----------------------------------------------------------------------------------------------------------------
 
 
-def lock_of(note: Note | None, now: Now) -> LockToken | None:
+def lock_of(note: KvEntry | None, now: Now) -> LockToken | None:
     """Return the lock while it is held."""
     match live(note, now, LOCK_TTL_MAX_S):
         case Lease(ttl_s, _, [int(number), str(holder), *_]) if note is not None and _is_sound(number, holder):
@@ -157,7 +157,7 @@ def lock_of(note: Note | None, now: Now) -> LockToken | None:
             return None
 
 
-def acquisition(head: Head, note: Note | None, now: Now, wish: LockToken) -> tuple[LockToken, Change] | None:
+def acquisition(head: Head, note: KvEntry | None, now: Now, wish: LockToken) -> tuple[LockToken, Change] | None:
     """Return the requested lock with its number, and the change that acquires it. None if another holds it."""
     held = lock_of(note, now)
     if held is None:
@@ -170,7 +170,7 @@ def acquisition(head: Head, note: Note | None, now: Now, wish: LockToken) -> tup
     return token, Change((_lock(token, now),), (Expect(LOCK, wish.key, _version(note), unexpired=True),))
 
 
-def release(token: LockToken, note: Note | None, now: Now) -> Change | None:
+def release(token: LockToken, note: KvEntry | None, now: Now) -> Change | None:
     """Return the change that releases exactly this lock, or None if it has expired or changed holder."""
     held = lock_of(note, now)
     if held is None or (held.holder, held.number) != (token.holder, token.number):
@@ -185,13 +185,13 @@ def _lock(token: LockToken, now: Now) -> Put:
 # Members --------------------------------------------------------------------------------------------------------------
 
 
-def description(note: Note | None, now: Now) -> object:
+def description(note: KvEntry | None, now: Now) -> object:
     """Return a member's unvalidated self-description, or None if it is not a member now."""
     lease = live(note, now)
     return lease.what[0] if lease is not None and lease.what else None
 
 
-def registration(boot_id: str, described: bytes, ttl_s: float, note: Note | None, now: Now) -> Change:
+def registration(boot_id: str, described: bytes, ttl_s: float, note: KvEntry | None, now: Now) -> Change:
     """Return the change that registers a node for `ttl_s`. Only a new or changed member causes a notification."""
     put = _put(MEMBER, boot_id, ttl_s, now.machine, described)
     if description(note, now) == described:
@@ -214,7 +214,7 @@ def departure(boot_id: str) -> Change:
 
 
 def outlook(
-    head: Head, term: Note | None, members: Sequence[Note], count: int, now: Now, own: str
+    head: Head, term: KvEntry | None, members: Sequence[KvEntry], count: int, now: Now, own: str
 ) -> tuple[object, float | None]:
     """Return a value that changes whenever leadership or membership does, and the seconds until the next expiry.
 

@@ -5,27 +5,27 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.kv.clock import StoreTime
-from callboard.core.kv.values import Change, InLine, Put, Sweep
+from callboard.core.kv.values import Change, InList, Put, Sweep
 from callboard.core.monitoring.minutes import DAY_MINUTES, minute_of
-from callboard.core.records import MinuteNote
+from callboard.core.records import MinuteEntry
 
 if TYPE_CHECKING:
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
 
 MINUTE: Final = "minute"
 
 
-def minute_put(said: MinuteNote) -> Put:
+def minute_put(said: MinuteEntry) -> Put:
     """Return the write that stores one reporter's minute."""
     return Put(MINUTE, f"{said.minute}:{said.part}", said.data, place=said.minute)
 
 
-def minute_note(note: Note) -> MinuteNote:
+def minute_note(note: KvEntry) -> MinuteEntry:
     """Parse a stored minute."""
-    return MinuteNote(note.place, note.id.partition(":")[2], note.data)
+    return MinuteEntry(note.place, note.id.partition(":")[2], note.data)
 
 
-def minute_change(said: MinuteNote) -> Change:
+def minute_change(said: MinuteEntry) -> Change:
     """Return the change that stores a minute. The leader's also deletes minutes that are a day old."""
     put = minute_put(said)
     return Change((put,) if said.part else (put, Sweep(MINUTE, last=said.minute - DAY_MINUTES)))
@@ -40,9 +40,9 @@ class Minutes(StoreTime, Protocol):
         No decision depends on it, so it is not fenced. It is retained for a day: the leader's report (`part` is empty)
         deletes older ones.
         """
-        self.note([minute_change(MinuteNote(minute_of(self.store_now_ms(), ago_ms), part, data))])
+        self.note([minute_change(MinuteEntry(minute_of(self.store_now_ms(), ago_ms), part, data))])
 
-    def minutes(self, first: int, last: int) -> tuple[MinuteNote, ...]:
+    def minutes(self, first: int, last: int) -> tuple[MinuteEntry, ...]:
         """Return all reports from minute `first` to `last` inclusive, oldest first."""
-        (found,) = self.notes([InLine(MINUTE, first=first, last=last)]).notes
+        (found,) = self.notes([InList(MINUTE, first=first, last=last)]).notes
         return tuple(map(minute_note, found))

@@ -19,7 +19,7 @@ from zoneinfo import available_timezones
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, InvalidArgument, InvalidSchedule
-from callboard.core.kv.values import Change, Drop, InLine, Put, These
+from callboard.core.kv.values import ByIds, Change, Drop, InList, Put
 from callboard.core.scheduling import cron
 from callboard.core.text.printable import quoted, span
 
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
     from datetime import tzinfo
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
     from callboard.core.records import Epoch, Survey
 
 HOURS: Final = "hours"
@@ -245,19 +245,19 @@ def _instant_ms(midnight: datetime, minute: int, zone: tzinfo) -> int:
 # Storage --------------------------------------------------------------------------------------------------------------
 
 
-def set_hours(store: NoteStore, queue: str, hours: Hours | None) -> None:
+def set_hours(store: KvStore, queue: str, hours: Hours | None) -> None:
     """Durably replace or remove a queue's hours, and notify the leader."""
     write = Drop(HOURS, queue) if hours is None else Put(HOURS, queue, encode([hours.windows, hours.zone]))
     store.note([Change((write,), rings=(HOURS,))], durable=True)
 
 
-def openings(store: NoteStore, queues: Sequence[str] | None = None, epoch: Epoch | None = None) -> dict[str, Opening]:
+def openings(store: KvStore, queues: Sequence[str] | None = None, epoch: Epoch | None = None) -> dict[str, Opening]:
     """Return the current status of each queue that has hours, optionally only among `queues`, in one read."""
-    found = store.notes([InLine(HOURS) if queues is None else These(HOURS, queues)], epoch)
+    found = store.notes([InList(HOURS) if queues is None else ByIds(HOURS, queues)], epoch)
     return {note.id: _opening_of(note, found.now_ms) for note in sorted(found.notes[0])}
 
 
-def _opening_of(note: Note, now_ms: int) -> Opening:
+def _opening_of(note: KvEntry, now_ms: int) -> Opening:
     try:
         return opening_at(_hours_of(note.data), now_ms)
     except (CodecError, InvalidArgument) as error:

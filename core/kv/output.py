@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError, Unsealed
 from callboard.core.kv.runs import DATA
-from callboard.core.kv.values import ABSENT, Change, Expect, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, Put
 from callboard.core.text.printable import storable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
 
 LINES_MAX: Final = 500
 KEPT_MAX_BYTES: Final = 32 << 10
@@ -85,25 +85,25 @@ def newest(lines: Sequence[Line], earlier: int) -> Printed:
     return Printed(lines[len(lines) - kept :], earlier + len(lines) - kept)
 
 
-def read(store: NoteStore, job_id: str) -> Printed:
+def read(store: KvStore, job_id: str) -> Printed:
     """Return a job's output, which is empty if it printed nothing or is gone."""
-    (found,) = store.notes([These(DATA, [_id(job_id)])]).notes
+    (found,) = store.notes([ByIds(DATA, [_id(job_id)])]).notes
     return _printed_in(found[0]) if found else Printed()
 
 
-def keep(store: NoteStore, new: Mapping[str, Printed]) -> list[str]:
+def keep(store: KvStore, new: Mapping[str, Printed]) -> list[str]:
     """Add lines to those of these jobs, by one read and one write. Harmless when repeated.
 
     Returns:
         The jobs for which nothing was written: they are gone, or another node wrote at this very time.
     """
-    (found,) = store.notes([These(DATA, [_id(job_id) for job_id in new])]).notes
+    (found,) = store.notes([ByIds(DATA, [_id(job_id) for job_id in new])]).notes
     notes = {note.id: note for note in found}
     done = store.note([_change(job_id, more, notes.get(_id(job_id))) for job_id, more in new.items()]).done
     return [job_id for job_id, written in zip(new, done, strict=True) if not written]
 
 
-def _change(job_id: str, more: Printed, note: Note | None) -> Change:
+def _change(job_id: str, more: Printed, note: KvEntry | None) -> Change:
     before = Printed() if note is None else _printed_in(note)
     known = set(before.lines)  # deduplicates a retried write; timestamps make lines unique
     lines = sorted([*before.lines, *(line for line in more.lines if line not in known)], key=lambda line: line.at_ms)
@@ -117,7 +117,7 @@ def _id(job_id: str) -> str:
     return f"output {job_id}"
 
 
-def _printed_in(note: Note) -> Printed:
+def _printed_in(note: KvEntry) -> Printed:
     try:
         found: Any = decode(note.data, max_bytes=2 * KEPT_MAX_BYTES)
     except Unsealed as error:

@@ -12,19 +12,19 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import CodecError
 from callboard.core.kv.minutes import MINUTE, minute_note, minute_put
-from callboard.core.kv.values import ABSENT, Change, Expect, InLine, Put, Sweep, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, InList, Put, Sweep
 from callboard.core.monitoring.minutes import MINUTE_MS
 from callboard.core.monitoring.periods import HOUR, SCALES
 from callboard.core.monitoring.rollups import KEYS_PART, by_minute, joined, keys_note, pack, unpack
-from callboard.core.records import MinuteNote
+from callboard.core.records import MinuteEntry
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
     from callboard.core.monitoring.periods import Scale
-    from callboard.core.monitoring.rollups import KeyUse, Stretch
+    from callboard.core.monitoring.rollups import KeyUse, Rollup
 
 PERIOD: Final = "period"
 """A separate kind, because leaders of older versions delete `minute` entries after a day but ignore this one."""
@@ -57,12 +57,12 @@ class Folded(NamedTuple):
 
 def put_keys(minute: int, keys: Mapping[str, KeyUse]) -> Put:
     """Return the write for a minute's usage of keys and key prefixes. It counts only if it precedes the rollup."""
-    return minute_put(MinuteNote(minute, KEYS_PART, keys_note(keys)))
+    return minute_put(MinuteEntry(minute, KEYS_PART, keys_note(keys)))
 
 
-def read_folded(store: NoteStore) -> Folded:
+def read_folded(store: KvStore) -> Folded:
     """Read the watermark. One in the future, as after the store's clock was set back, is clamped to the present."""
-    found = store.notes([These(PERIOD, [_FOLDED])])
+    found = store.notes([ByIds(PERIOD, [_FOLDED])])
     (notes,) = found.notes
     if not notes:
         return Folded(-1, ABSENT, found.now_ms)
@@ -70,23 +70,23 @@ def read_folded(store: NoteStore) -> Folded:
                   found.now_ms)
 
 
-def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InLine]:
+def ask_folded(scale: Scale, first: int, last: int, until: int) -> list[InList]:
     """Return queries for the fewest rollups that cover these minutes, none coarser than `scale`.
 
     `first` must be the start of a step.
     """
-    asks: list[InLine] = []
+    asks: list[InList] = []
     for one in reversed(SCALES.values()):
         end = _begin(one, until + 1)
         if one.step_minutes <= scale.step_minutes and first <= min(last, end - 1):
-            asks.append(InLine(PERIOD, one.name, scale.steps, first, min(last, end - 1)))
+            asks.append(InList(PERIOD, one.name, scale.steps, first, min(last, end - 1)))
             first = end
     return asks
 
 
-def stretches_in(notes: Iterable[Note]) -> tuple[dict[int, Stretch], int]:
+def stretches_in(notes: Iterable[KvEntry]) -> tuple[dict[int, Rollup], int]:
     """Decode rollups by their first minute, and count the unreadable ones."""
-    found: dict[int, Stretch] = {}
+    found: dict[int, Rollup] = {}
     unreadable = 0
     for note in notes:
         try:
@@ -96,7 +96,7 @@ def stretches_in(notes: Iterable[Note]) -> tuple[dict[int, Stretch], int]:
     return found, unreadable
 
 
-def fold(store: NoteStore, folded: Folded) -> Change:
+def fold(store: KvStore, folded: Folded) -> Change:
     """Read once, and return the change that rolls up the next minutes and deletes expired rollups.
 
     If two leaders try, only one's change is applied. Unreadable entries are skipped.
@@ -104,9 +104,9 @@ def fold(store: NoteStore, folded: Folded) -> Change:
     first, last = folded.until + 1, folded.now_minute - LATE_MINUTES
     pairs = list(pairwise(SCALES.values()))
     # Read the earlier rollups within each step that ends now.
-    begun = [InLine(PERIOD, fine.name, coarse.step_minutes, _begin(coarse, first), first - 1)
-             if _begin(coarse, last + 1) > first else These(PERIOD, []) for fine, coarse in pairs]
-    raw, *earlier = store.notes([InLine(MINUTE, "", FOLD_NOTES_MAX, first, last), *begun]).notes
+    begun = [InList(PERIOD, fine.name, coarse.step_minutes, _begin(coarse, first), first - 1)
+             if _begin(coarse, last + 1) > first else ByIds(PERIOD, []) for fine, coarse in pairs]
+    raw, *earlier = store.notes([InList(MINUTE, "", FOLD_NOTES_MAX, first, last), *begun]).notes
     last = _last_whole(raw, last)
     new, _ = by_minute(minute_note(note) for note in raw if note.place <= last)
     writes: list[Put | Sweep] = [*_puts(HOUR, new)]
@@ -123,21 +123,21 @@ def _begin(scale: Scale, minute: int) -> int:
     return minute - minute % scale.step_minutes
 
 
-def _last_whole(raw: Sequence[Note], last: int) -> int:
+def _last_whole(raw: Sequence[KvEntry], last: int) -> int:
     """Return the last minute to roll up: one whose entries were all read, or else the first."""
     if len(raw) >= FOLD_NOTES_MAX:
         last = max(raw[0].place, raw[-1].place - 1)
     return min(last, raw[0].place + FOLD_MINUTES_MAX - 1) if raw else last
 
 
-def _steps(scale: Scale, parts: dict[int, Stretch], last: int) -> dict[int, Stretch]:
+def _steps(scale: Scale, parts: dict[int, Rollup], last: int) -> dict[int, Rollup]:
     """Aggregate the steps that are complete as of minute `last`."""
-    steps: dict[int, list[Stretch]] = {}
+    steps: dict[int, list[Rollup]] = {}
     for minute, part in parts.items():
         if minute < _begin(scale, last + 1):
             steps.setdefault(_begin(scale, minute), []).append(part)
     return {minute: joined(some) for minute, some in steps.items()}
 
 
-def _puts(scale: Scale, steps: dict[int, Stretch]) -> list[Put]:
+def _puts(scale: Scale, steps: dict[int, Rollup]) -> list[Put]:
     return [Put(PERIOD, f"{scale.name}:{minute}", pack(step), scale.name, minute) for minute, step in steps.items()]

@@ -17,7 +17,7 @@ from callboard.core.errors import CodecError
 from callboard.core.kv import debounce
 from callboard.core.kv.admission import HOLDS
 from callboard.core.kv.job_states import IDS_MAX, in_parts
-from callboard.core.kv.values import Change, Drop, InLine, Move, Put, Sweep
+from callboard.core.kv.values import Change, Drop, InList, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.limits.wait_lists import about_of
 from callboard.core.records import JobState, KeyStop, Token
@@ -25,9 +25,9 @@ from callboard.core.records import JobState, KeyStop, Token
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
-    from callboard.core.limits.key_spec import About
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.ports import JobStore
     from callboard.core.ports.operators import Told
     from callboard.core.records import JobRecord
@@ -95,19 +95,19 @@ def recall_stopped(store: JobStore, key: str, sleep: Sleep | None) -> Recalled:
     return _Recall(store, purges=False).run(jobs, sleep)
 
 
-def recalls_for(store: NoteStore, node: str) -> dict[Token, bool]:
+def recalls_for(store: KvStore, node: str) -> dict[Token, bool]:
     """Return the tokens that are recalled from a node, each with whether its job is to be purged.
 
     Raises:
         CodecError: An entry can't be read.
     """
     found: dict[Token, bool] = {}
-    for purges, tokens in sorted(map(_recall_in, store.notes([InLine(RECALL, node)]).notes[0])):  # a purge wins
+    for purges, tokens in sorted(map(_recall_in, store.notes([InList(RECALL, node)]).notes[0])):  # a purge wins
         found |= dict.fromkeys(tokens, purges)
     return found
 
 
-def _recall_in(note: Note) -> tuple[bool, list[Token]]:
+def _recall_in(note: KvEntry) -> tuple[bool, list[Token]]:
     found: Any = decode(note.data)
     try:
         return found[0] is True, [Token(int(epoch), int(seq)) for epoch, seq in found[1]]
@@ -116,9 +116,9 @@ def _recall_in(note: Note) -> tuple[bool, list[Token]]:
                          cause=error) from error
 
 
-def _admitted(store: NoteStore, wanted: Callable[[About], bool]) -> set[str]:
+def _admitted(store: KvStore, wanted: Callable[[KeySpec], bool]) -> set[str]:
     """Return the ids of the jobs with keys or a tenant that the leader has admitted."""
-    (notes,) = store.notes([InLine(HOLDS)]).notes
+    (notes,) = store.notes([InList(HOLDS)]).notes
     fitting = {data for data in {note.data for note in notes} if wanted(about_of(data))}
     return {note.id for note in notes if note.data in fitting}
 

@@ -8,7 +8,7 @@ from callboard.core.errors import CodecError
 from callboard.core.execution.steps import ADDED
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.runs import STEP, read_memory
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.lifecycle import FINISHED
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ def ended(store: JobStore, job_ids: Sequence[str]) -> set[str]:
 
 def remembering(store: JobStore, job_ids: Sequence[str]) -> list[str]:
     """Return the jobs that have recorded durable steps."""
-    return [note.id for part in in_parts(job_ids, _PART) for note in store.notes([These(STEP, part)]).notes[0]]
+    return [note.id for part in in_parts(job_ids, _PART) for note in store.notes([ByIds(STEP, part)]).notes[0]]
 
 
 def names_of(store: JobStore, job_id: str) -> list[str]:

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.kv.values import Change, InList, Put
 
 if TYPE_CHECKING:
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
 
 REVOKED: Final = "revoked"
 
 
-def revoke(store: NoteStore, name: str, until_ms: int) -> None:
+def revoke(store: KvStore, name: str, until_ms: int) -> None:
     """Durably void all tokens of this name that were issued up to an instant."""
     store.note([Change([Put(REVOKED, name, b"", place=until_ms)])], durable=True)
 
 
-def read_revocations(store: NoteStore) -> dict[str, int]:
+def read_revocations(store: KvStore) -> dict[str, int]:
     """Return, by name, the instant up to which issued tokens are void."""
-    return {note.id: note.place for note in store.notes([InLine(REVOKED)]).notes[0]}
+    return {note.id: note.place for note in store.notes([InList(REVOKED)]).notes[0]}

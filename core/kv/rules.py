@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.runs import EVENT, OF_A_JOB, WAKES
-from callboard.core.kv.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, Drop, Heard, Put, Sweep
+from callboard.core.kv.values import ABSENT, ID_MAX, KIND_MAX, LINE_MAX, NUMBER_MAX, AckChanges, Drop, Put, Sweep
 from callboard.core.lifecycle import Event, transition
 from callboard.core.records import JobState
 from callboard.core.storage.change_feed import GATE
@@ -87,7 +87,7 @@ def _check_put(put: Put, change: Change) -> None:
                               f"and that of its line {LINE_MAX}")
     if abs(put.place) > _PLACE_MAX:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} can't be stored at {put.place}, beyond {_PLACE_MAX}")
-    if isinstance(put.data, Heard) and put.data.n not in change.hears:
+    if isinstance(put.data, AckChanges) and put.data.n not in change.hears:
         raise InvalidArgument(f"the {put.kind} {put.id[:60]!r} takes its data from news that its change does not hear")
     # The sender of an event locks no job. The leader names the job when it handles the wake-up request.
     called = put.kind == EVENT and any(isinstance(one, Put) and one[:2] == (WAKES, put.id) for one in change.writes)

@@ -8,15 +8,15 @@ from callboard.core.checks import PAGE_MAX
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.execution.memory import read_pages, whole
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.values import Change, InLine, Put, These
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.values import ByIds, Change, InList, Put
 from callboard.core.records import ProgressView, Token
 from callboard.core.storage.history import has_slept
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord, Progress, RunRecord, SessionId
 
 PROGRESS: Final = "progress"
@@ -48,7 +48,7 @@ OF_USERS: Final = (STEP, EVENT, DATA, CAUSES, UNDO, STATE)
 """Kinds whose data are sealed where there is a payload key, by `JobStore.note` itself."""
 
 
-class RunNotes(NoteStore, Protocol):
+class RunEntries(KvStore, Protocol):
     """Notes that are written only while a run is under way."""
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
@@ -67,7 +67,7 @@ class RunNotes(NoteStore, Protocol):
     def _earlier_progress(self, reports: Sequence[Progress]) -> dict[str, bytes]:
         """Return the stored progress of the jobs that have slept, where an earlier run reported it."""
         tokens = {one.held.id: one.held.token for one in reports}
-        (notes,) = self.notes([These(PROGRESS, tuple(tokens))]).notes
+        (notes,) = self.notes([ByIds(PROGRESS, tuple(tokens))]).notes
         found = {note.id: note.data for note in notes if progress_in(note.data, 0, tokens[note.id]) is None}
         return {job.id: found[job.id] for job in self.records(list(found)) if has_slept(job.history)} if found else {}
 
@@ -83,7 +83,7 @@ class RunNotes(NoteStore, Protocol):
 
     def remembered(self, job_id: str, page: int = 0) -> bytes | None:
         """What was kept for a job; None: nothing."""
-        (found,) = self.notes([These(STEP, (page_id(job_id, page),))]).notes
+        (found,) = self.notes([ByIds(STEP, (page_id(job_id, page),))]).notes
         return found[0].data if found else None
 
 
@@ -92,15 +92,15 @@ def page_id(job_id: str, page: int) -> str:
     return f"{job_id} {page}" if page else job_id
 
 
-def memory_in(job_id: str, notes: Sequence[Note]) -> list[dict[str, bytes]]:
+def memory_in(job_id: str, notes: Sequence[KvEntry]) -> list[dict[str, bytes]]:
     """Return the pages among a job's `step` notes, one at least. Raises CodecError."""
     data = {note.id: note.data for note in notes}
     return read_pages(lambda page: data.get(page_id(job_id, page)))
 
 
-def read_memory(store: NoteStore, job_id: str) -> dict[str, bytes]:
+def read_memory(store: KvStore, job_id: str) -> dict[str, bytes]:
     """Return all that a job remembers, with one request. Raises CodecError."""
-    return whole(memory_in(job_id, store.notes([InLine(STEP, job_id)]).notes[0]))
+    return whole(memory_in(job_id, store.notes([InList(STEP, job_id)]).notes[0]))
 
 
 def watched_id(job_id: str) -> str:

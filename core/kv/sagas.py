@@ -1,4 +1,4 @@
-"""Compensations, and children to cancel, of jobs that may fail. `docs/internals/days.md` has the rules.
+"""Compensations, and children to cancel, of jobs that may fail. `docs/internals/durable.md` has the rules.
 
 | kind | id | line | place | data |
 |---|---|---|---|---|
@@ -19,7 +19,7 @@ from callboard.core.kv.cron import job_data, job_in
 from callboard.core.kv.events import event_id
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.runs import DATA, RETURNED, SAGA, SAGA_CHECK_MS, TOPIC, UNDO, put_saga, undone_id
-from callboard.core.kv.values import Change, InLine, Put, These
+from callboard.core.kv.values import ByIds, Change, InList, Put
 from callboard.core.lifecycle import HELD, LIVE
 from callboard.core.records import JobState, NewJob
 from callboard.core.storage.ids import FLOW_NAME, MEMBER
@@ -29,8 +29,8 @@ from callboard.core.workflows.progress import pack_body
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, JobRecord
 
@@ -48,7 +48,7 @@ def put_undo(job_id: str, name: str, number: int, undo: NewJob | str) -> Put:
     return Put(UNDO, event_id(job_id, name), data, job_id, number)
 
 
-def undo_in(note: Note) -> NewJob | str:
+def undo_in(note: KvEntry) -> NewJob | str:
     """Decode what `put_undo` wrote. Raises CodecError."""
     found: Any = decode(note.data, max_bytes=_MAX_BYTES)
     try:
@@ -57,7 +57,7 @@ def undo_in(note: Note) -> NewJob | str:
         raise CodecError(f"a compensation of job {note.line} can't be read: another program has written it") from error
 
 
-def needs_undo(saga: Note, state: JobState | None) -> bool:
+def needs_undo(saga: KvEntry, state: JobState | None) -> bool:
     """Return True if a job that is no longer live has not completed. A completed one may be pruned already."""
     if state in (None, JobState.FORGOTTEN):
         return saga.data != RETURNED
@@ -94,21 +94,21 @@ def workflow_of(flow_id: str, compensations: Sequence[NewJob]) -> list[NewJob]:
     return [NewJob(flow_id, FLOW_NAME, jobs[0].queue, pack_body(steps, "compensations"), waits=True), *jobs]
 
 
-def undone_by(store: NoteStore, job_ids: Sequence[str]) -> dict[str, str]:
+def undone_by(store: KvStore, job_ids: Sequence[str]) -> dict[str, str]:
     """Return the compensating workflow of each of these jobs that has one; an empty id if it is sealed."""
-    (notes,) = store.notes([These(DATA, [undone_id(job_id) for job_id in job_ids])]).notes
+    (notes,) = store.notes([ByIds(DATA, [undone_id(job_id) for job_id in job_ids])]).notes
     return {note.line: note.data.decode() if note.data.isascii() else "" for note in notes}
 
 
-def check_now(store: NoteStore, job_ids: Sequence[str], epoch: Epoch | None = None) -> None:
+def check_now(store: KvStore, job_ids: Sequence[str], epoch: Epoch | None = None) -> None:
     """Have the leader check at once those of these jobs that have something to undo."""
     for part in in_parts(job_ids):
-        if found := store.notes([These(SAGA, part)]).notes[0]:
+        if found := store.notes([ByIds(SAGA, part)]).notes[0]:
             store.note([Change([put_saga(note.id, 0) for note in found], rings=[TOPIC])], epoch)
 
 
 def check_ended(store: JobStore) -> None:
     """Have the leader check at once all jobs that have something to undo and are no longer live."""
-    job_ids = [note.id for note in store.notes([InLine(SAGA)]).notes[0]]
+    job_ids = [note.id for note in store.notes([InList(SAGA)]).notes[0]]
     states = states_of(store, job_ids)
     check_now(store, [job_id for job_id in job_ids if states.get(job_id) not in LIVE])

@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, cast
 from callboard.core.codec import FRAME_MAX_BYTES, decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.compare_and_set import ask_guard, decide_and_write, hold_guard, move_guard
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.values import Change, Drop, InLine, Put
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.values import Change, Drop, InList, Put
 from callboard.core.records import Desired
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
 
-    from callboard.core.kv.values import Found, Note
+    from callboard.core.kv.values import Found, KvEntry
 
 DESIRED: Final = "desired"
 DRAINING: Final = "draining"
@@ -29,7 +29,7 @@ Rows = list[list[Any]]
 """One entry's overrides, each as number, queue, slots, and any fields that a newer version appended."""
 
 
-class Orders(NamedTuple):
+class SlotOverrides(NamedTuple):
     """The slot overrides in DESIRED entries.
 
     Attributes:
@@ -54,7 +54,7 @@ def draining_put(node: str) -> Put:
     return Put(DRAINING, node, b"")
 
 
-def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None = None) -> Orders:
+def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None = None) -> SlotOverrides:
     """Decode overrides from (id, data) pairs, optionally only those for `queues`."""
     found: list[tuple[int, Desired]] = []
     unreadable: list[str] = []
@@ -64,10 +64,10 @@ def orders_of(notes: Iterable[tuple[str, bytes]], queues: Collection[str] | None
                       if queues is None or queue in queues]
         except CodecError as error:
             unreadable.append(f"the orders for slots on node {node!r} can't be read: {error.message}")
-    return Orders(tuple(order for _, order in sorted(found)), "; ".join(sorted(unreadable)))
+    return SlotOverrides(tuple(order for _, order in sorted(found)), "; ".join(sorted(unreadable)))
 
 
-class Slots(NoteStore, Protocol):
+class Slots(KvStore, Protocol):
     """Store methods for slot overrides. Nodes are notified, and read them with their next heartbeat."""
 
     def set_desired(self, desired: Desired) -> None:
@@ -80,20 +80,20 @@ class Slots(NoteStore, Protocol):
 
     def desired(self) -> tuple[Desired, ...]:
         """Return the current overrides, newest last. Unreadable ones don't apply, and their nodes log that."""
-        (found,) = self.notes([InLine(DESIRED)]).notes
+        (found,) = self.notes([InList(DESIRED)]).notes
         return orders_of((note.id, note.data) for note in found).desired
 
 
-def _order(store: NoteStore, queue: str, node: str, slots: int | None) -> None:
+def _order(store: KvStore, queue: str, node: str, slots: int | None) -> None:
     def decide(found: Found) -> tuple[Change, None]:
         guard, notes = found.notes
         writes = _ordered(notes, queue, node, slots)
         return Change((*writes, move_guard(DESIRED)), (hold_guard(DESIRED, guard),), rings=("nodes",)), None
 
-    decide_and_write(store, [ask_guard(DESIRED), InLine(DESIRED)], decide, "the orders for slots")
+    decide_and_write(store, [ask_guard(DESIRED), InList(DESIRED)], decide, "the orders for slots")
 
 
-def _ordered(notes: Sequence[Note], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
+def _ordered(notes: Sequence[KvEntry], queue: str, node: str, slots: int | None) -> list[Put | Drop]:
     """Return the writes that set an override or, for None, remove it. The node's entry is replaced if unreadable."""
     before: dict[str, Rows] = {}
     for note in notes:

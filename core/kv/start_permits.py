@@ -15,13 +15,13 @@ from callboard.core.storage.change_feed import GATE
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
     from callboard.core.limits.handover import Handover
     from callboard.core.records import Held, TakenJob, Token
 
 
-class Leave(NamedTuple):
+class StartPermit(NamedTuple):
     """Who may start; as `core.messages.StartsAnswered`."""
 
     free: list[Token]
@@ -32,13 +32,13 @@ class Leave(NamedTuple):
     serial: list[tuple[Token, str, str]]
 
 
-def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> Leave:
+def take_leave(store: KvStore, jobs: Sequence[TakenJob], overdue: Container[Token] = ()) -> StartPermit:
     """For 1,000 jobs at most. One read; and one write if any has a rate. Of two runs only one gets a job's leave.
 
     Those that are `overdue` are refused if they are successors still.
     """
     notes = holds_of(store, [job.id for job in jobs])
-    leave = Leave([], [], [], [], [], [])
+    leave = StartPermit([], [], [], [], [], [])
     asked: list[tuple[Token, Start, Change]] = []
     for job in jobs:
         note = notes.get(job.id)
@@ -69,7 +69,7 @@ def take_leave(store: NoteStore, jobs: Sequence[TakenJob], overdue: Container[To
     return leave
 
 
-def hand_over(store: NoteStore, handovers: Iterable[Handover]) -> None:
+def hand_over(store: KvStore, handovers: Iterable[Handover]) -> None:
     """Note that successors hold their keys, and that those from whom they have them may not start again.
 
     Where others write these notes meanwhile, it is tried again. Nothing is noted once the givers' session is over.
@@ -84,7 +84,7 @@ def hand_over(store: NoteStore, handovers: Iterable[Handover]) -> None:
         left, refused = [chain for chain, _ in failed], [change for _, change in failed]
 
 
-def _handing_over(chain: Sequence[Held], notes: Mapping[str, Note]) -> Change:
+def _handing_over(chain: Sequence[Held], notes: Mapping[str, KvEntry]) -> Change:
     """A taker whose key was stopped meanwhile runs all the same, and has no leave for another start."""
     flags = {run.id: without_leave(notes[run.id].place) | GAVE for run in chain[:-1] if run.id in notes}
     if (taker := notes.get(chain[-1].id)) is not None:
@@ -93,11 +93,11 @@ def _handing_over(chain: Sequence[Held], notes: Mapping[str, Note]) -> Change:
                   [Expect(HOLDS, job_id, notes[job_id].version) for job_id in flags], run=(chain[0].id, chain[0].token))
 
 
-def give_leave_back(store: NoteStore, job_id: str, version: int) -> None:
+def give_leave_back(store: KvStore, job_id: str, version: int) -> None:
     """The run that took it never started: the next one may, unless anybody has written the note since."""
     store.note([Change([put_flags(job_id, PENDING)], [Expect(HOLDS, job_id, version)])])
 
 
-def tell_started(store: NoteStore, runs: Sequence[Held]) -> None:
+def tell_started(store: KvStore, runs: Sequence[Held]) -> None:
     """News that these have started. Of a run that is over there are none: its job may have another leave by now."""
     store.note([Change(tells=[(GATE + run.id, STARTED, None)], run=(run.id, run.token)) for run in runs])

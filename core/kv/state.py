@@ -13,13 +13,13 @@ from callboard.core.errors import CodecError, Conflict, StaleToken
 from callboard.core.execution.result import decode_result, encode_result
 from callboard.core.execution.steps import OURS, pack_steps, steps_of
 from callboard.core.kv.runs import SAGA, STATE, STEP, UNDO
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, Sweep, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put, Sweep
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
     from callboard.core.records import Token
 
 STATE_MAX_BYTES: Final = 512 << 10
@@ -54,9 +54,9 @@ def decode_state(key: str, data: bytes) -> dict[str, Any]:
     return cast("dict[str, Any]", state)
 
 
-def load(store: NoteStore, job_id: str, key: str) -> Loaded:
+def load(store: KvStore, job_id: str, key: str) -> Loaded:
     """Read a key's state, and whether this job has saved it already."""
-    states, results = store.notes([These(STATE, [key]), These(STEP, [_result_id(job_id)])]).notes
+    states, results = store.notes([ByIds(STATE, [key]), ByIds(STEP, [_result_id(job_id)])]).notes
     result = steps_of(results[0].data).get(_RESULT, b"") if results else None
     return Loaded(key, states[0].data if states else b"", states[0].version if states else ABSENT, result)
 
@@ -70,7 +70,7 @@ def save_change(run: tuple[str, Token], loaded: Loaded, data: bytes, result: byt
                   [Expect(STATE, loaded.key, loaded.version)], run=run)
 
 
-def save(store: NoteStore, run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *,
+def save(store: KvStore, run: tuple[str, Token], loaded: Loaded, data: bytes, result: bytes, *,
          is_saga: bool = False) -> None:
     """Carry out that change. It may be called again after StoreUnavailable.
 
@@ -97,28 +97,28 @@ def _put(key: str, data: bytes) -> Put:
     return Put(STATE, key, data, place=crc32(key.encode(errors="replace")))  # a fixed place, for paging
 
 
-def read(store: NoteStore, key: str) -> dict[str, Any]:
+def read(store: KvStore, key: str) -> dict[str, Any]:
     """Return the saved state of a key; empty if there is none. Raises CodecError."""
-    (notes,) = store.notes([These(STATE, [key])]).notes
+    (notes,) = store.notes([ByIds(STATE, [key])]).notes
     return decode_state(key, notes[0].data if notes else b"")
 
 
-def all_states(store: NoteStore) -> Iterator[Note]:
+def all_states(store: KvStore) -> Iterator[KvEntry]:
     """Yield the note of each state, a page at a time and in no useful order. Its id is the key."""
     first, limit = 0, _PAGE
-    while len(notes := store.notes([InLine(STATE, limit=limit, first=first)]).notes[0]) == limit:
+    while len(notes := store.notes([InList(STATE, limit=limit, first=first)]).notes[0]) == limit:
         first, limit = notes[-1].place, _PAGE if notes[0].place < notes[-1].place else 2 * limit
         yield from (note for note in notes if note.place < first)
     yield from notes
 
 
-def forget(store: NoteStore, key: str) -> bool:
+def forget(store: KvStore, key: str) -> bool:
     """Remove a key's state. Return False if it had none."""
     absent = Change(expects=[Expect(STATE, key, ABSENT)])
     return not store.note([absent, Change([Drop(STATE, key)])], durable=True).done[0]
 
 
-def reseal(store: NoteStore, note: Note) -> None:
+def reseal(store: KvStore, note: KvEntry) -> None:
     """Encrypt a state with the current payload key, unless a job has just written it. Raises CodecError."""
     decode_state(note.id, note.data)  # what this process can't decrypt must not be written over
     store.note([Change([_put(note.id, note.data)], [Expect(STATE, note.id, note.version)])], durable=True)

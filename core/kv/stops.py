@@ -28,7 +28,7 @@ from callboard.core.kv.admission import (
 )
 from callboard.core.kv.compare_and_set import GUARD, ask_guard, decide_and_write, hold_guard, move_guard
 from callboard.core.kv.job_states import IDS_MAX
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, InLine, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect, InList, Put
 from callboard.core.limits.permits import UNTOUCHED, USED, without_leave
 from callboard.core.limits.stops import ends_ms, told_stop
 from callboard.core.limits.wait_lists import about_of
@@ -39,29 +39,29 @@ from callboard.core.text.printable import printable, span
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Found, Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import Found, KvEntry
 
 STOPS_MAX: Final = 1_000
 """Keys and families that are stopped at one time."""
 
 
-def stopped(store: NoteStore) -> dict[str, KeyStop]:
+def stopped(store: KvStore) -> dict[str, KeyStop]:
     """The stops that hold now, by name."""
-    found = store.notes([InLine(STOP, limit=STOPS_MAX)])
+    found = store.notes([InList(STOP, limit=STOPS_MAX)])
     return _holding(found.notes[0], found.now_ms)
 
 
-def stop_in_force(store: NoteStore, key: str) -> StopKey:
+def stop_in_force(store: KvStore, key: str) -> StopKey:
     """The order that would leave this name as it is now."""
-    found = store.notes([These(STOP, [key])])
+    found = store.notes([ByIds(STOP, [key])])
     stop = _holding(found.notes[0], found.now_ms).get(key)
     if stop is None:
         return StopKey(key, stopped=False)
     return StopKey(key, until_ms=stop.until_ms, reason=stop.reason, by=stop.by)
 
 
-def order_stop(store: NoteStore, order: StopKey) -> Done:
+def order_stop(store: KvStore, order: StopKey) -> Done:
     """Carry out an order that was checked. Its count is 0 if there was no stop to end, or a longer one stays.
 
     Raises:
@@ -74,17 +74,17 @@ def order_stop(store: NoteStore, order: StopKey) -> Done:
     return done
 
 
-def tidy_stops(store: NoteStore) -> None:
+def tidy_stops(store: KvStore) -> None:
     """Drop the stops whose time is over, and shut again what an older version has given new numbers."""
     _rewrite(store, lambda found: (_change(found, _holding(found.notes[1], found.now_ms)), Done()))
 
 
-def _rewrite(store: NoteStore, decide: Callable[[Found], tuple[Change | None, Done]]) -> Done:
-    return decide_and_write(store, [ask_guard(STOPS), InLine(STOP), InLine(LIMIT)], decide, "the stops of keys",
+def _rewrite(store: KvStore, decide: Callable[[Found], tuple[Change | None, Done]]) -> Done:
+    return decide_and_write(store, [ask_guard(STOPS), InList(STOP), InList(LIMIT)], decide, "the stops of keys",
                             durable=True)
 
 
-def _holding(notes: Sequence[Note], now_ms: int) -> dict[str, KeyStop]:
+def _holding(notes: Sequence[KvEntry], now_ms: int) -> dict[str, KeyStop]:
     return {stop.key: stop for stop in map(stop_in, notes) if stop.holds(now_ms)}
 
 
@@ -131,12 +131,12 @@ def _change(found: Found, stops: Mapping[str, KeyStop], *puts: Put) -> Change | 
     return Change([*writes, move_guard(STOPS) if stops else Drop(GUARD, STOPS)], expects, tells=ANEW)
 
 
-def _take_leaves(store: NoteStore, stop: KeyStop) -> None:
+def _take_leaves(store: KvStore, stop: KeyStop) -> None:
     """No node starts a job that holds the key, of whatever version it and its leader are.
 
     Where a note is written meanwhile, a node has taken its leave, or the leader has.
     """
-    (notes,) = store.notes([InLine(HOLDS)]).notes
+    (notes,) = store.notes([InList(HOLDS)]).notes
     covered = {about for about in {note.data for note in notes} if any(map(stop.covers, about_of(about).keys))}
     changes = [Change([put_flags(note.id, without_leave(note.place) | UNTOUCHED * (not note.place & USED))],
                       [Expect(HOLDS, note.id, note.version)], rings=rings_for(note.place))

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Ask, Change, Found, Noted
+    from callboard.core.kv.values import Ask, Change, Found, WriteResult
     from callboard.core.records import Epoch
 
 
-class NoteStore(Protocol):
+class KvStore(Protocol):
     """Key-value access, one transaction per call. With an epoch, a call is fenced and may raise StaleEpoch."""
 
     def notes(
@@ -20,7 +20,7 @@ class NoteStore(Protocol):
         """Run queries in one round trip, optionally with the head of the change feed and one kind's list lengths."""
         ...
 
-    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         """Apply the changes whose conditions hold. Writing only entries takes at most two round trips.
 
         All conditions refer to the state before the transaction. Of two writes to one entry the later wins; of two

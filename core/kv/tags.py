@@ -20,8 +20,8 @@ from callboard.core.body import may_have_tags, read_body
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.job_states import states_of
-from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Expect, InLine, Put
-from callboard.core.records import JobState, NewPack
+from callboard.core.kv.values import NUMBER_MAX, Change, Drop, Expect, InList, Put
+from callboard.core.records import JobState, NewBatch
 from callboard.core.storage.batches import ids_in, parts_in
 from callboard.core.storage.ids import ids_from
 from callboard.core.storage.key_fingerprints import sealing_of
@@ -30,13 +30,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
     from callboard.core.kv.events import Joining
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, NewJob, PushReceipt
 
 TAG: Final = "tag"
 TAGGED: Final = "tagged"
-ANY_DUE: Final = InLine(TAGGED, limit=1, last=None)
+ANY_DUE: Final = InList(TAGGED, limit=1, last=None)
 """The query for whether any batch is due for cleanup."""
 FIRST_LOOK_MS: Final = 600_000
 LOOK_MAX_MS: Final = 4 * 3_600_000
@@ -125,7 +125,7 @@ def push_within(store: JobStore, jobs: Sequence[NewJob], connection: object, now
 
 def _tagged(jobs: Sequence[NewJob]) -> Iterator[tuple[str, Sequence[str]]]:
     for part in parts_in(jobs):
-        job, bodies = (part.job, part.bodies) if isinstance(part, NewPack) else (part, (part.body,))
+        job, bodies = (part.job, part.bodies) if isinstance(part, NewBatch) else (part, (part.body,))
         if may_have_tags(job.body):  # either all jobs of a batch have tags, or none
             for job_id, body in zip(ids_from(job.id, len(bodies)), bodies, strict=True):
                 if tags := _tags_in(body):
@@ -171,12 +171,12 @@ def _packed(batch: Batch) -> bytes:
 
 def in_use(store: JobStore) -> bool:
     """Return True if the index has any job."""
-    return bool(store.notes([InLine(TAGGED, limit=1)]).notes[0])
+    return bool(store.notes([InList(TAGGED, limit=1)]).notes[0])
 
 
 def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], Mark | None]:
     """Return the ids of jobs that may have the tag, newest first, and the next cursor or None. One round trip."""
-    found = store.notes([InLine(TAG, line, _READ, mark.place) for line in lines_of(store, tag)]).notes
+    found = store.notes([InList(TAG, line, _READ, mark.place) for line in lines_of(store, tag)]).notes
     notes = sorted((note for some in found for note in some), key=lambda note: (note.place, note.id))[:_READ]
     every = [(note.place, job_id) for note in notes for job_id in reversed(_ids_in(note))]
     start = min(mark.passed, sum(place == mark.place for place, _ in every))
@@ -190,7 +190,7 @@ def read(store: JobStore, tag: str, mark: Mark, most: int) -> tuple[list[str], M
     return ids, Mark(last, sum(place == last for place, _ in every[:stop]))
 
 
-def _ids_in(note: Note) -> list[str]:
+def _ids_in(note: KvEntry) -> list[str]:
     """Decode an entry's job ids. A malformed entry gives none, and the search continues without it."""
     try:
         found = decode(note.data)
@@ -212,8 +212,8 @@ def sweep(store: JobStore, epoch: Epoch, batches_max: int) -> int:
     Returns:
         The number of batches to request next, or 0 if no more are due.
     """
-    (notes,) = store.notes([InLine(TAGGED, limit=batches_max, last=None)], epoch).notes
-    due: list[tuple[Note, Batch | None]] = []
+    (notes,) = store.notes([InList(TAGGED, limit=batches_max, last=None)], epoch).notes
+    due: list[tuple[KvEntry, Batch | None]] = []
     ids: list[str] = []
     for note in notes:
         if len(ids) >= _LOOKED_AT:
@@ -231,7 +231,7 @@ def sweep(store: JobStore, epoch: Epoch, batches_max: int) -> int:
     return max(1, min(_BATCH, _LOOKED_AT * len(due) // max(1, len(ids))))
 
 
-def _after_look(note: Note, batch: Batch | None, there: set[str]) -> list[Put | Drop]:
+def _after_look(note: KvEntry, batch: Batch | None, there: set[str]) -> list[Put | Drop]:
     if batch is None:  # a newer version may know what it means
         return [Put(TAGGED, note.id, None, place=LOOK_MAX_MS, from_now=True)]
     left = {old: new for new, old in enumerate(at for at, job_id in enumerate(batch.ids) if job_id in there)}
@@ -243,7 +243,7 @@ def _after_look(note: Note, batch: Batch | None, there: set[str]) -> list[Put | 
     return [*over, Put(TAGGED, note.id, _packed(rest), place=rest.pause_ms, from_now=True)]
 
 
-def _batch_in(note: Note) -> Batch | None:
+def _batch_in(note: KvEntry) -> Batch | None:
     """Decode a batch, or return None if it is malformed."""
     try:
         found = decode(note.data, array_max=_ELEMENTS_MAX)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Protocol
 from zlib import crc32
 
-from callboard.core.kv.job_states import TellsStates, states_of
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.values import InLine, Put
+from callboard.core.kv.job_states import StateReader, states_of
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.values import InList, Put
 from callboard.core.lifecycle import LIVE
 from callboard.core.records import Ticket
 
@@ -20,7 +20,7 @@ _LINES: Final = 256
 """Tickets are spread over so many lines by their keys: a reader of one key reads one, and a new leader all."""
 
 
-class _Store(NoteStore, TellsStates, Protocol):
+class _Store(KvStore, StateReader, Protocol):
     """A store that reads notes and the states of jobs."""
 
 
@@ -29,9 +29,9 @@ def put_ticket(ticket: Ticket) -> Put:
     return Put(TURN, ticket.job_id, ticket.key.encode(), _line_of(ticket.key), ticket.number)
 
 
-def read_tickets(store: NoteStore, lines: Collection[str]) -> tuple[Ticket, ...]:
+def read_tickets(store: KvStore, lines: Collection[str]) -> tuple[Ticket, ...]:
     """Return the tickets in these lines. For no lines, the store is not asked."""
-    found = store.notes([InLine(TURN, line) for line in sorted(lines)]).notes if lines else ()
+    found = store.notes([InList(TURN, line) for line in sorted(lines)]).notes if lines else ()
     return tuple(Ticket(note.id, note.data.decode(errors="replace"), note.place) for notes in found for note in notes)
 
 

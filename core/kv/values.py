@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.lifecycle import Event
-    from callboard.core.records import JobState, NewJob, News, Token
+    from callboard.core.records import JobChange, JobState, NewJob, Token
 
 ABSENT: Final = 0
 """The version of a note that is not there."""
@@ -20,7 +20,7 @@ ID_MAX: Final = 400
 """Characters; a line of jobs is no longer. Together they fit into one index of MariaDB."""
 
 
-class Note(NamedTuple):
+class KvEntry(NamedTuple):
     """A row beside the jobs. Its kind and id name it; it stands in a line of its kind, at a place.
 
     Attributes:
@@ -38,14 +38,14 @@ class Note(NamedTuple):
 # Reading --------------------------------------------------------------------------------------------------------------
 
 
-class These(NamedTuple):
+class ByIds(NamedTuple):
     """Notes by id, in any order, each once; those that are not there are left out."""
 
     kind: str
     ids: Sequence[str]
 
 
-class InLine(NamedTuple):
+class InList(NamedTuple):
     """The first notes of a line, by place and then by id.
 
     Attributes:
@@ -60,7 +60,7 @@ class InLine(NamedTuple):
     last: int | None = NUMBER_MAX
 
 
-Ask = These | InLine
+Ask = ByIds | InList
 
 
 class Found(NamedTuple):
@@ -69,13 +69,13 @@ class Found(NamedTuple):
     Attributes:
         now_ms: the store's time.
         notes: for each that was asked for.
-        news: oldest first. What a workflow's job returned is not among their data: see `Heard`.
+        news: oldest first. What a workflow's job returned is not among their data: see `AckChanges`.
         lengths: by line; no line is empty.
     """
 
     now_ms: int
-    notes: tuple[tuple[Note, ...], ...]
-    news: tuple[News, ...]
+    notes: tuple[tuple[KvEntry, ...], ...]
+    news: tuple[JobChange, ...]
     lengths: Mapping[str, int]
 
 
@@ -95,7 +95,7 @@ class Expect(NamedTuple):
     unexpired: bool = False
 
 
-class Heard(NamedTuple):
+class AckChanges(NamedTuple):
     """Data that the store has already, and that need not travel: those of news which the change hears."""
 
     n: int
@@ -111,7 +111,7 @@ class Put(NamedTuple):
 
     kind: str
     id: str
-    data: bytes | Heard | None
+    data: bytes | AckChanges | None
     line: str = ""
     place: int = 0
     from_now: bool = False
@@ -189,7 +189,7 @@ class Change(NamedTuple):
     owner: str = ""
 
 
-class Noted(NamedTuple):
+class WriteResult(NamedTuple):
     """What an act did.
 
     Attributes:

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.kv.changes import record_start
-from callboard.core.kv.values import Change, Drop, InLine, Put, These
+from callboard.core.kv.values import ByIds, Change, Drop, InList, Put
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Sequence
 
-    from callboard.core.kv.store import NoteStore
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.store import KvStore
+    from callboard.core.kv.values import KvEntry
 
 VERSION: Final = "version"
 VERSION_MAX: Final = 100
@@ -54,21 +54,21 @@ def replaced(new: Started, known: Sequence[Started], live: Collection[str]) -> s
     return next((one.version for one in before if one.version != new.version), None)
 
 
-def note_start(store: NoteStore, new: Started, live: Collection[str]) -> None:
+def note_start(store: KvStore, new: Started, live: Collection[str]) -> None:
     """Record a node's version, and the deploy if it is one. `live` has boot ids. Raises the store's errors."""
-    (notes,) = store.notes([InLine(VERSION, limit=_READ_MAX)]).notes
+    (notes,) = store.notes([InList(VERSION, limit=_READ_MAX)]).notes
     ended = [Drop(VERSION, note.id) for note in notes if note.id not in live]
     put = Put(VERSION, new.boot_id, encode(new[1:], max_bytes=_DATA_MAX_BYTES), from_now=True)
     store.note([Change([put, *ended[:-ENDED_MAX]])])
     record_start(store, new.program, new.node, new.version, replaced(new, _started(notes), live))
 
 
-def versions_of(store: NoteStore, boot_ids: Sequence[str]) -> dict[str, Started]:
+def versions_of(store: KvStore, boot_ids: Sequence[str]) -> dict[str, Started]:
     """Return the versions of those of these nodes that reported one, by boot id."""
-    return {one.boot_id: one for one in _started(*store.notes([These(VERSION, boot_ids)]).notes)} if boot_ids else {}
+    return {one.boot_id: one for one in _started(*store.notes([ByIds(VERSION, boot_ids)]).notes)} if boot_ids else {}
 
 
-def _started(notes: Iterable[Note]) -> list[Started]:
+def _started(notes: Iterable[KvEntry]) -> list[Started]:
     """Decode entries, skipping unreadable ones. Those nodes' versions are unknown."""
     found: list[Started] = []
     for note in notes:

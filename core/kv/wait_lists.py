@@ -5,20 +5,20 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.checks import check_page
-from callboard.core.records import DueTime, Front
+from callboard.core.records import DueTime, ListHead
 from callboard.core.storage.wait_lists import LATER
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.records import Lines
+    from callboard.core.records import WaitLists
 
 
 
-class LineStore(Protocol):
+class WaitListStore(Protocol):
     """Reading of wait lists; see `core/storage/wait_lists.py`."""
 
-    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
+    def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """Read the heads of wait lists, and optionally the lengths of all lists of one kind, in one round trip.
 
         Args:
@@ -28,16 +28,16 @@ class LineStore(Protocol):
         ...
 
 
-class LineReads(LineStore, Protocol):
-    """Queries built on `LineStore.lines`."""
+class WaitListReads(WaitListStore, Protocol):
+    """Queries built on `WaitListStore.lines`."""
 
     def due_times(self, limit: int) -> tuple[DueTime, ...]:
         """Return the due times of up to 1,000 delayed jobs, earliest first, excluding unroutable ones."""
         check_page(limit)
-        (first,) = self.lines([Front(LATER, limit)]).fronts
+        (first,) = self.lines([ListHead(LATER, limit)]).fronts
         return tuple(DueTime(one.queue, one.place) for one in first)
 
     def first_in_line(self, queues: Sequence[str]) -> Mapping[str, int]:
         """Return the time (ms) since which each queue's next job has waited, omitting queues with no ready job."""
-        fronts = self.lines([Front(queue, 1) for queue in queues]).fronts
+        fronts = self.lines([ListHead(queue, 1) for queue in queues]).fronts
         return {first[0].queue: first[0].due_ms for first in fronts if first}

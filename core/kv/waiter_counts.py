@@ -9,30 +9,30 @@ import msgspec
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.kv.values import Put, These
+from callboard.core.kv.values import ByIds, Put
 from callboard.core.limits.tenants import PARTS_MAX, TENANTS_MAX, TenantWait
-from callboard.core.limits.waiter_counts import CROWDS_MAX, LINES_MAX, Crowd
+from callboard.core.limits.waiter_counts import CROWDS_MAX, LINES_MAX, WaiterGroup
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
 
 CENSUS: Final = "census"
 """One note, whose place is when it was counted."""
 _NOW: Final = "now"
 _MAX_BYTES: Final = 1 << 20
-ASK_CENSUS: Final = These(CENSUS, (_NOW,))
+ASK_CENSUS: Final = ByIds(CENSUS, (_NOW,))
 
 
-def put_census(crowds: Sequence[Crowd], tenants: Sequence[TenantWait], now_ms: int) -> Put:
+def put_census(crowds: Sequence[WaiterGroup], tenants: Sequence[TenantWait], now_ms: int) -> Put:
     """The note of who waits now."""
     rows = [[one.name, one.jobs, one.keys, dict(one.lines)] for one in crowds]
     whose = [[one.name, one.jobs, [list(part) for part in one.parts]] for one in tenants]
     return Put(CENSUS, _NOW, encode([rows, whose], max_bytes=_MAX_BYTES, what="the count of who waits"), place=now_ms)
 
 
-def tenants_in(note: Note) -> tuple[TenantWait, ...] | None:
+def tenants_in(note: KvEntry) -> tuple[TenantWait, ...] | None:
     """Return the counts by tenant; None if they can't be read, or the leader's version writes none."""
     match _decoded(note):
         case [_, rows, *_]:
@@ -44,7 +44,7 @@ def tenants_in(note: Note) -> tuple[TenantWait, ...] | None:
     return None
 
 
-def census_in(note: Note) -> tuple[Crowd, ...] | None:
+def census_in(note: KvEntry) -> tuple[WaiterGroup, ...] | None:
     """None where it can't be read."""
     match _decoded(note):
         case [list(rows), *_]:
@@ -54,16 +54,16 @@ def census_in(note: Note) -> tuple[Crowd, ...] | None:
             return None
 
 
-def _crowd(row: Any) -> Crowd | None:
+def _crowd(row: Any) -> WaiterGroup | None:
     match row:
         case [str(name), int(jobs), int(keys), dict(lines), *_] if len(lines) <= LINES_MAX and all(
                 type(line) is str and type(length) is int and 0 < length <= jobs for line, length in lines.items()):
-            return Crowd(name, jobs, keys, tuple(lines.items()))
+            return WaiterGroup(name, jobs, keys, tuple(lines.items()))
         case _:
             return None
 
 
-def _decoded(note: Note) -> Any:
+def _decoded(note: KvEntry) -> Any:
     try:
         return decode(note.data, max_bytes=_MAX_BYTES)
     except CodecError:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.checks import PAGE_MAX
 from callboard.core.kv.admission import LIMIT, SPENT, STOP, keys_in
 from callboard.core.kv.stops import STOPS_MAX
-from callboard.core.kv.values import NUMBER_MAX, InLine, These
+from callboard.core.kv.values import NUMBER_MAX, ByIds, InList
 from callboard.core.kv.waiter_counts import ASK_CENSUS, census_in, tenants_in
 from callboard.core.limits.tenants import tenants_of
 from callboard.core.limits.wait_lists import KEY, RESTS, asked_ms_of
@@ -16,17 +16,17 @@ from callboard.core.limits.wait_reason import Keys
 from callboard.core.limits.waiter_counts import CROWDS_MAX, Names, crowds_of
 from callboard.core.monitoring.waiting import TIMED_MAX, Seen, Waits, is_cut, waits_of
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import Front, JobState, PageMark, Waiter
+from callboard.core.records import JobState, ListHead, PageMark, Waiter
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.wait_lists import FLOW, FOR_GATE, GATE_LATER, LATER, STEP
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-    from callboard.core.kv.store import NoteStore
+    from callboard.core.kv.store import KvStore
     from callboard.core.kv.values import Ask
     from callboard.core.limits.tenants import TenantWait
-    from callboard.core.limits.waiter_counts import Crowd
+    from callboard.core.limits.waiter_counts import WaiterGroup
     from callboard.core.ports import JobStore
     from callboard.core.records import JobRecord, KeyRow, QueueCounts, WaitingCount
 
@@ -38,7 +38,7 @@ _ROWS: Final = 1_000
 """Jobs that are looked at, of all lines together; but some of each."""
 _SOME: Final = 3
 _FIRST: Final = 20
-_ALL_KEYS: Final = InLine(LIMIT, limit=NAMED_MAX), InLine(STOP, limit=STOPS_MAX)
+_ALL_KEYS: Final = InList(LIMIT, limit=NAMED_MAX), InList(STOP, limit=STOPS_MAX)
 LINES_MAX: Final = 100
 """Lines of keys and tenants whose fronts are read: the longest."""
 _GATED_MAX: Final = 1_000
@@ -70,7 +70,7 @@ class KeyWaits(NamedTuple):
     """
 
     keys: Keys
-    crowds: tuple[Crowd, ...]
+    crowds: tuple[WaiterGroup, ...]
     fronts: Mapping[str, Sequence[Waiter]]
     since_ms: Mapping[str, int]
     own: str
@@ -103,11 +103,11 @@ def key_waits(store: JobStore, own: str = "") -> KeyWaits:
                     at_least=many and not counts, tenants=tenants)
 
 
-def read_keys(store: NoteStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:
+def read_keys(store: KvStore, keys: Iterable[str], named: Sequence[KeyRow] | None = None) -> Keys:
     """These keys with what they have spent, and all that have numbers or a stop; `named`: those, as they were read."""
     own = sorted(set(keys))
     families = sorted({f"{key[:at + 1]}*" for key in own for at, letter in enumerate(key) if letter == ":"})
-    asks: list[Ask] = [These(kind, [*own, *families][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
+    asks: list[Ask] = [ByIds(kind, [*own, *families][:PAGE_MAX]) for kind in (LIMIT, SPENT, STOP)]
     found = store.notes([*asks, *(_ALL_KEYS if named is None else ())])
     named = keys_in(found.notes[3], (), found.notes[4]) if named is None else named
     return Keys((*named, *keys_in(*found.notes[:3])), found.now_ms)
@@ -119,22 +119,22 @@ def _some_lengths(store: JobStore, named: Sequence[KeyRow]) -> dict[str, int]:
     own = [KEY + row.key for row in sorted(named, key=lambda row: row.stop is None) if not row.key.endswith("*")]
     lines = list(dict.fromkeys([*first, *own[:CROWDS_MAX]]))
     most = min(PAGE_MAX, WAITING_MAX // max(1, len(lines)))
-    fronts = store.lines([Front(line, most) for line in lines]).fronts
+    fronts = store.lines([ListHead(line, most) for line in lines]).fronts
     return {line: len(front) for line, front in zip(lines, fronts, strict=True) if front}
 
 
-def _fronts(store: JobStore, crowds: Sequence[Crowd]) -> dict[str, Sequence[Waiter]]:
+def _fronts(store: JobStore, crowds: Sequence[WaiterGroup]) -> dict[str, Sequence[Waiter]]:
     """Short lines are read whole, and leave their share to the long ones."""
     lines = sorted((length, line) for crowd in crowds for line, length in crowd.lines)
-    asks: list[Front] = []
+    asks: list[ListHead] = []
     left = _ROWS
     for at, (length, line) in enumerate(lines):
-        asks.append(Front(line, max(_SOME, min(length, left // (len(lines) - at)))))
+        asks.append(ListHead(line, max(_SOME, min(length, left // (len(lines) - at)))))
         left -= asks[-1].limit
     return {ask.line: front for ask, front in zip(asks, store.lines(asks).fronts, strict=True)} if asks else {}
 
 
-def _since_ms(store: JobStore, crowds: Sequence[Crowd], fronts: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
+def _since_ms(store: JobStore, crowds: Sequence[WaiterGroup], fronts: Mapping[str, Sequence[Waiter]]) -> dict[str, int]:
     """The place of one that was let in and had to stand back has no time: the first such one of each crowd is read."""
     seen = {crowd.name: [one for line, _ in crowd.lines for one in fronts[line]] for crowd in crowds}
     back = [job_id for some in seen.values() for job_id in [one.id for one in some if not asked_ms_of(one.place)][:1]]
@@ -162,13 +162,14 @@ def read_waits(store: JobStore, counts: Sequence[QueueCounts], now_ms: int,
     steps_cut, limits_cut = is_cut(one.others for one in counted), is_cut(one.lines for one in counted)
     stepped = [one.queue for one in counts if one.delayed] if steps_cut else [
         one.queue for one in counted if one.others]
-    asks = [*(Front(one.queue, _FRONT) for one in counts if one.ready),
-            *(Front(line + queue, _FRONT) for queue in stepped for line in (STEP, FLOW)),
-            *([Front(LATER, TIMED_MAX)] if steps_cut or limits_cut else [])]
+    asks = [*(ListHead(one.queue, _FRONT) for one in counts if one.ready),
+            *(ListHead(line + queue, _FRONT) for queue in stepped for line in (STEP, FLOW)),
+            *([ListHead(LATER, TIMED_MAX)] if steps_cut or limits_cut else [])]
     later = None
     if any(one.lines for one in counted):
         lines, later = _probed(store, counts) if limits_cut else _longest(store)
-        asks += [Front(GATE_LATER, TIMED_MAX), *(Front(line, max(_FRONT, _GATED_MAX // len(lines))) for line in lines)]
+        asks += [ListHead(GATE_LATER, TIMED_MAX),
+                 *(ListHead(line, max(_FRONT, _GATED_MAX // len(lines))) for line in lines)]
     if not asks:
         return {}
     fronts = {ask.line: [*front] for ask, front in zip(asks, store.lines(asks).fronts, strict=True)}

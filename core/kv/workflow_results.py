@@ -6,7 +6,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.kv.large_results import whole
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.kv.workflows import RESULT
 from callboard.core.storage.ids import LONE, MEMBER
 from callboard.core.storage.key_fingerprints import sealing_of
@@ -38,7 +38,7 @@ def results_of(store: JobStore, step_id: str) -> dict[int, bytes]:
 
 def _result_of(store: JobStore, job_id: str) -> bytes | None:
     """Load one job's result, so that thousands of parallel chains don't each read the whole previous step."""
-    (found,) = store.notes([These(RESULT, [job_id])]).notes
+    (found,) = store.notes([ByIds(RESULT, [job_id])]).notes
     if not found or not found[0].data:
         return None
     sealing = sealing_of(store)

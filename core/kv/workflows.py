@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from callboard.core.errors import Conflict
 from callboard.core.kv.runs import AWAITS, DATA, PROGRESS, SAGA, STEP, WAKES, stream_id, undone_id
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, Heard, InLine, Move, Put, Sweep, These
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.values import ABSENT, AckChanges, ByIds, Change, Drop, Expect, InList, Move, Put, Sweep
 from callboard.core.lifecycle import Event
-from callboard.core.records import FlowEnd, FlowNews, FlowReceipt, FlowRow, JobState
+from callboard.core.records import FlowChanges, FlowEnd, FlowReceipt, FlowRow, JobState
 from callboard.core.storage.change_feed import flows_in
 from callboard.core.storage.ids import MEMBER, step_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.records import Epoch, FlowMove, JobRecord, NewJob, Token
 
 PLAN: Final = "plan"
@@ -36,7 +36,7 @@ _ENDS: Final = {FlowEnd.CONCLUDE: Event.CONCLUDE, FlowEnd.GIVE_UP: Event.GIVE_UP
                 FlowEnd.RESUME: Event.RESUME}
 
 
-class FlowStore(NoteStore, Protocol):
+class FlowStore(KvStore, Protocol):
     """Plans and results of workflows, and the moves of their jobs."""
 
     def records(self, job_ids: Sequence[str]) -> tuple[JobRecord, ...]:
@@ -47,17 +47,17 @@ class FlowStore(NoteStore, Protocol):
         """See `OperatorStore.job_states`, which the store implements."""
         ...
 
-    def flow_news(self, epoch: Epoch, limit: int, also: Sequence[str] = ()) -> FlowNews:
+    def flow_news(self, epoch: Epoch, limit: int, also: Sequence[str] = ()) -> FlowChanges:
         """Read up to `limit` change-feed entries, their workflows, and the workflows in `also`.
 
         The result also has up to `LOOKS_MAX` workflows that are due for a check, and the first wake-up requests for
         sleeping jobs (`core/kv/events.py`).
         """
-        asks = [InLine(PLAN, limit=LOOKS_MAX, last=None), InLine(WAKES, limit=CALLS_MAX), InLine(SAGA, limit=1)]
+        asks = [InList(PLAN, limit=LOOKS_MAX, last=None), InList(WAKES, limit=CALLS_MAX), InList(SAGA, limit=1)]
         found = self.notes(asks, epoch, news_max=limit + 1)
         news, (due, calls, sagas) = found.news[:limit], found.notes
         flows = list(dict.fromkeys([*flows_in(news), *also, *(note.id for note in due)]))
-        return FlowNews(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due),
+        return FlowChanges(news, _rows(self, flows, due), len(found.news) > limit, frozenset(note.id for note in due),
                         calls, found.now_ms, sagas[0].place if sagas else None)
 
     def flow(self, flow_id: str) -> FlowRow | None:
@@ -106,7 +106,7 @@ class FlowStore(NoteStore, Protocol):
 
         They are keyed by index, which is `core.storing.ids.LONE` in a single-job step.
         """
-        (results,) = self.notes([InLine(RESULT, step_id)]).notes
+        (results,) = self.notes([InList(RESULT, step_id)]).notes
         return {note.place: note.data for note in results}
 
 
@@ -115,16 +115,16 @@ def put_plan(flow: str, plan: bytes, look_ms: int) -> Put:
     return Put(PLAN, flow, plan, place=look_ms)
 
 
-def put_result(job_id: str, result: bytes | Heard) -> Put:
+def put_result(job_id: str, result: bytes | AckChanges) -> Put:
     """Return the write that stores a workflow job's result."""
     return Put(RESULT, job_id, result, *step_of(job_id))
 
 
-def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[Note] = ()) -> tuple[FlowRow, ...]:
+def _rows(store: FlowStore, flows: Sequence[str], known: Sequence[KvEntry] = ()) -> tuple[FlowRow, ...]:
     """Read workflow rows. One without a stored plan gets the body of its own job, which has the initial plan."""
     plans = {note.id: note for note in known}
     if unread := [flow for flow in flows if flow not in plans]:
-        plans.update((note.id, note) for note in store.notes([These(PLAN, unread)]).notes[0])
+        plans.update((note.id, note) for note in store.notes([ByIds(PLAN, unread)]).notes[0])
     own = _records(store, [flow for flow in flows if flow not in plans])
     return tuple(FlowRow(flow, plans[flow].version, plans[flow].data, None) if flow in plans
                  else FlowRow(flow, ABSENT, b"", own[flow].body if flow in own else None) for flow in flows)
@@ -153,7 +153,7 @@ def _writes(move: FlowMove, found: Mapping[str, JobRecord]) -> list[Put | Drop |
     records = [found[job_id] for job_id in move.found if job_id in found]
     return [
         put_plan(move.flow, move.plan, round(move.look_s * 1000))._replace(from_now=True),
-        *(put_result(job_id, Heard(n)) for n, job_id in move.keep),
+        *(put_result(job_id, AckChanges(n)) for n, job_id in move.keep),
         *(put_result(one.id, one.result or b"") for one in records if one.state is JobState.COMPLETED),
         *(Drop(kind, job_id) for job_id in move.anew for kind in (RESULT, AWAITS, PROGRESS)),  # the last write counts
         *(Sweep(STEP, job_id) for job_id in move.anew),

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.leader.eager_assign import head_start
 from callboard.core.leader.failure_detector import SUSPECT_SHARE
-from callboard.core.records import StandingOrder, UniqueUntil
+from callboard.core.records import DirectDispatch, UniqueUntil
 from callboard.core.storage.ids import is_member, split_id
 from callboard.core.storage.placement import ready_at_once
 
@@ -28,7 +28,7 @@ QUEUES_MAX: Final = 1_000
 """With more queues the leader gives each job away: it says all orders anew whenever it begins to wait."""
 
 
-def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[StandingOrder, ...]:
+def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:
     """What a leader leaves that found nothing to do: for each queue, the slots that `head_start` would fill first.
 
     Args:
@@ -37,11 +37,11 @@ def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] 
         but: queues that get none: an order would hold past the end of their opening hours.
     """
     pools = {(view.session, pool.report.name): pool for view in survey.sessions for pool in view.pools}
-    orders: list[StandingOrder] = []
+    orders: list[DirectDispatch] = []
     for first in head_start(survey, own, QUEUES_MAX, but).assignments:
         pool = pools[first.session, first.pool]
         most = min(pool.report.slots, pool.held + first.jobs)
-        orders.append(StandingOrder(first.session, first.pool, first.queue, most))
+        orders.append(DirectDispatch(first.session, first.pool, first.queue, most))
     return tuple(orders)
 
 

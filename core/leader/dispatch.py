@@ -37,7 +37,7 @@ class Phase(Enum):
     WOKEN = "it was idle, and jobs may have come: the head start may be given before any look"
 
 
-class Then(Enum):
+class NextAction(Enum):
     """What follows a round."""
 
     WAIT = "have the store ring"
@@ -112,18 +112,18 @@ class Dispatch(NamedTuple):
 
     # Decisions
 
-    def after_no_plan(self, ready: int) -> Then:
+    def after_no_plan(self, ready: int) -> NextAction:
         """So many jobs are ready, and none can be given."""
-        return Then.NOTHING if self.waits or (self.lone and ready) else Then.WAIT
+        return NextAction.NOTHING if self.waits or (self.lone and ready) else NextAction.WAIT
 
-    def after_plan(self, *, planned: int, given: int, ready: int, most: int) -> Then:
+    def after_plan(self, *, planned: int, given: int, ready: int, most: int) -> NextAction:
         """So many jobs were given, of those that were planned and ready; `most` is the limit of survey and plan."""
         if given == ready < most:
-            return Then.WAIT  # nothing is left that the survey saw: what came since is seen by the store
+            return NextAction.WAIT  # nothing is left that the survey saw: what came since is seen by the store
         if given and (not self.lone or given >= most or given < planned or self.seen.isolated):
-            return Then.ROUND
-        return Then.NOTHING
+            return NextAction.ROUND
+        return NextAction.NOTHING
 
-    def after_ahead(self, *, planned: int, given: int) -> Then:
+    def after_ahead(self, *, planned: int, given: int) -> NextAction:
         """The head start gave so many. If a lone leader had room for more, these were all."""
-        return Then.WAIT if self.lone and 0 < given < planned else Then.ROUND
+        return NextAction.WAIT if self.lone and 0 < given < planned else NextAction.ROUND

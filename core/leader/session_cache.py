@@ -18,7 +18,7 @@ KEEP_FROM: Final = 32
 """Sessions. To read fewer costs a store no more than to note each change of theirs."""
 
 
-class Kept(NamedTuple):
+class CachedSessions(NamedTuple):
     """What a leader knows of the sessions.
 
     Attributes:
@@ -34,22 +34,22 @@ class Kept(NamedTuple):
         return self.number if len(self.views) >= keep_from else None
 
 
-def keep(number: int, sessions: Iterable[SessionView]) -> Kept:
+def keep(number: int, sessions: Iterable[SessionView]) -> CachedSessions:
     """All sessions were read."""
-    return Kept(number, {view.session: view for view in sessions})
+    return CachedSessions(number, {view.session: view for view in sessions})
 
 
-def merge(kept: Kept, survey: Survey) -> Kept | None:
+def merge(kept: CachedSessions, survey: Survey) -> CachedSessions | None:
     """What to keep after a survey; None: something does not fit, and all sessions are to be read."""
     if survey.live is None:
         return keep(survey.number, survey.sessions)
     views = {**kept.views, **{view.session: view for view in sorted(survey.sessions, key=_session)}}
     if len(views) != survey.live:  # some have ended
         return None
-    return Kept(survey.number, views)
+    return CachedSessions(survey.number, views)
 
 
-def complete(survey: Survey, kept: Kept) -> Survey:
+def complete(survey: Survey, kept: CachedSessions) -> Survey:
     """The survey with all sessions; `kept`: what `merge` made of it."""
     return survey if survey.live is None else survey._replace(sessions=tuple(kept.views.values()), live=None)
 

@@ -21,7 +21,7 @@ class Reading(NamedTuple):
     ttl_s: float
 
 
-class Namesake(NamedTuple):
+class SameNameSession(NamedTuple):
     """A session that has the name of a node which waits for it to end.
 
     Attributes:
@@ -38,20 +38,20 @@ class Namesake(NamedTuple):
 
 
 def wait_for(
-    namesake: Namesake | None, session: SessionId, counter: int, now_s: float, patience_s: float
-) -> tuple[Namesake, bool]:
+    namesake: SameNameSession | None, session: SessionId, counter: int, now_s: float, patience_s: float
+) -> tuple[SameNameSession, bool]:
     """One look at a namesake: what to remember, and whether it lives, so that waiting is in vain.
 
     A dead one's counter stands still: it is waited for, however long it takes until there is a leader that has watched
     it long enough. A living one may be stopping just now: that is waited for as long as the patience lasts.
     """
     if namesake is None:
-        return Namesake(session, counter, now_s), False
+        return SameNameSession(session, counter, now_s), False
     moved = namesake.moved or (session, counter) != (namesake.session, namesake.counter)
     return namesake._replace(moved=moved), moved and now_s - namesake.since_s > patience_s
 
 
-class Still(NamedTuple):
+class StalledSession(NamedTuple):
     """How long a counter has stood still, in seconds of counted time; and whether it ever moved in this term."""
 
     counter: int
@@ -71,7 +71,7 @@ class Watch(NamedTuple):
 
     gap_max_s: float = GAP_MAX_S
     read_s: float | None = None
-    seen: Mapping[SessionId, Still] = MappingProxyType({})
+    seen: Mapping[SessionId, StalledSession] = MappingProxyType({})
 
 
 def observe(
@@ -93,13 +93,13 @@ def observe(
     if not ok:
         return Watch(watch.gap_max_s, None, watch.seen), ()
     gap_s = 0.0 if watch.read_s is None else min(max(now_s - watch.read_s, 0.0), watch.gap_max_s)
-    seen: dict[SessionId, Still] = {}
+    seen: dict[SessionId, StalledSession] = {}
     for session, reading in readings.items():
         before = watch.seen.get(session)
         if before is None:
-            seen[session] = Still(reading.counter, 0.0)
+            seen[session] = StalledSession(reading.counter, 0.0)
         elif before.counter != reading.counter:
-            seen[session] = Still(reading.counter, 0.0, moved=True)
+            seen[session] = StalledSession(reading.counter, 0.0, moved=True)
         else:
             seen[session] = before._replace(still_s=before.still_s + gap_s)
     ended = tuple(sorted(session for session, still in seen.items() if still.still_s >= readings[session].ttl_s))

@@ -6,8 +6,10 @@ job, and what is ready costs no more than before. The leader gives them to sessi
 digest, which they registered), and to nobody else: rolling deploys burn no attempts, and nothing goes round in circles.
 
 A job that a node can't open for want of its payload key waits in the same way, on a shelf of its queue, its name and
-the key's mark (`core/storage/key_fingerprints.py`): for a session that knows the name and has registered the mark. So does a job
-whose arguments the function of its node does not take, with the mark of what they need (`core/definitions/signature_compat.py`).
+the key's mark (`core/storage/key_fingerprints.py`): for a session that knows the name and has registered the mark. So
+does a job
+whose arguments the function of its node does not take, with the mark of what they need
+(`core/definitions/signature_compat.py`).
 """
 
 from __future__ import annotations
@@ -18,14 +20,14 @@ from typing import TYPE_CHECKING, Final, Literal
 
 from callboard.core.definitions.signature_compat import is_need, of_job
 from callboard.core.leader.waterfill import fill
-from callboard.core.records import Plan, ShelfAssignment
+from callboard.core.records import Plan, RerouteAssignment
 from callboard.core.storage.key_fingerprints import UNSEALED, is_mark
 from callboard.core.storage.wait_lists import SHELF
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
-    from callboard.core.records import SessionId, SessionView, Shelf, Shelves
+    from callboard.core.records import SessionId, SessionView, UnroutableGroup, UnroutableJobs
 
 KNOWN_MAX: Final = 4_000
 """Names of jobs that one session registers; what it knows beyond them waits on its shelf for a node that knows less."""
@@ -82,19 +84,19 @@ def _marks(known: frozenset[str], name: str) -> tuple[str, ...]:
     return (*(one for one in known if is_mark(one) and not is_need(one)), *of_job(known, name))
 
 
-def knows(shelves: Shelves, session: SessionId, name: str) -> bool:
+def knows(shelves: UnroutableJobs, session: SessionId, name: str) -> bool:
     """Whether the session's node knows jobs of this name."""
     return digest(name) in shelves.known.get(session, frozenset())
 
 
-def takes(shelves: Shelves, session: SessionId, shelf: Shelf) -> bool:
+def takes(shelves: UnroutableJobs, session: SessionId, shelf: UnroutableGroup) -> bool:
     """Whether the session's node can run what waits on this shelf: it has the job, its key, and takes its arguments."""
     queue, name, line, *_ = shelf
     return knows(shelves, session, name) and (line == shelf_line(queue, name) or any(
         line == shelf_line(queue, name, mark) for mark in _marks(shelves.known[session], name)))
 
 
-def missing(shelves: Shelves, serving: Iterable[SessionView], shelf: Shelf) -> Missing:
+def missing(shelves: UnroutableJobs, serving: Iterable[SessionView], shelf: UnroutableGroup) -> Missing:
     """What is missing where none of these sessions takes what waits on the shelf."""
     if shelf.line == shelf_line(shelf.queue, shelf.name) or not any(
             knows(shelves, view.session, shelf.name) for view in serving):
@@ -105,7 +107,7 @@ def missing(shelves: Shelves, serving: Iterable[SessionView], shelf: Shelf) -> M
 
 
 def unshelve(
-    shelves: Shelves, sessions: Iterable[SessionView], closed: Collection[SessionId], *, max_batch: int,
+    shelves: UnroutableJobs, sessions: Iterable[SessionView], closed: Collection[SessionId], *, max_batch: int,
     offered: Collection[str] = (),
 ) -> tuple[Plan, bool]:
     """Decide which sessions get jobs from the shelves.
@@ -122,7 +124,7 @@ def unshelve(
     """
     views = [view for view in sessions if not view.draining and not view.isolating and view.session not in closed]
     taken: dict[tuple[SessionId, str], int] = {}
-    orders: list[ShelfAssignment] = []
+    orders: list[RerouteAssignment] = []
     more = False
     for shelf in shelves.shelves:
         if shelf.paused:
@@ -141,21 +143,21 @@ def unshelve(
             if count:
                 name = pool.report.name
                 taken[session, name] = taken.get((session, name), 0) + count
-                orders.append(ShelfAssignment(session, name, shelf.queue, shelf.line, count))
+                orders.append(RerouteAssignment(session, name, shelf.queue, shelf.line, count))
         given = sum(counts)
         max_batch -= given
         more = more or (bool(places) and given < shelf.jobs)
     return Plan(shelved=tuple(orders)), more
 
 
-def unknown(shelves: Shelves, sessions: Iterable[SessionView]) -> tuple[Shelf, ...]:
+def unknown(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
     """Shelves whose jobs no session can run that serves the queue."""
     views = tuple(sessions)
     return tuple(shelf for shelf in shelves.shelves if not any(
         takes(shelves, view.session, shelf) for view in views if serves(view, shelf.queue)))
 
 
-def unexplained(shelves: Shelves, sessions: Iterable[SessionView]) -> tuple[Shelf, ...]:
+def unexplained(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
     """Those of them whose jobs some session knows: one of the jobs has to tell what it waits for."""
     views = tuple(sessions)
     return tuple(shelf for shelf in unknown(shelves, views) if not shelf.need

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.kv.events import CHILD, Call, For, awaited_in, put_call, waiter_of
+from callboard.core.kv.events import CHILD, Call, WaitKind, awaited_in, put_call, waiter_of
 from callboard.core.kv.runs import AWAITS, EVENT, SAGA_CHECK_MS, WAKES, put_saga
 from callboard.core.kv.values import Change, Drop, Expect, Move, Put, Sweep
 from callboard.core.lifecycle import LIVE, Event
@@ -17,8 +17,8 @@ from callboard.core.storage.wait_lists import GATE_LATER
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping, Sequence
 
-    from callboard.core.kv.values import Note
-    from callboard.core.records import News
+    from callboard.core.kv.values import KvEntry
+    from callboard.core.records import JobChange
 
 FIRST_PAUSE_MS: Final = 10
 _DOUBLINGS_MAX: Final = 7
@@ -37,17 +37,18 @@ class Seen(NamedTuple):
     holders: Collection[str]
 
 
-def calls_for_parents(news: Iterable[News]) -> list[Call]:
+def calls_for_parents(news: Iterable[JobChange]) -> list[Call]:
     """Calls for those who ran the workflows that have ended."""
     ended = [one.job_id for one in news if one.job_id.startswith(CHILD) and one.state not in LIVE]
     return [Call(box, "") for box in dict.fromkeys(ended) if not is_member(box)]
 
 
-def called(call: Call, waiting: Iterable[Note]) -> list[Note]:
+def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
     """Those at the call's box whom it is for."""
-    def is_meant(note: Note) -> bool:
+    def is_meant(note: KvEntry) -> bool:
         found = awaited_in(note)
-        return found is not None and (found[:2] == (For.EVENT, call.name) if call.name else found.what is For.JOB)
+        return found is not None and (found[:2] == (WaitKind.EVENT, call.name) if call.name
+                                      else found.what is WaitKind.JOB)
 
     return list(filter(is_meant, waiting))
 
@@ -61,7 +62,7 @@ def is_on_its_way(job_id: str, seen: Seen) -> bool:
     return state is JobState.RUNNING or (state is JobState.DELAYED and job_id in seen.holders)
 
 
-def wake_up(note: Note, seen: Seen) -> Change | None:
+def wake_up(note: KvEntry, seen: Seen) -> Change | None:
     """What wakes the job of this note; None: nothing does now, or it is to run anyway."""
     job_id = waiter_of(note)
     writes: list[Put | Drop] = [Drop(AWAITS, note.id), put_saga(job_id, SAGA_CHECK_MS)]
@@ -83,7 +84,7 @@ def stays(jobs: Sequence[str], refused: Collection[str], seen: Seen) -> bool:
                for job_id in jobs)
 
 
-def settled(note: Note, call: Call, seen: Seen, *, again: bool) -> Change:
+def settled(note: KvEntry, call: Call, seen: Seen, *, again: bool) -> Change:
     """What becomes of a call. From now on its event goes with its job; if that is gone, it goes now."""
     same = [Expect(WAKES, note.id, note.version)]
     if seen.states.get(call.box, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:

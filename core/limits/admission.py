@@ -22,13 +22,13 @@ from collections import Counter, defaultdict
 from itertools import islice, pairwise
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.fair_shares import Shares
+from callboard.core.limits.fair_shares import FairShares
 from callboard.core.limits.key_spec import pack_about
 from callboard.core.limits.permits import ASKS, FREE, PENDING, SUCCESSOR, UNTOUCHED, USED, without_leave
-from callboard.core.limits.prefetch import Successors, key_to_hand_over
-from callboard.core.limits.prefetch_routing import LetIn, Whereabouts, spare_room
-from callboard.core.limits.rate_window import Spent
-from callboard.core.limits.reservations import Claims
+from callboard.core.limits.prefetch import KeyPrefetch, key_to_hand_over
+from callboard.core.limits.prefetch_routing import Admitted, PrefetchRouting, spare_room
+from callboard.core.limits.rate_window import RateWindow
+from callboard.core.limits.reservations import Reservations
 from callboard.core.limits.serial import SerialKeys
 from callboard.core.limits.stops import Stops
 from callboard.core.limits.wait_lists import (
@@ -46,13 +46,13 @@ from callboard.core.limits.wait_lists import (
     serial_of_line,
 )
 from callboard.core.limits.window import Window
-from callboard.core.records import GONE, LET_IN, GatedRow, GateStep, GateView, JobState, KeyLimit, KeyRow
+from callboard.core.records import GONE, LET_IN, AdmissionStep, AdmissionView, JobState, KeyLimit, KeyRow, LimitedRow
 from callboard.core.storage.wait_lists import GATE_LATER
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-    from callboard.core.limits.key_spec import About
+    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.limits.wait_lists import Joined
     from callboard.core.records import Plan, Survey
 
@@ -81,14 +81,14 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
     return _ONE if best is None or best.limit is None else best.limit
 
 
-class Gates:
+class Admission:
     """What one leader knows in its term. Not safe between threads."""
 
-    def __init__(self, view: GateView, *, successors: bool = True) -> None:
+    def __init__(self, view: AdmissionView, *, successors: bool = True) -> None:
         """As the store has it; `successors`: there are nodes that they can wait on."""
         self.version = view.version
         self._keys = {row.key: row for row in view.keys}
-        self._spent = {row.key: Spent.unpack(row.spent) for row in view.keys if row.spent}
+        self._spent = {row.key: RateWindow.unpack(row.spent) for row in view.keys if row.spent}
         self.stops = Stops(view.keys)
         self._changed: set[str] = set()
         self._lines: Counter[str] = Counter()
@@ -96,20 +96,20 @@ class Gates:
         self._open: dict[str, None] = {}  # those keys, without the ones that have no room until a holder leaves
         self._held: dict[str, set[str]] = {}
         self._pending: dict[str, set[str]] = {}  # by key: who was let in under a rate, and is not known to have started
-        self._inside: dict[str, About] = {}
-        self.plain: dict[str, GatedRow] = {}
+        self._inside: dict[str, KeySpec] = {}
+        self.plain: dict[str, LimitedRow] = {}
         """Those whose notes need not be read at their ends: they count for no rate, and take no limit key over."""
         self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
         self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
         self._rests: dict[str, None] = {}  # the lines of queues that give nothing away
-        self._queue_shares: dict[str, Shares] = {}
-        self._key_shares: dict[str, Shares] = {}
-        self._claims = Claims()
-        self._successors = Successors()
+        self._queue_shares: dict[str, FairShares] = {}
+        self._key_shares: dict[str, FairShares] = {}
+        self._claims = Reservations()
+        self._successors = KeyPrefetch()
         self.serial = SerialKeys(view.tickets)
         self._has_nodes = successors
-        self._whereabouts = Whereabouts()
-        self._unplanned: list[LetIn] = []
+        self._whereabouts = PrefetchRouting()
+        self._unplanned: list[Admitted] = []
         self._slots: Mapping[str, int] = {}
         self._later_ms: int | None = None
         self._retried: set[str] = set()  # admitted jobs that were found in a line: their ends may be lost news
@@ -194,7 +194,7 @@ class Gates:
         elif found < asked and line in self._lines:
             self._lines[line] = found
 
-    def heard(self, row: GatedRow, state: JobState, due_ms: int, now_ms: int) -> GateStep | None:
+    def heard(self, row: LimitedRow, state: JobState, due_ms: int, now_ms: int) -> AdmissionStep | None:
         """What becomes of a job that holds its keys, and of which there is news; None: nothing.
 
         Args:
@@ -215,30 +215,30 @@ class Gates:
             window.ended(now_ms)
         self._leave(row)
         if state is not JobState.DELAYED:
-            return GateStep(row, GONE, ticket=self.serial.release(row.id))
+            return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
         return self._to_front(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
 
-    def _keeps(self, row: GatedRow, pause_ms: int) -> bool:
+    def _keeps(self, row: LimitedRow, pause_ms: int) -> bool:
         """Whether a job keeps its keys during a pause. One that is over may have been followed by another by now."""
         wanted = any(key in self._of_key or self._successors.of(key) for key in about_of(row.about).keys)
         return pause_ms <= 0 or (pause_ms < _KEEPS_MS and row.place == FREE and not wanted)
 
-    def started(self, row: GatedRow, now_ms: int) -> GateStep | None:
+    def started(self, row: LimitedRow, now_ms: int) -> AdmissionStep | None:
         """Its node has seen it run: for its rates it started no later than now."""
         if not row.place & PENDING:
             return None
         self._count(row, now_ms)
-        return GateStep(row, LET_IN, row.place & ~PENDING | USED)
+        return AdmissionStep(row, LET_IN, row.place & ~PENDING | USED)
 
-    def taken_over(self, rows: Iterable[GatedRow]) -> None:
+    def taken_over(self, rows: Iterable[LimitedRow]) -> None:
         """The store has these so: successors that are none any more hold their keys."""
         for row in rows:
             if row.place != SUCCESSOR and (key := self._successors.remove(row.id)) is not None:
                 self._held.setdefault(key, set()).add(row.id)
 
-    def promote(self, rows: Mapping[str, GatedRow], now_ms: int) -> list[GateStep]:
+    def promote(self, rows: Mapping[str, LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """The oldest successors get the room that their keys have: no node has handed it over."""
-        steps = [GateStep(rows[job_id], LET_IN, FREE) for key in self._successors.keys if not self._has_rate(key)
+        steps = [AdmissionStep(rows[job_id], LET_IN, FREE) for key in self._successors.keys if not self._has_rate(key)
                  for job_id in islice(self._successors.of(key), max(0, self._room(key, now_ms))) if job_id in rows]
         self.taken_over(step.row._replace(place=step.place) for step in steps)
         return steps
@@ -261,10 +261,10 @@ class Gates:
         self._claims.drop(job_id)
         self.overcounts = True
 
-    def pass_turn(self, job_id: str) -> GateStep | None:
+    def pass_turn(self, job_id: str) -> AdmissionStep | None:
         """Return the step that drops the ticket of a job which has ended while it was not admitted, if it has one."""
         ticket = None if job_id in self._inside else self.serial.release(job_id)
-        return ticket and GateStep(GatedRow(job_id, LET_IN, FREE, b""), GONE, ticket=ticket)
+        return ticket and AdmissionStep(LimitedRow(job_id, LET_IN, FREE, b""), GONE, ticket=ticket)
 
     def recount(self, lengths: Mapping[str, int]) -> None:
         """The store has so many in each line. Where it has more, news of them are on their way."""
@@ -312,23 +312,23 @@ class Gates:
         """Those of them that are not known to hold their keys."""
         return tuple(self._successors.ids)
 
-    def stand_back(self, row: GatedRow, now_ms: int) -> GateStep:
+    def stand_back(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
         self._take_back(row, now_ms)
         return self._line_up(row, RESTS + about_of(row.about).queue, 0)
 
-    def put_back(self, row: GatedRow) -> GateStep:
+    def put_back(self, row: LimitedRow) -> AdmissionStep:
         """Return a ready job of the `excess` to its position in its tenant's wait list."""
         about = about_of(row.about)
         place = self._windows[about.queue].jobs[row.id]
         self._leave(row)
         return self._line_up(row, line_of(about, None), place)
 
-    def throttled(self, row: GatedRow, until_ms: int) -> list[str]:
+    def throttled(self, row: LimitedRow, until_ms: int) -> list[str]:
         """A job was told to come later: nobody needs to try before. Returns who was let in for its keys."""
         keys = about_of(row.about).keys
         for key in keys:
-            spent = self._spent.setdefault(key, Spent())
+            spent = self._spent.setdefault(key, RateWindow())
             spent.until_ms = max(spent.until_ms, until_ms)
             self._changed.add(key)
         return [job_id for key in keys for job_id in (*self._held.get(key, ()), *self._successors.of(key))]
@@ -340,16 +340,16 @@ class Gates:
         return {*(job_id for key in keys for job_id in self._held[key]),
                 *(job_id for key in unfit for job_id in self._successors.of(key))}
 
-    def stop(self, row: GatedRow, now_ms: int, *, ready: bool) -> GateStep:
+    def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
         """A job whose key has to wait goes back into its line; if a node has it, it has no leave to start any more."""
         if not ready:
-            return GateStep(row, LET_IN, without_leave(row.place))
+            return AdmissionStep(row, LET_IN, without_leave(row.place))
         self._take_back(row, now_ms)
         return self._to_front(row, now_ms)
 
-    def admit(self, rows: Iterable[GatedRow], now_ms: int, begun: Collection[str] = ()) -> list[GateStep]:
+    def admit(self, rows: Iterable[LimitedRow], now_ms: int, begun: Collection[str] = ()) -> list[AdmissionStep]:
         """Decide on the first jobs of a line, in their order; begun: due jobs that go before others of their lines."""
-        steps: list[GateStep] = []
+        steps: list[AdmissionStep] = []
         for row in rows:
             if row.line == GATE_LATER and row.place > now_ms:
                 self._later_ms = row.place
@@ -367,7 +367,7 @@ class Gates:
             self._later_ms = self._later_ms if self._later_ms is None or self._lines[GATE_LATER] else None
         return steps
 
-    def give_turn(self, key: str, rows: Sequence[GatedRow], now_ms: int) -> list[GateStep]:
+    def give_turn(self, key: str, rows: Sequence[LimitedRow], now_ms: int) -> list[AdmissionStep]:
         """Decide on the first jobs of a serial key's wait list: one gets the turn, and others may follow it."""
         batch = self.serial.next_batch(key, rows, self._inside)
         steps = [self._look(row, now_ms)._replace(ticket=ticket) for row, ticket in batch[:1]]
@@ -375,16 +375,16 @@ class Gates:
             about = about_of(row.about)
             self._let_in(row, about, SUCCESSOR, now_ms)
             follower = row._replace(about=pack_about(about._replace(follows=before.id)))
-            steps.append(GateStep(follower, LET_IN, SUCCESSOR, ticket))
+            steps.append(AdmissionStep(follower, LET_IN, SUCCESSOR, ticket))
         if len(batch) > 1:
             self._unplanned[-len(batch):] = [one._replace(in_batch=True) for one in self._unplanned[-len(batch):]]
         return steps
 
-    def _await_turn(self, row: GatedRow, key: str, asked_ms: int) -> GateStep:
+    def _await_turn(self, row: LimitedRow, key: str, asked_ms: int) -> AdmissionStep:
         """Put a job into its serial key's wait list: by its ticket, or else behind those that came before."""
         return self._line_up(row, SERIAL + key, self.serial.number_of(row.id, key) or NO_TICKET + asked_ms)
 
-    def _fits_window(self, row: GatedRow, now_ms: int) -> bool:
+    def _fits_window(self, row: LimitedRow, now_ms: int) -> bool:
         """Narrow the window for a tenant's job with keys: to take that back would break the order of its keys."""
         about = about_of(row.about)
         if not about.keys or not row.line.startswith(TENANT):
@@ -392,7 +392,7 @@ class Gates:
         self._windows[about.queue].narrow(now_ms)
         return self._window_room(about.queue, now_ms) > 0
 
-    def _look(self, row: GatedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False) -> GateStep:
+    def _look(self, row: LimitedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False) -> AdmissionStep:
         """Let the job in, or into the line that it has to wait in."""
         about = about_of(row.about)
         if about.serial and self.serial.first_of(about.serial) != row.id:
@@ -406,36 +406,36 @@ class Gates:
         if stopped := self.stops.first(about.keys, now_ms):  # that may last: nothing is kept for it meanwhile
             self._claims.drop(row.id)
             line = line_of(about, stopped)
-            return GateStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
+            return AdmissionStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
         return self._try_keys(row, about, place, now_ms)
 
-    def _try_keys(self, row: GatedRow, about: About, place: int, now_ms: int) -> GateStep:
+    def _try_keys(self, row: LimitedRow, about: KeySpec, place: int, now_ms: int) -> AdmissionStep:
         """Admit a job if all its keys have room, or put it into the wait list of one that has none."""
         lacks = [key for key in about.keys if self._room(key, now_ms) <= self._claims.kept(key, place)]
         if key_of_line(row.line) in lacks:
             follows = key_to_hand_over(row.about) is not None and self._room_to_follow(lacks[0], now_ms) > 0
-            return self._let_in(row, about, SUCCESSOR, now_ms) if follows else GateStep(row, row.line, row.place)
+            return self._let_in(row, about, SUCCESSOR, now_ms) if follows else AdmissionStep(row, row.line, row.place)
         if lacks:
             line = line_of(about, lacks[0])
             self._claim(row, about, line, [key for key in lacks if self._rate_room(key, now_ms) <= 0])
             return self._line_up(row, line, place)
         return self._let_in(row, about, PENDING if any(map(self._has_rate, about.keys)) else FREE, now_ms)
 
-    def _let_in(self, row: GatedRow, about: About, flags: int, now_ms: int) -> GateStep:
+    def _let_in(self, row: LimitedRow, about: KeySpec, flags: int, now_ms: int) -> AdmissionStep:
         if (key := key_to_hand_over(row.about)) is not None:
             self._successors.let_in(row.id, now_ms)
         if about.serial:
             self.serial.admitted(row.id, about.serial, now_ms)
-        self._unplanned.append(LetIn(row.id, about.queue, row.place, key if flags == SUCCESSOR else None))
+        self._unplanned.append(Admitted(row.id, about.queue, row.place, key if flags == SUCCESSOR else None))
         self._claims.drop(row.id)
         self._out_of(row, let_in=True)
         self._enter(row.id, about, flags, row.place if row.line.startswith(TENANT) else None)
         if flags == FREE or not about.keys:
-            self.plain[row.id] = GatedRow(row.id, LET_IN, flags, row.about)
+            self.plain[row.id] = LimitedRow(row.id, LET_IN, flags, row.about)
         in_turn = row.line.startswith(TENANT) and self._windows[about.queue].keeps_turn(row.id)
-        return GateStep(row, LET_IN, flags, due_ms=asked_ms_of(row.place) if in_turn else 0)
+        return AdmissionStep(row, LET_IN, flags, due_ms=asked_ms_of(row.place) if in_turn else 0)
 
-    def _claim(self, row: GatedRow, about: About, line: str, timed: Collection[str]) -> None:
+    def _claim(self, row: LimitedRow, about: KeySpec, line: str, timed: Collection[str]) -> None:
         """A job lacks a key, and goes to that one's line. If it had its turn at another, its keys are kept for it.
 
         Not so at its first key, where each begins. While it waits for a time, by the `timed` keys, only these and its
@@ -471,7 +471,7 @@ class Gates:
             return 0
         return max(0, self._successors.room(key))
 
-    def _time(self, row: GatedRow, state: JobState, now_ms: int) -> None:
+    def _time(self, row: LimitedRow, state: JobState, now_ms: int) -> None:
         """A job gives its key back: how many successors that should have."""
         key = key_to_hand_over(row.about)
         if key is None or key not in self._of_key:
@@ -523,7 +523,7 @@ class Gates:
 
     # What is known
 
-    def _to_front(self, row: GatedRow, now_ms: int) -> GateStep:
+    def _to_front(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """It was let in, and could not start: it has waited long enough."""
         about = about_of(row.about)
         if about.serial and not about.keys:
@@ -531,10 +531,10 @@ class Gates:
         key = self.stops.first(about.keys, now_ms) or next(iter(about.keys), None)
         return self._line_up(row, line_of(about, key), place_of(about, 0))
 
-    def _line_up(self, row: GatedRow, line: str, place: int) -> GateStep:
+    def _line_up(self, row: LimitedRow, line: str, place: int) -> AdmissionStep:
         self._out_of(row)
         self._meet(line, place, 1)
-        return GateStep(row, line, place)
+        return AdmissionStep(row, line, place)
 
     def _meet(self, line: str, place: int, jobs: int) -> None:
         """So many join a line, the first at this place."""
@@ -551,13 +551,13 @@ class Gates:
     def _begin(self, line: str) -> None:
         """A line that was empty is so no more."""
         if line.startswith(TENANT):
-            self._queue_shares.setdefault(queue_of_line(line), Shares()).begins(line)
+            self._queue_shares.setdefault(queue_of_line(line), FairShares()).begins(line)
         elif line.startswith(RESTS):
             self._rests[line] = None
         elif (key := key_of_line(line)) is not None:
             self._of_key.setdefault(key, []).append(line)
             self._open[key] = None
-            self._key_shares.setdefault(key, Shares()).begins(line)
+            self._key_shares.setdefault(key, FairShares()).begins(line)
 
     def _drop(self, line: str) -> None:
         """A line is empty."""
@@ -576,7 +576,7 @@ class Gates:
                 self._open.pop(key, None)
                 self._successors.want(key, 0)
 
-    def _out_of(self, row: GatedRow, *, let_in: bool = False) -> None:
+    def _out_of(self, row: LimitedRow, *, let_in: bool = False) -> None:
         """The job leaves its line. That is a turn of its tenant in its queue; under a key, if it gets the key."""
         line, key = row.line, key_of_line(row.line)
         if line.startswith(TENANT) or (let_in and key in self._key_shares):
@@ -588,7 +588,7 @@ class Gates:
         else:
             self._lines[line] -= 1
 
-    def _enter(self, job_id: str, about: About, flags: int, place: int | None) -> None:
+    def _enter(self, job_id: str, about: KeySpec, flags: int, place: int | None) -> None:
         """Count a job as admitted; place: its position in its tenant's line, None if it comes from another one.
 
         Those whom a key lets in are not in the window: else they could use up all turns of a queue.
@@ -605,21 +605,21 @@ class Gates:
             if flags & PENDING:
                 self._pending.setdefault(key, set()).add(job_id)
 
-    def _count(self, row: GatedRow, now_ms: int) -> None:
+    def _count(self, row: LimitedRow, now_ms: int) -> None:
         """If the job has started under a rate, it has by now."""
         for key in about_of(row.about).keys if row.place & PENDING else ():
             limit = limit_of(self._keys, key)
             if _discard(self._pending, key, row.id) and limit.rate is not None:
-                self._spent.setdefault(key, Spent()).spend(limit, now_ms)
+                self._spent.setdefault(key, RateWindow()).spend(limit, now_ms)
                 self._changed.add(key)
 
-    def _take_back(self, row: GatedRow, now_ms: int) -> None:
+    def _take_back(self, row: LimitedRow, now_ms: int) -> None:
         """A job that is ready gives its keys back. It has not started, unless a node had it."""
         if row.place & USED and not row.place & UNTOUCHED:
             self._count(row, now_ms)
         self._leave(row)
 
-    def _leave(self, row: GatedRow) -> None:
+    def _leave(self, row: LimitedRow) -> None:
         """The job has its keys no more."""
         about = self._inside.pop(row.id, None)
         if about is None:

@@ -14,7 +14,7 @@ FIRST_TURNS: Final = 20
 """Turns at once for a line whose weight is not known yet, at most: it may be a small one."""
 
 
-class Shares:
+class FairShares:
     """The next turn is always that of the line which had the least for its weight."""
 
     def __init__(self) -> None:

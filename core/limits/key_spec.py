@@ -50,7 +50,7 @@ class Tenant:
             raise InvalidArgument(f"Tenant(weight=...) must be a number from 0.001 to 1,000, not {quoted(weight)}")
 
 
-class About(NamedTuple):
+class KeySpec(NamedTuple):
     """What decides when a job is let in.
 
     Attributes:
@@ -95,7 +95,7 @@ def tenant_of(value: object) -> Tenant:
     return value if isinstance(value, Tenant) else Tenant(text(value, "tenant", KEY_MAX))
 
 
-def pack_about(about: About) -> bytes:
+def pack_about(about: KeySpec) -> bytes:
     """As bytes."""
     tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
     more = [about.may_wait, about.serial, about.follows] if about.serial else [True] if about.may_wait else []
@@ -103,13 +103,13 @@ def pack_about(about: About) -> bytes:
                   what="limits")
 
 
-def unpack_about(data: bytes) -> About:
+def unpack_about(data: bytes) -> KeySpec:
     """From bytes. Raises CodecError when they are none of ours."""
     found: Any = decode(data, max_bytes=_ABOUT_MAX_BYTES)
     try:
         match found:
             case [str(queue), list(keys), tenant, int(priority), *more]:
-                return About(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
+                return KeySpec(queue, keys_of(keys) or (), None if tenant is None else tenant_of(tenant), priority,
                              bool(more) and more[0] is True, *_serial_in(more))
             case _:
                 pass

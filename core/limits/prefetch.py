@@ -28,7 +28,7 @@ def key_to_hand_over(gate: bytes) -> str | None:
     return about.keys[0] if about.may_wait and len(about.keys) == 1 else None
 
 
-class Successors:
+class KeyPrefetch:
     """Of one leader. Who is one, the store knows too; how many a key should have, a new leader finds out again."""
 
     def __init__(self) -> None:

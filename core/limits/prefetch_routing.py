@@ -25,7 +25,7 @@ _LEVEL_MAX: Final = 2
 """Jobs for each slot, one running and its successor. More would keep a key on a node that has no slots for it."""
 
 
-class LetIn(NamedTuple):
+class Admitted(NamedTuple):
     """A job that has just become ready.
 
     Attributes:
@@ -41,7 +41,7 @@ class LetIn(NamedTuple):
     in_batch: bool = False
 
 
-class Whereabouts:
+class PrefetchRouting:
     """Of one leader, in memory only."""
 
     def __init__(self) -> None:
@@ -57,10 +57,10 @@ class Whereabouts:
         have, follow = (Counter(self._pools[one] for one in ids if one in self._pools) for ids in (holders, successors))
         return have - follow
 
-    def plan(self, survey: Survey, let_in: Sequence[LetIn], lacking: Mapping[str, Counter[Pool]],
+    def plan(self, survey: Survey, let_in: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]],
              decide: Callable[[Survey], Plan]) -> Plan:
         """What `decide` makes of a survey, but successors go where they are lacking, by key."""
-        by_queue: dict[str, list[LetIn]] = {}
+        by_queue: dict[str, list[Admitted]] = {}
         for one in sorted(let_in, key=attrgetter("place")):
             by_queue.setdefault(one.queue, []).append(one)
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
@@ -75,7 +75,8 @@ class Whereabouts:
             assignments += [Assignment(*pool, queue, len(list(run))) for pool, run in groupby(pools)]
         return plan._replace(assignments=tuple(assignments))
 
-    def _deal(self, usual: Sequence[Pool], older: int, jobs: Sequence[LetIn], wished: Mapping[str, Pool]) -> list[Pool]:
+    def _deal(self, usual: Sequence[Pool], older: int, jobs: Sequence[Admitted],
+              wished: Mapping[str, Pool]) -> list[Pool]:
         """The pool of each ready job of a queue, as far as there is room; so many were ready before these."""
         pools, rest = list(usual[:older]), iter(usual[older:])
         for one in jobs if len(pools) == older else ():
@@ -86,7 +87,7 @@ class Whereabouts:
         return pools
 
 
-def spare_room(survey: Survey, let_in: Iterable[LetIn]) -> dict[str, int]:
+def spare_room(survey: Survey, let_in: Iterable[Admitted]) -> dict[str, int]:
     """Return by queue the most jobs that one pool prefetches, less the backlog that was there before `let_in`."""
     backlog = Counter(survey.ready) - Counter(one.queue for one in let_in)
     spare: dict[str, int] = {}
@@ -96,7 +97,8 @@ def spare_room(survey: Survey, let_in: Iterable[LetIn]) -> dict[str, int]:
     return spare
 
 
-def _wishes(survey: Survey, jobs: Sequence[LetIn], lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
+def _wishes(survey: Survey, jobs: Sequence[Admitted],
+            lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
     """None while a job is to run alone: the usual plan knows which nodes are kept free for it."""
     if survey.isolated or any(view.isolating for view in survey.sessions):
         return

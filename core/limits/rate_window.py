@@ -18,7 +18,7 @@ SLICES: Final = 100
 _MAX_BYTES: Final = 8_192
 
 
-class Spent:
+class RateWindow:
     """Of one key.
 
     Attributes:
@@ -68,7 +68,7 @@ class Spent:
         return encode([self.until_ms, self._length_ms, slices], max_bytes=_MAX_BYTES, what="what a key has spent")
 
     @classmethod
-    def unpack(cls, data: bytes) -> Spent:
+    def unpack(cls, data: bytes) -> RateWindow:
         """From bytes; nothing was spent where they are none of ours."""
         try:
             found: Any = decode(data, max_bytes=_MAX_BYTES) if data else None

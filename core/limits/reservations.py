@@ -12,17 +12,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 
-class _Claim(NamedTuple):
+class _Reservation(NamedTuple):
     job_id: str
     place: int
 
 
-class Claims:
+class Reservations:
     """Of one leader, in memory only: a job that has lost its claim makes it again."""
 
     def __init__(self) -> None:
         """Nothing is kept."""
-        self._by_key: dict[str, _Claim] = {}
+        self._by_key: dict[str, _Reservation] = {}
         self._keys: dict[str, set[str]] = {}  # by job
         self._lines: dict[str, str] = {}
 
@@ -46,7 +46,7 @@ class Claims:
             if before is None or place < before.place:
                 if before is not None:
                     self._lose(before.job_id, key)
-                self._by_key[key] = _Claim(job_id, place)
+                self._by_key[key] = _Reservation(job_id, place)
                 self._keys.setdefault(job_id, set()).add(key)
         if job_id in self._keys:
             self._lines[job_id] = line

@@ -18,7 +18,7 @@ from callboard.core.records import Ticket
 if TYPE_CHECKING:
     from collections.abc import Collection, Container, Iterable, Mapping, Sequence
 
-    from callboard.core.records import GatedRow
+    from callboard.core.records import LimitedRow
 
 BATCH_MAX: Final = 200
 BATCH_MS: Final = 500
@@ -102,9 +102,10 @@ class SerialKeys:
         share = max(self.spare.values(), default=0) // max(1, len(keys) + len(self._batches))
         return [(key, min(self._waiting[key], 1 + share)) for key in keys]
 
-    def next_batch(self, key: str, rows: Sequence[GatedRow], admitted: Container[str]) -> list[tuple[GatedRow, Ticket]]:
+    def next_batch(self, key: str, rows: Sequence[LimitedRow],
+                   admitted: Container[str]) -> list[tuple[LimitedRow, Ticket]]:
         """Return those of a wait list's first jobs that leave it now, with their tickets. The first has the turn."""
-        batch: list[tuple[GatedRow, Ticket]] = []
+        batch: list[tuple[LimitedRow, Ticket]] = []
         earlier = iter(list(self._tickets.get(key, ())))
         for row in rows:
             if row.id in admitted or (row.id in self._keys and row.place >= NO_TICKET):
@@ -118,14 +119,14 @@ class SerialKeys:
             batch.append((row, Ticket(row.id, key, self._issue(key, row))))
         return batch
 
-    def _may_follow(self, first: GatedRow, row: GatedRow, followers: int) -> bool:
+    def _may_follow(self, first: LimitedRow, row: LimitedRow, followers: int) -> bool:
         """Only jobs that need nothing else, and that are assigned together, form a batch."""
         head, about = about_of(first.about), about_of(row.about)
         return (about.may_wait and not (about.keys or about.tenant or head.keys or head.tenant)
                 and (about.queue, about.priority) == (head.queue, head.priority)
                 and followers <= self.spare.get(about.queue, 0))
 
-    def _issue(self, key: str, row: GatedRow) -> int:
+    def _issue(self, key: str, row: LimitedRow) -> int:
         """The number is near the time of the push, so that a follower which returns still shows its age."""
         tickets = self._tickets.setdefault(key, {})
         self._keys[row.id] = key

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.definitions.options import PRIORITY_MAX
 from callboard.core.errors import CodecError
-from callboard.core.limits.key_spec import About, unpack_about
+from callboard.core.limits.key_spec import KeySpec, unpack_about
 from callboard.core.storage.wait_lists import FOR_GATE, GATE_LATER
 
 if TYPE_CHECKING:
@@ -32,12 +32,12 @@ NO_TICKET: Final = _PRIORITY_MS
 
 
 @lru_cache(maxsize=4096)
-def about_of(gate: bytes) -> About:
+def about_of(gate: bytes) -> KeySpec:
     """What a job says; what can't be read says nothing, and holds up nobody."""
     try:
         return unpack_about(gate)
     except CodecError:
-        return About("")
+        return KeySpec("")
 
 
 def tenant_and_keys(gate: bytes | None) -> tuple[str | None, tuple[str, ...]]:
@@ -66,7 +66,7 @@ def _tenant_in(gate: bytes) -> str | None:
     return None if tenant is None else tenant.name
 
 
-def line_of(about: About, key: str | None) -> str:
+def line_of(about: KeySpec, key: str | None) -> str:
     """The line in which it waits for a key, or for its tenant's turn."""
     if key is not None:
         return KEY + key if about.tenant is None else f"{SHARE}{len(key)} {key}{about.tenant.name}"
@@ -102,7 +102,7 @@ def resting_queue(line: str) -> str | None:
     return line.removeprefix(RESTS) if line.startswith(RESTS) else None
 
 
-def place_of(about: About, asked_ms: int) -> int:
+def place_of(about: KeySpec, asked_ms: int) -> int:
     """A job's place in its line, the lowest first: by priority, then by when it asked."""
     return (PRIORITY_MAX - about.priority) * _PRIORITY_MS + asked_ms
 

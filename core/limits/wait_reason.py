@@ -7,7 +7,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, NamedTuple
 
 from callboard.core.limits.admission import BATCH, limit_of
-from callboard.core.limits.rate_window import Spent
+from callboard.core.limits.rate_window import RateWindow
 from callboard.core.limits.stops import Stops, told_stop
 from callboard.core.limits.wait_lists import key_of_line, resting_queue, serial_of_line, tenant_of_line
 from callboard.core.storage.wait_lists import GATE_LATER
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.records import KeyLimit, KeyRow
 
 
-class Why(StrEnum):
+class HoldReason(StrEnum):
     """What jobs wait for."""
 
     STOPPED = "stopped"
@@ -43,19 +43,19 @@ class Keys:
 
     def throttled_until_ms(self, key: str) -> int:
         """Nothing begins under it before that, as a job of it was told; 0: none was."""
-        return Spent.unpack(self.rows[key].spent).until_ms if key in self.rows else 0
+        return RateWindow.unpack(self.rows[key].spent).until_ms if key in self.rows else 0
 
-    def why(self, key: str) -> Why:
+    def why(self, key: str) -> HoldReason:
         """Why jobs wait for a key."""
         limit = limit_of(self.rows, key)
         if self.stops.last(key) is not None:
-            return Why.STOPPED
+            return HoldReason.STOPPED
         if 0 in {limit.running, limit.rate}:
-            return Why.SHUT
-        return Why.THROTTLED if self.now_ms < self.throttled_until_ms(key) else Why.LIMIT
+            return HoldReason.SHUT
+        return HoldReason.THROTTLED if self.now_ms < self.throttled_until_ms(key) else HoldReason.LIMIT
 
 
-class InLine(NamedTuple):
+class WaitingJob(NamedTuple):
     """Where a job waits to be let in.
 
     Attributes:
@@ -90,7 +90,7 @@ def told_turn(key: str, holder: str) -> str:
             f"(`callboard why {shlex.quote(holder)}`)")
 
 
-def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
+def told_in_line(where: WaitingJob, now_ms: int) -> tuple[str, str]:
     """A word for scripts, and the sentence."""
     if serial_of_line(where.line) is not None:
         return _told_unstopped(where, now_ms)
@@ -107,7 +107,7 @@ def told_in_line(where: InLine, now_ms: int) -> tuple[str, str]:
     return _told_unstopped(where, now_ms)
 
 
-def _told_unstopped(where: InLine, now_ms: int) -> tuple[str, str]:
+def _told_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
     line = where.line
     if line == GATE_LATER and where.place <= now_ms:
         return "next", "the leader looks within a second whether there is room for it"
@@ -130,7 +130,7 @@ def _told_unstopped(where: InLine, now_ms: int) -> tuple[str, str]:
 def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
     known = {row.key: row for row in keys}
     limit = limit_of(known, key)
-    spent = Spent.unpack(known[key].spent) if key in known else Spent()
+    spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
     if now_ms < spent.until_ms:
         left_ms = spent.until_ms - now_ms
         return f"a job of key {key} was told to come later: nothing begins under it for {span(left_ms)}"

@@ -18,7 +18,7 @@ LINES_MAX: Final = 5
 """Lines that a crowd names; the longest."""
 
 
-class Crowd(NamedTuple):
+class WaiterGroup(NamedTuple):
     """Who waits for a key, or for the keys of a family.
 
     Attributes:
@@ -49,7 +49,7 @@ class Names:
         return next((name for name in self._families if key.startswith(name[:-1])), f"{head}:*" if colon else key)
 
 
-def crowds_of(lengths: Mapping[str, int], names: Names) -> tuple[Crowd, ...]:
+def crowds_of(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup, ...]:
     """Those of these lines that are for a key; the largest crowd first."""
     named: dict[str, list[str]] = {}
     for line in lengths:
@@ -62,7 +62,7 @@ def crowds_of(lengths: Mapping[str, int], names: Names) -> tuple[Crowd, ...]:
     return tuple(crowds)
 
 
-def _crowd(name: str, lines: list[str], lengths: Mapping[str, int]) -> Crowd:
+def _crowd(name: str, lines: list[str], lengths: Mapping[str, int]) -> WaiterGroup:
     longest = nlargest(LINES_MAX, lines, key=lengths.__getitem__)
-    return Crowd(name, sum(lengths[line] for line in lines), len({key_of_line(line) for line in lines}),
+    return WaiterGroup(name, sum(lengths[line] for line in lines), len({key_of_line(line) for line in lines}),
                  tuple((line, lengths[line]) for line in longest))

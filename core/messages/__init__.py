@@ -17,7 +17,7 @@ from callboard.core.messages.base import (
     message,
     message_from,
 )
-from callboard.core.messages.broadcast import AskEvents, EventPage, Nudge, PostDue, SendNudge
+from callboard.core.messages.broadcast import AskEvents, BroadcastDue, EventPage, Nudge, SendNudge
 from callboard.core.messages.clients import (
     CLIENT_MESSAGES,
     AskStatus,
@@ -115,6 +115,7 @@ from callboard.core.messages.work import (
     MarkDue,
     Marked,
     MinuteDue,
+    Notified,
     PollDue,
     ProgressDue,
     PruneDue,
@@ -122,7 +123,6 @@ from callboard.core.messages.work import (
     RecallsRead,
     ReportDue,
     Round,
-    Rung,
     StartsAnswered,
     StartsDue,
     TakeAnswered,

@@ -61,7 +61,7 @@ class SendNudge(Message, frozen=True):
 
 
 @message(104)
-class PostDue(Message, frozen=True):
+class BroadcastDue(Message, frozen=True):
     """Timer to Cluster: resubscribe, and log pending refusals."""
 
     coalesced: ClassVar[bool] = True

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import ClassVar
 
 from callboard.core.messages.base import Message, message
-from callboard.core.records import FinishReceipt, Hand, SessionId, Token
+from callboard.core.records import AssignedRange, FinishReceipt, SessionId, Token
 
 
 @message(60)
-class Rung(Message, frozen=True):
+class Notified(Message, frozen=True):
     """A store notification: jobs may be ready (to Dispatcher) or assigned (to Workers)."""
 
     coalesced: ClassVar[bool] = True
@@ -41,7 +41,7 @@ class Taken(Message, frozen=True):
     """Dispatcher to a Worker: assigned and taken in one call, run these."""
 
     session: SessionId
-    hands: tuple[Hand, ...]
+    hands: tuple[AssignedRange, ...]
 
 
 @message(65)
@@ -75,7 +75,7 @@ class TakeAnswered(Message, frozen=True):
     """Worker's store thread to the Worker: rows that the node may run now."""
 
     session: SessionId
-    hands: tuple[Hand, ...] = ()
+    hands: tuple[AssignedRange, ...] = ()
     healing: bool = False
     error: str = ""
 

@@ -41,7 +41,7 @@ class Sort(IntEnum):
     FAILS = 3
 
 
-class Trouble(NamedTuple):
+class Anomaly(NamedTuple):
     """An anomaly.
 
     Attributes:
@@ -59,7 +59,7 @@ class Trouble(NamedTuple):
     size: int
 
 
-def trouble_at(period: Period, minute: int | None) -> Trouble | None:
+def trouble_at(period: Period, minute: int | None) -> Anomaly | None:
     """Return the most severe anomaly that is ongoing in a minute or begins just after it.
 
     Without a minute, return the most severe one still ongoing at the period's end, or else the most severe of all.
@@ -71,7 +71,7 @@ def trouble_at(period: Period, minute: int | None) -> Trouble | None:
                key=lambda one: (one.sort, one.size), default=None)
 
 
-def gravity(one: Trouble, period: Period) -> tuple[bool, Sort, int]:
+def gravity(one: Anomaly, period: Period) -> tuple[bool, Sort, int]:
     """Return an anomaly's sort key: ongoing at the period's end, then kind, then size."""
     return one.last + _near_minutes(period) > period.last, one.sort, one.size
 
@@ -80,21 +80,21 @@ def _near_minutes(period: Period) -> int:
     return (SURE_STEPS + 1) * period.scale.step_minutes - 1
 
 
-def same_in(period: Period, coarse: Trouble, step_minutes: int) -> Trouble | None:
+def same_in(period: Period, coarse: Anomaly, step_minutes: int) -> Anomaly | None:
     """Find, in a finer period, an anomaly that was detected at a resolution of `step_minutes`."""
     return next((one for one in troubles_in(period) if one[:2] == coarse[:2] and set(one.queues) & set(coarse.queues)
                  and abs(one.first - coarse.first) < step_minutes), None)
 
 
-def troubles_in(period: Period) -> list[Trouble]:
+def troubles_in(period: Period) -> list[Anomaly]:
     """Return the anomalies that began in a period. Conditions present from its first steps are not included."""
     names = [step.by_name() for step in period.steps]
     queues = [step.by_queue() for step in period.steps]
     yesterday = period.total_before.by_name()
-    found: list[Trouble] = []
+    found: list[Anomaly] = []
 
     def add(sort: Sort, name: str, where: Sequence[str], begins: Callable[[int], tuple[Test, int] | None]) -> None:
-        found.extend(Trouble(sort, name, tuple(where), period.minute_of(first),
+        found.extend(Anomaly(sort, name, tuple(where), period.minute_of(first),
                              min(period.last, period.minute_of(last + 1) - 1), size)
                      for first, last, size in _spans(len(names), begins))
 

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from callboard.core.kv.changes import Changed
-    from callboard.core.monitoring.anomalies import Trouble
+    from callboard.core.monitoring.anomalies import Anomaly
     from callboard.core.monitoring.rollups import NodeRuns
 
 BACK_MS: Final = 3 * 3_600_000
@@ -40,7 +40,7 @@ _WEIGHTS: Final = {
 _OTHERS: Final = (0.05,) * len(Sort)
 
 
-class Suspect(NamedTuple):
+class RankedChange(NamedTuple):
     """A change before a minute.
 
     Attributes:
@@ -53,8 +53,8 @@ class Suspect(NamedTuple):
     sign: str = ""
 
 
-def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: Trouble | None,
-             nodes: Mapping[str, NodeRuns]) -> list[Suspect]:
+def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: Anomaly | None,
+             nodes: Mapping[str, NodeRuns]) -> list[RankedChange]:
     """Rank changes, most likely first or, without an anomaly, newest first.
 
     Args:
@@ -66,19 +66,19 @@ def suspects(changes: Sequence[Changed], then_ms: int, until_ms: int, trouble: T
     """
     before = [one for one in changes if then_ms - BACK_MS <= one.at_ms < until_ms]
     if trouble is None:
-        return [Suspect(one) for one in reversed(before)]
+        return [RankedChange(one) for one in reversed(before)]
     newest = {one.subject: one for one in before if one.at_ms < then_ms}
-    found: list[Suspect] = []
+    found: list[RankedChange] = []
     for one in reversed(before):
         factor, sign = _of_deploy(one, nodes) if one.what == DEPLOY and trouble.sort is Sort.FAILS else (
             _of_order(one, trouble), "")
         replaced = one.at_ms < then_ms and newest[one.subject] is not one
         weight = _WEIGHTS.get(one.what, _OTHERS)[trouble.sort] * factor * (_POINTS_AWAY if replaced else 1.0)
-        found.append(Suspect(one, weight / (1 + max(0, then_ms - one.at_ms) / _HALF_MS), sign))
+        found.append(RankedChange(one, weight / (1 + max(0, then_ms - one.at_ms) / _HALF_MS), sign))
     return sorted(found, key=lambda one: -one.weight)
 
 
-def _of_order(one: Changed, trouble: Trouble) -> float:
+def _of_order(one: Changed, trouble: Anomaly) -> float:
     """Return a command's weight factor, by whether it concerns the affected queue, and restricts or releases."""
     frees = any(one.fields.get(name) is False for name in ("paused", "draining", "stopped"))
     queue = one.fields.get("queue")

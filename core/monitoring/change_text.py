@@ -27,7 +27,7 @@ _SWITCHES: Final = {
 """For each on/off command: its field, and the wording for true and for false."""
 
 
-class Words(NamedTuple):
+class ChangeText(NamedTuple):
     """A sentence in parts: `who`, then `did`, in which `{}` stands for `about`, once at most."""
 
     who: str
@@ -47,17 +47,17 @@ class Words(NamedTuple):
         return f"{who} {''.join(rest)}".strip()
 
 
-def words_of(one: Changed) -> Words:
+def words_of(one: Changed) -> ChangeText:
     """Describe a change and who made it."""
     if one.what == DEPLOY:
-        return Words(f"Version {one.fields.get('version')} came", f"on {some(one.nodes, one.number)}")
+        return ChangeText(f"Version {one.fields.get('version')} came", f"on {some(one.nodes, one.number)}")
     if one.what == LEADER:
-        return Words(str(one.fields.get("leader")), "leads")
+        return ChangeText(str(one.fields.get("leader")), "leads")
     if one.what in _OF_JOBS:
         jobs = _OF_JOBS[one.what].format(f"{one.number:,} job{'s' * (one.number != 1)}")
-        return Words(one.by, jobs + (" in {}" if one.about else ""), one.about)
+        return ChangeText(one.by, jobs + (" in {}" if one.about else ""), one.about)
     reason = f": {one.fields['reason']}" if one.fields.get("reason") else ""
-    return Words(one.by, did_of(one.what, one.fields) + reason, one.about)
+    return ChangeText(one.by, did_of(one.what, one.fields) + reason, one.about)
 
 
 def did_of(what: str, fields: Fields) -> str:

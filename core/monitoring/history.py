@@ -12,7 +12,7 @@ from callboard.core.storage.ids import FLOW_NAME, is_member
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from callboard.core.execution.memory import Did
+    from callboard.core.execution.memory import StepRecord
     from callboard.core.kv.events import Answer
     from callboard.core.records import JobRecord
 
@@ -32,7 +32,7 @@ class Entry(NamedTuple):
         until_ms: The end of a sleep, or an event's deadline.
         child: The id of the child that it runs.
         value: The value of an event that was sent.
-        attempts, error, winner: As in `Did`.
+        attempts, error, winner: As in `StepRecord`.
     """
 
     at_ms: int | None
@@ -63,7 +63,7 @@ class History(NamedTuple):
     left_out: tuple[str, ...]
 
 
-def history_of(job: JobRecord, did: Sequence[Did] | None, answers: Sequence[Answer]) -> History:
+def history_of(job: JobRecord, did: Sequence[StepRecord] | None, answers: Sequence[Answer]) -> History:
     """Build the history of a job or workflow. `did` is None if its steps are unreadable."""
     entries = [_entry(one) for one in did or ()]
     awaited = {one.name for one in did or () if one.what == "event"}
@@ -84,7 +84,7 @@ def history_of(job: JobRecord, did: Sequence[Did] | None, answers: Sequence[Answ
     return History(tuple(entry for _, entry in timed), tuple(left_out))
 
 
-def _entry(did: Did) -> Entry:
+def _entry(did: StepRecord) -> Entry:
     if did.done:
         state = "missed" if did.winner is None else "done"
     else:

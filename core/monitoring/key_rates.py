@@ -11,10 +11,10 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.monitoring.forecast import Pace
-    from callboard.core.monitoring.rollups import Stretch
+    from callboard.core.monitoring.rollups import Rollup
 
 
-def key_pace(name: str, minutes: Sequence[Stretch]) -> Pace | None:
+def key_pace(name: str, minutes: Sequence[Rollup]) -> Pace | None:
     """Return the rates of a key or prefix, or None if unknown. After a standstill, only the time since counts."""
     if not any(name in one.keys for one in minutes):
         return None

@@ -15,7 +15,7 @@ from callboard.core.records import OutcomeKind
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from callboard.core.records import MinuteNote, QueueCounts
+    from callboard.core.records import MinuteEntry, QueueCounts
 
 DAY_MINUTES: Final = 1_440
 """The retention of minute reports."""
@@ -197,7 +197,7 @@ class History:
         pools: The same by node and pool.
     """
 
-    def __init__(self, notes: Iterable[MinuteNote], first: int, last: int) -> None:
+    def __init__(self, notes: Iterable[MinuteEntry], first: int, last: int) -> None:
         """Aggregate the minutes `first` to `last` inclusive, skipping unreadable reports."""
         self.first = first
         self._minutes = last - first + 1
@@ -223,7 +223,7 @@ class History:
             line = self.queues[name] = QueueLine(self._minutes)
         return line
 
-    def _add(self, note: MinuteNote) -> None:
+    def _add(self, note: MinuteEntry) -> None:
         at = note.minute - self.first
         if not note.part:
             self._led.add(at)

@@ -7,7 +7,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from callboard.core.monitoring.minutes import DAY_MINUTES
-from callboard.core.monitoring.rollups import Stretch, joined
+from callboard.core.monitoring.rollups import Rollup, joined
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -59,8 +59,8 @@ class Period:
 
     scale: Scale
     last: int
-    steps: tuple[Stretch, ...]
-    before: tuple[Stretch, ...]
+    steps: tuple[Rollup, ...]
+    before: tuple[Rollup, ...]
     left_out: tuple[str, ...] = ()
 
     @property
@@ -78,20 +78,20 @@ class Period:
         return self.first + step * self.scale.step_minutes
 
     @cached_property
-    def total(self) -> Stretch:
+    def total(self) -> Rollup:
         """The sum of its steps."""
         return joined(self.steps)
 
     @cached_property
-    def total_before(self) -> Stretch:
+    def total_before(self) -> Rollup:
         """The sum of the comparison period's steps."""
         return joined(self.before)
 
 
-def in_steps(scale: Scale, last: int, stretches: Iterable[tuple[int, Stretch]]) -> tuple[Stretch, ...]:
+def in_steps(scale: Scale, last: int, stretches: Iterable[tuple[int, Rollup]]) -> tuple[Rollup, ...]:
     """Group (first minute, rollup) pairs into the steps of the period ending at `last`. None may exceed a step."""
     first = scale.first_of(last)
-    parts: list[list[Stretch]] = [[] for _ in range(scale.steps)]
+    parts: list[list[Rollup]] = [[] for _ in range(scale.steps)]
     for minute, one in stretches:
         if 0 <= (at := (minute - first) // scale.step_minutes) < scale.steps:
             parts[at].append(one)

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from callboard.core.monitoring.runs import JobKey
-    from callboard.core.records import MinuteNote
+    from callboard.core.records import MinuteEntry
 
 Row = TypeVar("Row", bound=tuple[float, ...])
 
@@ -49,7 +49,7 @@ class NodeRuns(NamedTuple):
 
 
 @dataclass(slots=True)
-class Stretch:
+class Rollup:
     """A rollup. Readers share it and must not change it. In each mapping, OTHERS merges all unlisted names.
 
     Attributes:
@@ -88,10 +88,10 @@ class Stretch:
         return number / self.minutes if self.minutes else 0.0
 
 
-def joined(stretches: Iterable[Stretch]) -> Stretch:
+def joined(stretches: Iterable[Rollup]) -> Rollup:
     """Merge consecutive rollups."""
     many = list(stretches)
-    whole = Stretch(sum(one.minutes for one in many), sum(one.led for one in many),
+    whole = Rollup(sum(one.minutes for one in many), sum(one.led for one in many),
                     grouped(row for one in many for row in one.jobs.items()))
     for one in many:
         for queue, seen in one.waiting.items():
@@ -106,7 +106,7 @@ def joined(stretches: Iterable[Stretch]) -> Stretch:
     return whole
 
 
-def _add_node(whole: Stretch, node: str, runs: NodeRuns) -> None:
+def _add_node(whole: Rollup, node: str, runs: NodeRuns) -> None:
     before = whole.nodes.get(node, NodeRuns())
     whole.nodes[node] = NodeRuns(before.ended + runs.ended, before.raised + runs.raised)
 
@@ -114,12 +114,12 @@ def _add_node(whole: Stretch, node: str, runs: NodeRuns) -> None:
 # Minute reports -------------------------------------------------------------------------------------------------------
 
 
-def by_minute(notes: Iterable[MinuteNote]) -> tuple[dict[int, Stretch], int]:
+def by_minute(notes: Iterable[MinuteEntry]) -> tuple[dict[int, Rollup], int]:
     """Aggregate the reports of pools and leaders by minute, and count the unreadable ones."""
-    found: dict[int, Stretch] = {}
+    found: dict[int, Rollup] = {}
     unreadable = 0
     for note in notes:
-        minute = found.get(note.minute) or Stretch(minutes=1)
+        minute = found.get(note.minute) or Rollup(minutes=1)
         try:
             {"": _add_leaders, KEYS_PART: _add_keys}.get(note.part, _add_pools)(minute, note.data)
         except CodecError:
@@ -129,7 +129,7 @@ def by_minute(notes: Iterable[MinuteNote]) -> tuple[dict[int, Stretch], int]:
     return found, unreadable
 
 
-def _add_pools(minute: Stretch, data: bytes) -> None:
+def _add_pools(minute: Rollup, data: bytes) -> None:
     pool, more = pool_minute(data), decode(data, max_bytes=NOTE_MAX_BYTES)[_POOLS_JOBS:]
     jobs = _jobs_in(more[0]) if more else {(queue, OTHERS): Runs(one.completed, one.failed, one.retried, one.lost)
                                            for queue, one in pool.ended.items()}
@@ -140,11 +140,11 @@ def _add_pools(minute: Stretch, data: bytes) -> None:
                                           sum(runs.raised for runs in jobs.values())))
 
 
-def _add_leaders(minute: Stretch, data: bytes) -> None:
+def _add_leaders(minute: Rollup, data: bytes) -> None:
     minute.led, minute.waiting = 1, dict(leaders_minute(data))
 
 
-def _add_keys(minute: Stretch, data: bytes) -> None:
+def _add_keys(minute: Rollup, data: bytes) -> None:
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [keys, *_]:
             minute.keys = _named(keys, KeyUse._make, len(KeyUse._fields))
@@ -166,18 +166,18 @@ def keys_note(keys: Mapping[str, KeyUse]) -> bytes:
 # Stored rollups -------------------------------------------------------------------------------------------------------
 
 
-def pack(one: Stretch) -> bytes:
+def pack(one: Rollup) -> bytes:
     """Encode a rollup within NAMES_MAX and NOTE_MAX_BYTES, preserving its totals."""
     return _fitting(lambda most: [_bounded(one.minutes), _bounded(one.led), _job_rows(one.jobs, most),
                                   _most_waiting(one.waiting, most), _greatest(one.keys, most),
                                   _greatest(one.nodes, most)])
 
 
-def unpack(data: bytes) -> Stretch:
+def unpack(data: bytes) -> Rollup:
     """Decode a rollup. Raises CodecError."""
     match decode(data, max_bytes=NOTE_MAX_BYTES):
         case [minutes, led, jobs, waiting, keys, nodes, *_] if _are_counts([minutes, led]):
-            return Stretch(minutes, led, _jobs_in(jobs), _named(waiting, Waiting._make, len(Waiting._fields)),
+            return Rollup(minutes, led, _jobs_in(jobs), _named(waiting, Waiting._make, len(Waiting._fields)),
                            _named(keys, KeyUse._make, len(KeyUse._fields)),
                            _named(nodes, NodeRuns._make, len(NodeRuns._fields)))
         case _:

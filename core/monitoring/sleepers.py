@@ -6,7 +6,7 @@ import shlex
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from callboard.core.kv.events import For
+from callboard.core.kv.events import WaitKind
 from callboard.core.monitoring.asleep import wakes_ms
 from callboard.core.storage.ids import MEMBER
 from callboard.core.text.printable import span
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 NAMED_MAX: Final = 8
 """The maximum number of waits that one sentence names."""
 _TOLD_MAX: Final = 3
-_CODES: Final = {For.TIME: "asleep", For.EVENT: "event", For.JOB: "run"}
+_CODES: Final = {WaitKind.TIME: "asleep", WaitKind.EVENT: "event", WaitKind.JOB: "run"}
 
 
 class Sleeper(NamedTuple):
@@ -51,13 +51,14 @@ class Sleeper(NamedTuple):
 
     def asks(self, now_ms: int) -> list[str]:
         """Return the names of the events that would wake it now."""
-        return [] if self.answered or self.is_due(now_ms) else [one.name for one in self.waits if one.what is For.EVENT]
+        return [] if self.answered or self.is_due(now_ms) else [one.name for one in self.waits
+                                                                if one.what is WaitKind.EVENT]
 
     def describe(self, awaited: Awaited) -> str:
         """Return the words for one of its waits."""
-        if awaited.what is For.EVENT:
+        if awaited.what is WaitKind.EVENT:
             return f"the event {awaited.name}"
-        if awaited.what is For.JOB:
+        if awaited.what is WaitKind.JOB:
             progress = self.progress.get(awaited.box)
             return f"its run {awaited.name!r}" + (f" ({progress})" if progress else "")
         if awaited.name in self.attempts:
@@ -82,19 +83,20 @@ def told_asleep(one: Sleeper, now_ms: int, who: str = "it") -> tuple[str, str]:
         return "asleep", f"{who} sleeps {end}; the store does not say what it waits for"
     what = one.describe(awaited)
     if one.answered or one.is_due(now_ms):
-        how = f"that has {'ended' if awaited.what is For.JOB else 'come'}" if one.answered else "the time is over"
+        how = f"that has {'ended' if awaited.what is WaitKind.JOB else 'come'}" if one.answered else "the time is over"
         return "waking", f"{who} waited for {what}, and {how}: the leader wakes it within seconds"
     if len(one.waits) > 1:
         kinds = {each.what for each in one.waits}
-        return _CODES[For.EVENT if For.EVENT in kinds else max(kinds)], f"{who} {_several(one, awaited, now_ms)}"
+        return _CODES[WaitKind.EVENT if WaitKind.EVENT in kinds
+                      else max(kinds)], f"{who} {_several(one, awaited, now_ms)}"
     since = span(max(0, now_ms - awaited.since_ms))
     left = "" if awaited.until_ms is None else span(awaited.until_ms - now_ms)
     expires = _expires(one.job, awaited, now_ms)
-    if awaited.what is For.TIME and awaited.name in one.attempts:
+    if awaited.what is WaitKind.TIME and awaited.name in one.attempts:
         told = f"waits for {what}, which is due in {left}{expires}"
-    elif awaited.what is For.TIME:
+    elif awaited.what is WaitKind.TIME:
         told = f"has slept for {since} ({awaited.name!r}), and wakes up in {left}{expires}"
-    elif awaited.what is For.JOB:
+    elif awaited.what is WaitKind.JOB:
         told = (f"has waited for {what} for {since}{expires}; `callboard why {shlex.quote(awaited.box)}` says what "
                 "that waits for")
     else:
@@ -105,14 +107,15 @@ def told_asleep(one: Sleeper, now_ms: int, who: str = "it") -> tuple[str, str]:
 
 
 def _several(one: Sleeper, nearest: Awaited, now_ms: int) -> str:
-    things = sorted((each for each in one.waits if each.what is not For.TIME), key=lambda each: each.what) or [nearest]
+    things = sorted((each for each in one.waits if each.what is not WaitKind.TIME),
+                    key=lambda each: each.what) or [nearest]
     named, more = things[:NAMED_MAX], len(things) - NAMED_MAX
     *first, last = [*map(one.describe, named), *([f"{more:,} more"] if more > 0 else [])]
     since = span(max(0, now_ms - min(each.since_ms for each in one.waits)))
     end = ", without a deadline" if nearest.until_ms is None else (
         f"; the nearest deadline ({nearest.name!r}) is in {span(nearest.until_ms - now_ms)}")
-    sends = " or ".join(f"`{send_command(each.box, each.name)}`" for each in named if each.what is For.EVENT)
-    children = f"; `callboard job {shlex.quote(one.job.id)}` lists its children" * (things[-1].what is For.JOB)
+    sends = " or ".join(f"`{send_command(each.box, each.name)}`" for each in named if each.what is WaitKind.EVENT)
+    children = f"; `callboard job {shlex.quote(one.job.id)}` lists its children" * (things[-1].what is WaitKind.JOB)
     return (f"has waited for {', '.join(first)}{' and ' * bool(first)}{last} for {since}{end}"
             f"{_expires(one.job, nearest, now_ms)}{f'; {sends} sends an event' * bool(sends)}{children}")
 

@@ -18,7 +18,7 @@ from callboard.core.limits.wait_lists import resting_queue
 from callboard.core.limits.wait_reason import told_in_line
 from callboard.core.monitoring.family import Remedy, describe_remedy
 from callboard.core.monitoring.sleepers import told_asleep, told_steps_asleep
-from callboard.core.records import JobState, Shelf, Shelves
+from callboard.core.records import JobState, UnroutableGroup, UnroutableJobs
 from callboard.core.storage.ids import FLOW_NAME, flow_of
 from callboard.core.text.printable import first_line, span
 from callboard.core.workflows.wait_reason import told_waiting
@@ -26,7 +26,7 @@ from callboard.core.workflows.wait_reason import told_waiting
 if TYPE_CHECKING:
     from callboard.core.kv.opening_hours import Opening
     from callboard.core.leader.unroutable import Missing
-    from callboard.core.limits.wait_reason import InLine
+    from callboard.core.limits.wait_reason import WaitingJob
     from callboard.core.monitoring.sleepers import Sleeper
     from callboard.core.records import FenceView, JobRecord, QueueCounts, SessionView
     from callboard.core.workflows.plan import FlowPlan
@@ -41,7 +41,7 @@ _STOPS: Final = 2
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class WaitContext:
     """The state on which a job's wait depends, read at one time.
 
     Attributes:
@@ -65,11 +65,11 @@ class Surroundings:
     fence: FenceView
     counts: QueueCounts
     sessions: tuple[SessionView, ...]
-    shelves: Shelves = field(default_factory=Shelves)
+    shelves: UnroutableJobs = field(default_factory=UnroutableJobs)
     stepped_down: str = ""
     ends_ms: float | None = None
     plan: FlowPlan | None = None
-    line: InLine | None = None
+    line: WaitingJob | None = None
     hours: Opening | None = None
     asleep: Sleeper | None = None
     steps_asleep: tuple[Sleeper, ...] = ()
@@ -90,7 +90,7 @@ class Reason(NamedTuple):
     sentence: str
 
 
-def why(job: JobRecord, around: Surroundings) -> Reason:
+def why(job: JobRecord, around: WaitContext) -> Reason:
     """Explain what a job is waiting for, or that it is not waiting."""
     reason = _BY_STATE[job.state](job, around) if around.asleep is None else _asleep(around.asleep, around)
     reason = _prefetched(job, around, reason)
@@ -109,7 +109,7 @@ def why(job: JobRecord, around: Surroundings) -> Reason:
     return reason._replace(sentence=f"{reason.sentence}. {told}")
 
 
-def _prefetched(job: JobRecord, around: Surroundings, reason: Reason) -> Reason:
+def _prefetched(job: JobRecord, around: WaitContext, reason: Reason) -> Reason:
     """Name the key that a prefetched job waits for. A start takes precedence, as the handover is stored late."""
     if not around.follows or job.state not in {JobState.READY, JobState.ASSIGNED, JobState.RUNNING}:
         return reason
@@ -131,7 +131,7 @@ def _cut_off(job: JobRecord) -> int:
     return count
 
 
-def _ended(job: JobRecord, around: Surroundings) -> Reason:
+def _ended(job: JobRecord, around: WaitContext) -> Reason:
     when, remedy = _ago(job.finished_ms, around), around.remedy or Remedy(job)
     advice = f"; {describe_remedy(job.id, remedy)}" if job.state is JobState.FAILED or remedy.compensated else ""
     told = {
@@ -143,7 +143,7 @@ def _ended(job: JobRecord, around: Surroundings) -> Reason:
     return Reason(job.state.name.lower(), f"it does not wait: {how}{advice}")
 
 
-def _delayed(job: JobRecord, around: Surroundings) -> Reason:
+def _delayed(job: JobRecord, around: WaitContext) -> Reason:
     if shelved(job.line):
         return _shelved(job, around)
     left_ms = job.due_ms - around.now_ms
@@ -175,12 +175,12 @@ def _unless_full(job: JobRecord, counts: QueueCounts) -> str:
             "room")
 
 
-def _asleep(one: Sleeper, around: Surroundings) -> Reason:
+def _asleep(one: Sleeper, around: WaitContext) -> Reason:
     reason = Reason(*told_asleep(one, around.now_ms))
     return (_no_leader(one.job, around) if one.answered or one.is_due(around.now_ms) else None) or reason
 
 
-def _waiting(job: JobRecord, around: Surroundings) -> Reason:
+def _waiting(job: JobRecord, around: WaitContext) -> Reason:
     if around.line is not None and resting_queue(around.line.line) is not None:
         return _BY_STATE[JobState.READY](job, around)  # nothing but its queue is in its way
     if around.line is None:
@@ -192,7 +192,7 @@ def _waiting(job: JobRecord, around: Surroundings) -> Reason:
     return _no_leader(job, around) or Reason(*told)
 
 
-def _shelved(job: JobRecord, around: Surroundings) -> Reason:
+def _shelved(job: JobRecord, around: WaitContext) -> Reason:
     """Explain an unroutable job, which waits for a node that defines it."""
     serving = [view for view in around.sessions if serves(view, job.queue)]
     if not serving:
@@ -200,7 +200,7 @@ def _shelved(job: JobRecord, around: Surroundings) -> Reason:
         if reason is not None:
             return reason
     need = awaited(job)
-    shelf = Shelf(job.queue, job.name, job.line, 1, need=need)
+    shelf = UnroutableGroup(job.queue, job.name, job.line, 1, need=need)
     knowing = [view for view in serving if takes(around.shelves, view.session, shelf)]
     if not knowing:
         return _missing(job, missing(around.shelves, serving, shelf), _nodes(serving), need)
@@ -235,7 +235,7 @@ def _missing(job: JobRecord, what: Missing, serving: str, need: str) -> Reason:
                         "again until then")
 
 
-def _ready(job: JobRecord, around: Surroundings) -> Reason:
+def _ready(job: JobRecord, around: WaitContext) -> Reason:
     for look in (_paused, _outside_hours, _unserved, _no_leader, _closed):
         reason = look(job, around)
         if reason is not None:
@@ -244,19 +244,19 @@ def _ready(job: JobRecord, around: Surroundings) -> Reason:
     return _isolated(job, nodes) if isolated(job.losses) else _crowded(job, around, nodes)
 
 
-def _paused(job: JobRecord, around: Surroundings) -> Reason | None:
+def _paused(job: JobRecord, around: WaitContext) -> Reason | None:
     if not around.counts.paused:
         return None
     return Reason("paused", f"queue {job.queue} is paused; `callboard resume {job.queue}` lets it go on")
 
 
-def _outside_hours(job: JobRecord, around: Surroundings) -> Reason | None:
+def _outside_hours(job: JobRecord, around: WaitContext) -> Reason | None:
     if around.hours is None or not around.hours.closed:
         return None
     return Reason("closed", f"queue {job.queue} is {around.hours.told(job.queue)}")
 
 
-def _unserved(job: JobRecord, around: Surroundings) -> Reason | None:
+def _unserved(job: JobRecord, around: WaitContext) -> Reason | None:
     if not around.sessions:
         return Reason("no_node", "no node is running; start one: `callboard node --app ...`")
     served = sorted({share.queue for view in around.sessions for pool in view.pools for share in pool.report.queues})
@@ -266,7 +266,7 @@ def _unserved(job: JobRecord, around: Surroundings) -> Reason | None:
                                       f"one with `--queue {job.queue}`")
 
 
-def _no_leader(_job: JobRecord, around: Surroundings) -> Reason | None:
+def _no_leader(_job: JobRecord, around: WaitContext) -> Reason | None:
     if not around.fence.epoch:
         return Reason("no_leader", "no node has led this store yet, and only a leader assigns; is a node running?")
     if all(view.info.boot_id != around.fence.owner for view in around.sessions):
@@ -276,7 +276,7 @@ def _no_leader(_job: JobRecord, around: Surroundings) -> Reason | None:
     return None
 
 
-def _closed(job: JobRecord, around: Surroundings) -> Reason | None:
+def _closed(job: JobRecord, around: WaitContext) -> Reason | None:
     """Return a reason if no node that serves the queue accepts new jobs."""
     queue = job.queue
     serving = [view for view in around.sessions if _slots(view, queue) is not None]
@@ -290,7 +290,7 @@ def _closed(job: JobRecord, around: Surroundings) -> Reason | None:
     return None
 
 
-def _open_nodes(job: JobRecord, around: Surroundings) -> list[SessionView]:
+def _open_nodes(job: JobRecord, around: WaitContext) -> list[SessionView]:
     return [view for view in around.sessions if not view.draining and _slots(view, job.queue) is not None]
 
 
@@ -304,7 +304,7 @@ def _isolated(job: JobRecord, nodes: list[SessionView]) -> Reason:
                               "job of this kind runs there")
 
 
-def _crowded(job: JobRecord, around: Surroundings, nodes: list[SessionView]) -> Reason:
+def _crowded(job: JobRecord, around: WaitContext, nodes: list[SessionView]) -> Reason:
     """Explain a ready job that waits for capacity or is next."""
     queue = job.queue
     alone = [view for view in nodes if view.isolating and view.held == 1]
@@ -330,7 +330,7 @@ def _crowded(job: JobRecord, around: Surroundings, nodes: list[SessionView]) -> 
                              f"then by age. {_until(around)}; `callboard scale {queue} N` adds slots")
 
 
-def _until(around: Surroundings) -> str:
+def _until(around: WaitContext) -> str:
     if around.ends_ms is None:
         return "When it starts can't be told: too few jobs have ended lately, or more come than end"
     return f"At this pace all of them have had their turn in {span(around.ends_ms)}"
@@ -342,7 +342,7 @@ def _soon(job: JobRecord) -> Reason:
                           "at most), or the leader is in trouble: look at `callboard status` and `callboard events`")
 
 
-def _assigned(job: JobRecord, around: Surroundings) -> Reason:
+def _assigned(job: JobRecord, around: WaitContext) -> Reason:
     since = _ago(job.assigned_ms, around)
     if all(view.info.node != job.node for view in around.sessions):
         return Reason("node_gone", f"it was given to node {job.node}, which is gone: it goes back, uncharged, as soon "
@@ -350,7 +350,7 @@ def _assigned(job: JobRecord, around: Surroundings) -> Reason:
     return Reason("assigned", f"it was given to node {job.node} {since}, which has not taken it yet")
 
 
-def _running(job: JobRecord, around: Surroundings) -> Reason:
+def _running(job: JobRecord, around: WaitContext) -> Reason:
     if all(view.info.node != job.node for view in around.sessions):
         return Reason("node_gone", f"node {job.node} had it and is gone: it goes back as soon as the leader ends that "
                                    "session")
@@ -396,7 +396,7 @@ def _list(names: list[str]) -> str:
     return ", ".join(names[:_NAMES_MAX]) + (f" and {more:,} more" if more > 0 else "")
 
 
-def _ago(then_ms: int | None, around: Surroundings) -> str:
+def _ago(then_ms: int | None, around: WaitContext) -> str:
     return "at an unknown time" if then_ms is None else f"{span(max(0, around.now_ms - then_ms))} ago"
 
 

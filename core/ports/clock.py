@@ -17,7 +17,7 @@ class Clock(Protocol):
         ...
 
 
-class Bell(Protocol):
+class Subscription(Protocol):
     """A subscription to a store's or cluster's notifications."""
 
     def close(self) -> None:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.ports.clock import Bell
+    from callboard.core.ports.clock import Subscription
     from callboard.core.records import (
         Characteristics,
         LockToken,
@@ -75,7 +75,7 @@ class ClusterBackend(Protocol):
         """Return the current term, or None."""
         ...
 
-    def watch(self, callback: Callable[[], None]) -> Bell:
+    def watch(self, callback: Callable[[], None]) -> Subscription:
         """Call `callback` from a backend thread when leadership or membership may have changed. This is only a hint.
 
         It is also called once soon after subscribing, so that a change just before is not missed.
@@ -90,7 +90,7 @@ class ClusterBackend(Protocol):
         """
         ...
 
-    def subscribe(self, callback: Callable[[bytes], None]) -> Bell:
+    def subscribe(self, callback: Callable[[bytes], None]) -> Subscription:
         """Call back with each broadcast sent from now on, from a thread of the backend's own."""
         ...
 

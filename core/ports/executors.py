@@ -8,14 +8,14 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.definitions.job_spec import JobSpec
-    from callboard.core.execution.runs import ChildNote, RunEnd, RunningJob
-    from callboard.core.records import Hand, Token, TokenRun
+    from callboard.core.execution.runs import ChildEvent, RunEnd, RunningJob
+    from callboard.core.records import AssignedRange, Token, TokenRange
 
 
 class ExecutorEvents(Protocol):
     """The receiver of an executor's events. Methods are called from the executor's thread and must not block."""
 
-    def on_ends(self, completed: Sequence[TokenRun], others: Sequence[RunEnd]) -> None:
+    def on_ends(self, completed: Sequence[TokenRange], others: Sequence[RunEnd]) -> None:
         """Receive finished executions: ranges that simply completed (the hot path), and the others with details.
 
         Each range lies within one submitted assignment.
@@ -26,7 +26,7 @@ class ExecutorEvents(Protocol):
         """Receive `careful` jobs that have a slot reserved and will start on `Executor.admit`."""
         ...
 
-    def on_notes(self, notes: Sequence[ChildNote]) -> None:
+    def on_notes(self, notes: Sequence[ChildEvent]) -> None:
         """Receive job output, progress, and reports of worker processes that started, were recycled, killed or died."""
         ...
 
@@ -42,7 +42,7 @@ class Executor(Protocol):
         """Fork the first children. Returns at once."""
         ...
 
-    def submit(self, hands: Sequence[Hand]) -> None:
+    def submit(self, hands: Sequence[AssignedRange]) -> None:
         """Run jobs as slots become free. A job with losses runs with nothing queued behind it. Never blocks.
 
         A `careful` job gets a free slot with nothing queued behind it, is reported through `on_poised`, and starts only

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
         QueueCounts,
         Retried,
         SessionView,
-        Shelves,
         Token,
+        UnroutableJobs,
     )
 
 
@@ -46,7 +46,7 @@ class OperatorStore(QueueStore, Protocol):
         """Return the live sessions."""
         ...
 
-    def shelves(self) -> Shelves:
+    def shelves(self) -> UnroutableJobs:
         """Return the unroutable jobs, and the job names that each live session defines."""
         ...
 

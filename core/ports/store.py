@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from callboard.core.kv.composed import Composed
 from callboard.core.kv.queues import QueueStore
-from callboard.core.kv.store import NoteStore
-from callboard.core.kv.wait_lists import LineStore
+from callboard.core.kv.store import KvStore
+from callboard.core.kv.wait_lists import WaitListStore
 from callboard.core.ports.board import BoardStore
 from callboard.core.ports.life import LifeStore
 from callboard.core.ports.operators import OperatorStore
@@ -16,7 +16,7 @@ from callboard.core.storage.end_errors import CLOSED
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from callboard.core.ports.clock import Bell
+    from callboard.core.ports.clock import Subscription
     from callboard.core.records import (
         AssignReceipt,
         BeatReply,
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
         Epoch,
         FinishReceipt,
         Held,
-        Look,
+        LeaderPoll,
         NewJob,
         NodeInfo,
         Outcome,
@@ -78,13 +78,14 @@ class LeaderStore(Protocol):
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
         """Read live sessions, what they hold, and how much is ready, each queue counted up to ready_limit.
 
-        A leader that caches sessions (`core/leader/session_cache.py`) passes the number of its last `survey` or `look` as
+        A leader that caches sessions (`core/leader/session_cache.py`) passes the number of its last `survey` or `look`
+        as
         `known`, or 0. The store may then return only the sessions that changed since, ignoring heartbeat counters. If
         it can't continue from that number, it returns all.
         """
         ...
 
-    def look(self, epoch: Epoch) -> Look:
+    def look(self, epoch: Epoch) -> LeaderPoll:
         """Poll the live sessions and check for pending work, in one operation."""
         ...
 
@@ -186,7 +187,7 @@ class NodeStore(Protocol):
         """
         ...
 
-    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         """Call `callback` from a store thread with each job that a push dispatched directly to this pool.
 
         The job is already marked running. Like any notification this may be late or lost, in which case `take` with
@@ -205,8 +206,9 @@ class NodeStore(Protocol):
         ...
 
 
-class StoreActs(
-    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, NoteStore, LineStore, Protocol,
+class StoreOperations(
+    Producer, LeaderStore, NodeStore, OperatorStore, LifeStore, BoardStore, QueueStore, KvStore, WaitListStore,
+    Protocol,
 ):
     """The operations that each store implements. The set is closed: new features build on key-value entries."""
 
@@ -215,7 +217,7 @@ class StoreActs(
         """The store's guarantees and limits."""
         ...
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+    def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         """Call `callback` from a store thread on each notification of `topic`: "leader", "session-<id>" or "nodes".
 
         "due" is notified by the writer of a job that is due soon (`core.leading.due`), not by the store. Notifications
@@ -239,5 +241,5 @@ class StoreActs(
         ...
 
 
-class JobStore(StoreActs, Composed, Protocol):
+class JobStore(StoreOperations, Composed, Protocol):
     """A job store: the source of truth for jobs and for which node runs each."""

@@ -15,12 +15,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from callboard.core.records.batches import (
+    AssignedRange,
     Completed,
-    Hand,
+    NewBatch,
     NewJobs,
-    NewPack,
     TakenJobs,
-    TokenRun,
+    TokenRange,
     jobs_in,
     outcomes_in,
 )
@@ -46,19 +46,19 @@ if TYPE_CHECKING:
     from callboard.core.records.admission import (
         GONE,
         LET_IN,
-        GatedRow,
-        GateReceipt,
-        GateStep,
-        GateView,
+        AdmissionReceipt,
+        AdmissionStep,
+        AdmissionView,
         KeyLimit,
         KeyRow,
         KeyStop,
+        LimitedRow,
         Ticket,
     )
     from callboard.core.records.board import (
         DueTime,
         JobsInOrder,
-        MinuteNote,
+        MinuteEntry,
         PageMark,
         WaitingCount,
     )
@@ -68,9 +68,10 @@ if TYPE_CHECKING:
         BeatReply,
         CancelRequest,
         Desired,
+        DirectDispatch,
         IsolatedAssignment,
         IsolatedJob,
-        Look,
+        LeaderPoll,
         NodeInfo,
         Plan,
         PoolReport,
@@ -78,13 +79,12 @@ if TYPE_CHECKING:
         Promoted,
         QueueShare,
         Released,
+        RerouteAssignment,
         SessionId,
         SessionView,
-        Shelf,
-        ShelfAssignment,
-        Shelves,
-        StandingOrder,
         Survey,
+        UnroutableGroup,
+        UnroutableJobs,
     )
     from callboard.core.records.operators import (
         CancelResult,
@@ -106,17 +106,17 @@ if TYPE_CHECKING:
         TermClaim,
     )
     from callboard.core.records.wait_lists import (
-        Front,
-        Lines,
+        ListHead,
         Waiter,
+        WaitLists,
     )
     from callboard.core.records.workflows import (
+        FlowChanges,
         FlowEnd,
         FlowMove,
-        FlowNews,
         FlowReceipt,
         FlowRow,
-        News,
+        JobChange,
     )
 
 

@@ -55,7 +55,7 @@ class KeyRow(NamedTuple):
     stop: KeyStop | None = None
 
 
-class GatedRow(NamedTuple):
+class LimitedRow(NamedTuple):
     """A job that is subject to admission control.
 
     Attributes:
@@ -78,7 +78,7 @@ class Ticket(NamedTuple):
     number: int
 
 
-class GateStep(NamedTuple):
+class AdmissionStep(NamedTuple):
     """A job's move to another wait list, applied only if it is still in the one that `row` names.
 
     The target GONE means that the job has ended and releases its keys.
@@ -88,14 +88,14 @@ class GateStep(NamedTuple):
         due_ms: The earlier time by which an admitted job ranks in its queue; 0 for now.
     """
 
-    row: GatedRow
+    row: LimitedRow
     line: str
     place: int = 0
     ticket: Ticket | None = None
     due_ms: int = 0
 
 
-class GateView(NamedTuple):
+class AdmissionView(NamedTuple):
     """The admission state that a new leader loads.
 
     Attributes:
@@ -104,14 +104,14 @@ class GateView(NamedTuple):
         version: The version that the next update must give.
     """
 
-    let_in: tuple[GatedRow, ...]
+    let_in: tuple[LimitedRow, ...]
     lines: dict[str, int]
     keys: tuple[KeyRow, ...]
     version: int = 0
     tickets: tuple[Ticket, ...] = ()
 
 
-class GateReceipt(NamedTuple):
+class AdmissionReceipt(NamedTuple):
     """The result of an admission update.
 
     Attributes:
@@ -127,4 +127,4 @@ class GateReceipt(NamedTuple):
 
 LET_IN = ""
 GONE = "-"
-"""Markers used in place of a wait list's name; see `GatedRow` and `GateStep`."""
+"""Markers used in place of a wait list's name; see `LimitedRow` and `AdmissionStep`."""

@@ -16,7 +16,7 @@ from callboard.core.storage.ids import id_after, ids_from
 T = TypeVar("T")
 
 
-class NewPack(NamedTuple):
+class NewBatch(NamedTuple):
     """A batch of two or more new jobs for one row; see `core.storing.packs.packable`.
 
     Attributes:
@@ -36,7 +36,7 @@ class NewPack(NamedTuple):
         return [self.at(place) for place in range(len(self.bodies))]
 
 
-class TokenRun(NamedTuple):
+class TokenRange(NamedTuple):
     """A range of `jobs` consecutive tokens within one assignment, starting at `token`."""
 
     token: Token
@@ -55,7 +55,7 @@ class TokenRun(NamedTuple):
         return [token for token in tokens if self.token <= token < till]
 
 
-class Hand(NamedTuple):
+class AssignedRange(NamedTuple):
     """An assignment: consecutive jobs of a batch that were assigned to one pool at once.
 
     If there are several, none has run before and none is `careful`.
@@ -69,14 +69,14 @@ class Hand(NamedTuple):
     bodies: tuple[bytes, ...]
 
     @classmethod
-    def of(cls, job: TakenJob) -> "Hand":
+    def of(cls, job: TakenJob) -> "AssignedRange":
         """Return an assignment of a single job."""
         return cls(job, (job.body,))
 
     @property
-    def tokens(self) -> TokenRun:
+    def tokens(self) -> TokenRange:
         """The token range of its jobs."""
-        return TokenRun(self.job.token, len(self.bodies))
+        return TokenRange(self.job.token, len(self.bodies))
 
     def held(self, offset: int) -> Held:
         """Return the reference to the job at an offset."""
@@ -92,9 +92,9 @@ class Hand(NamedTuple):
         """Expand the assignment into single jobs."""
         return [self.at(offset) for offset in range(len(self.bodies))]
 
-    def part(self, start: int, stop: int) -> "Hand":
+    def part(self, start: int, stop: int) -> "AssignedRange":
         """Return the slice `[start:stop]`, which must not be empty."""
-        return self if stop - start == len(self.bodies) else Hand(self.at(start), self.bodies[start:stop])
+        return self if stop - start == len(self.bodies) else AssignedRange(self.at(start), self.bodies[start:stop])
 
 
 class Completed(NamedTuple):
@@ -104,9 +104,9 @@ class Completed(NamedTuple):
     jobs: int
 
     @property
-    def tokens(self) -> TokenRun:
+    def tokens(self) -> TokenRange:
         """The token range of its jobs."""
-        return TokenRun(self.held.token, self.jobs)
+        return TokenRange(self.held.token, self.jobs)
 
     def each(self) -> list[Outcome]:
         """Expand the range into one outcome per job."""
@@ -178,14 +178,14 @@ class NewJobs(_Singly[NewJob]):
 
     __slots__ = ("parts",)
 
-    def __init__(self, parts: Sequence[NewJob | NewPack]) -> None:
+    def __init__(self, parts: Sequence[NewJob | NewBatch]) -> None:
         """Wrap single jobs and batches, keeping their order."""
-        super().__init__(len(part.bodies) if isinstance(part, NewPack) else 1 for part in parts)
+        super().__init__(len(part.bodies) if isinstance(part, NewBatch) else 1 for part in parts)
         self.parts = parts
 
     def _at(self, group: int, offset: int) -> NewJob:
         part = self.parts[group]
-        return part.at(offset) if isinstance(part, NewPack) else part
+        return part.at(offset) if isinstance(part, NewBatch) else part
 
 
 class TakenJobs(_Singly[TakenJob]):
@@ -193,7 +193,7 @@ class TakenJobs(_Singly[TakenJob]):
 
     __slots__ = ("hands",)
 
-    def __init__(self, hands: Iterable[Hand] = ()) -> None:
+    def __init__(self, hands: Iterable[AssignedRange] = ()) -> None:
         """Wrap assignments, keeping their order."""
         self.hands = tuple(hands)
         super().__init__(len(hand.bodies) for hand in self.hands)

@@ -37,7 +37,7 @@ class DueTime(NamedTuple):
     due_ms: int
 
 
-class MinuteNote(NamedTuple):
+class MinuteEntry(NamedTuple):
     """One minute's statistics from one pool or from the leader.
 
     Attributes:

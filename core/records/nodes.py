@@ -115,7 +115,7 @@ class Survey(NamedTuple):
     live: int | None = None
 
 
-class Look(NamedTuple):
+class LeaderPoll(NamedTuple):
     """The result of an idle leader's periodic poll, read in one operation.
 
     Attributes:
@@ -152,13 +152,14 @@ class IsolatedAssignment(NamedTuple):
     job: IsolatedJob
 
 
-class Shelf(NamedTuple):
+class UnroutableGroup(NamedTuple):
     """Unroutable jobs of one queue and name, waiting for a node that defines them; see `core/leader/unroutable.py`.
 
     Attributes:
         line: Their wait list.
         jobs: Their number, counted up to 1,000.
-        need: The signature that their arguments require, once one job was inspected; see `core/definitions/signature_compat.py`.
+        need: The signature that their arguments require, once one job was inspected; see
+            `core/definitions/signature_compat.py`.
     """
 
     queue: str
@@ -169,7 +170,7 @@ class Shelf(NamedTuple):
     need: str = ""
 
 
-class Shelves(NamedTuple):
+class UnroutableJobs(NamedTuple):
     """The groups of unroutable jobs, and the job names that each node defines.
 
     Attributes:
@@ -177,11 +178,11 @@ class Shelves(NamedTuple):
         known: Digests of the job names that each live session defines; empty if no job is unroutable.
     """
 
-    shelves: tuple[Shelf, ...] = ()
+    shelves: tuple[UnroutableGroup, ...] = ()
     known: Mapping[SessionId, frozenset[str]] = MappingProxyType({})
 
 
-class ShelfAssignment(NamedTuple):
+class RerouteAssignment(NamedTuple):
     """An assignment of up to `jobs` previously unroutable jobs to a session's pool, in push order."""
 
     session: SessionId
@@ -191,7 +192,7 @@ class ShelfAssignment(NamedTuple):
     jobs: int
 
 
-class StandingOrder(NamedTuple):
+class DirectDispatch(NamedTuple):
     """A direct-dispatch rule: a job pushed alone to the queue goes straight to a session's pool.
 
     See `core/leader/direct_dispatch.py`.
@@ -215,8 +216,8 @@ class Plan(NamedTuple):
 
     assignments: tuple[Assignment, ...] = ()
     isolated: tuple[IsolatedAssignment, ...] = ()
-    shelved: tuple[ShelfAssignment, ...] = ()
-    standing: tuple[StandingOrder, ...] = ()
+    shelved: tuple[RerouteAssignment, ...] = ()
+    standing: tuple[DirectDispatch, ...] = ()
 
     @property
     def empty(self) -> bool:

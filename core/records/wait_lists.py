@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 
-class Front(NamedTuple):
+class ListHead(NamedTuple):
     """A request for the head of a wait list."""
 
     line: str
@@ -26,7 +26,7 @@ class Waiter(NamedTuple):
     gate: bytes | None
 
 
-class Lines(NamedTuple):
+class WaitLists(NamedTuple):
     """The result of reading wait lists.
 
     Attributes:

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from callboard.core.records.jobs import JobState
 
 
-class News(NamedTuple):
+class JobChange(NamedTuple):
     """A change-feed entry for the leader, written in the same transaction as the change.
 
     Attributes:
@@ -37,7 +37,7 @@ class FlowRow(NamedTuple):
     body: bytes | None
 
 
-class FlowNews(NamedTuple):
+class FlowChanges(NamedTuple):
     """A page of the change feed, oldest first, with the workflows that it concerns or that are due for a check.
 
     Attributes:
@@ -47,7 +47,7 @@ class FlowNews(NamedTuple):
         saga_ms: The time of the next saga check, or None.
     """
 
-    news: tuple[News, ...]
+    news: tuple[JobChange, ...]
     flows: tuple[FlowRow, ...]
     more: bool
     looks: frozenset[str] = frozenset()

@@ -66,7 +66,7 @@ _ABBREVIATION: Final = 4
 _REGIONS: Final = frozenset({"africa", "america", "asia", "atlantic", "australia", "europe", "indian", "pacific"})
 
 
-class CronLine(NamedTuple):
+class CronExpression(NamedTuple):
     """A validated cron expression and its time zone.
 
     Attributes:
@@ -79,7 +79,7 @@ class CronLine(NamedTuple):
 
 
 @lru_cache(maxsize=_CACHED_MAX)
-def parse(line: str, timezone: str) -> CronLine:
+def parse(line: str, timezone: str) -> CronExpression:
     """Validate a cron expression and its time zone.
 
     Raises:
@@ -90,7 +90,7 @@ def parse(line: str, timezone: str) -> CronLine:
         raise InvalidSchedule(f"a cron line has at most {LINE_MAX} characters, not {len(line):,}")
     text = line.strip()
     if text.lower().startswith("@every"):
-        return CronLine(_every(text), timezone)
+        return CronExpression(_every(text), timezone)
     if text.startswith("@"):
         if text.lower() not in ALIASES:
             raise InvalidSchedule(f"cron line {line!r} is no known alias{did_you_mean(text.lower(), ALIASES)}; "
@@ -112,7 +112,7 @@ def parse(line: str, timezone: str) -> CronLine:
     if first is None:
         raise InvalidSchedule(f"cron line {line!r} never fires: no such day comes within 50 years; "
                               "check day of month, month and day of week")
-    return CronLine(text, timezone)
+    return CronExpression(text, timezone)
 
 
 def _every(text: str) -> str:
@@ -130,7 +130,7 @@ def _period_s(line: str) -> int:
     return 0 if found is None else int(found[1]) * _UNITS_S[found[2]]
 
 
-def check_steps(cron: CronLine) -> None:
+def check_steps(cron: CronExpression) -> None:
     """Reject a step larger than its field: `*/90` would fire hourly. Stored expressions are not checked.
 
     Raises:
@@ -180,7 +180,7 @@ def zone(timezone: str) -> tzinfo:
 
 
 @lru_cache(maxsize=_CACHED_MAX)
-def next_after(cron: CronLine, after_ms: int) -> int | None:
+def next_after(cron: CronExpression, after_ms: int) -> int | None:
     """Return the first tick after a time (milliseconds since 1970), or None if there is none within 50 years.
 
     None also for an instant before 1970 or too close to the year 9999.
@@ -204,7 +204,7 @@ def next_after(cron: CronLine, after_ms: int) -> int | None:
     return None
 
 
-def ticks_between(cron: CronLine, last_ms: int, now_ms: int, limit: int) -> tuple[int, ...]:
+def ticks_between(cron: CronExpression, last_ms: int, now_ms: int, limit: int) -> tuple[int, ...]:
     """Return up to `limit` ticks in `(last_ms, now_ms]`, oldest first."""
     ticks: list[int] = []
     tick = next_after(cron, last_ms)
@@ -214,7 +214,7 @@ def ticks_between(cron: CronLine, last_ms: int, now_ms: int, limit: int) -> tupl
     return tuple(ticks)
 
 
-def newest_tick(cron: CronLine, last_ms: int, now_ms: int) -> int | None:
+def newest_tick(cron: CronExpression, last_ms: int, now_ms: int) -> int | None:
     """Return the last tick in `(last_ms, now_ms]`, or None. A binary search takes about 40 steps at most."""
     newest = None
     low, high = last_ms, now_ms

@@ -20,13 +20,13 @@ _SPELLED: Final = str.maketrans({" ": "_", "*": "any", ",": "+", "#": "n"})
 """Maps a cron expression to the characters allowed in names. Aliases such as `@daily` need no change."""
 
 
-class _Unsaid(str):
+class _Unset(str):
     """The default time zone: it equals "UTC", but a project's own zone overrides it."""
 
     __slots__ = ()
 
 
-_UTC: Final = _Unsaid("UTC")
+_UTC: Final = _Unset("UTC")
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +73,7 @@ class Cron:
         line = self.line
         if isinstance(line, str):  # pyright: ignore[reportUnnecessaryIsInstance] # users may give anything
             line = line.replace("\t", " ")  # as a crontab has it
-        read = parse(text(line, "a cron line", LINE_MAX), zone if isinstance(self.timezone, _Unsaid) else self.timezone)
+        read = parse(text(line, "a cron line", LINE_MAX), zone if isinstance(self.timezone, _Unset) else self.timezone)
         check_steps(read)
         window_s = DEFAULT_WINDOW_S[check_policy(self.missed)]
         if self.window is not None:

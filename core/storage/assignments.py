@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.codec import SEALED
-from callboard.core.records import Hand, Token
+from callboard.core.records import AssignedRange, Token
 from callboard.core.storage.ids import PACK_PLACES, split_id
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ def parts_of(token: Token) -> tuple[int, int, int]:
     return token.epoch, *divmod(token.seq, HAND_PLACES)
 
 
-def hands_of(jobs: Iterable[TakenJob]) -> list[Hand]:
+def hands_of(jobs: Iterable[TakenJob]) -> list[AssignedRange]:
     """Single jobs as hands, in their order: those that can be are together."""
     found: list[tuple[TakenJob, list[bytes]]] = []
     last: TakenJob | None = None
@@ -37,7 +37,7 @@ def hands_of(jobs: Iterable[TakenJob]) -> list[Hand]:
         else:
             found.append((job, [job.body]))
         last = job
-    return [Hand(first, tuple(bodies)) for first, bodies in found]
+    return [AssignedRange(first, tuple(bodies)) for first, bodies in found]
 
 
 def _follows(before: TakenJob, job: TakenJob) -> bool:
@@ -52,6 +52,6 @@ def _follows(before: TakenJob, job: TakenJob) -> bool:
     return fresh and alike and job.body.startswith(SEALED) is before.body.startswith(SEALED)
 
 
-def body_bytes(hands: Iterable[Hand]) -> int:
+def body_bytes(hands: Iterable[AssignedRange]) -> int:
     """Of all their jobs."""
     return sum(sum(map(len, hand.bodies)) for hand in hands)

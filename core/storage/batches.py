@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgpack
 
-from callboard.core.records import RESULT_TTL_S, Backoff, NewJob, NewJobs, NewPack, UniqueUntil
+from callboard.core.records import RESULT_TTL_S, Backoff, NewBatch, NewJob, NewJobs, UniqueUntil
 from callboard.core.storage.ids import FLOW_NAME, PACK_PLACES, ids_from
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ PIECES_MAX_BYTES: Final = 0xFFFF
 """What `join_pieces` can take."""
 
 
-class PackOptions(NamedTuple):
+class BatchOptions(NamedTuple):
     """Stored as a list of msgpack in this order, which Lua can read too. A later version may add to its end.
 
     Attributes:
@@ -48,20 +48,20 @@ class PackOptions(NamedTuple):
     sealed_name: str = ""
 
 
-def options_of(job: NewJob) -> PackOptions:
+def options_of(job: NewJob) -> BatchOptions:
     """Those of a new job."""
-    return PackOptions(job.max_attempts, job.timeout_s, job.backoff, job.has_failed_hook, job.at_most_once,
+    return BatchOptions(job.max_attempts, job.timeout_s, job.backoff, job.has_failed_hook, job.at_most_once,
                        round(job.result_ttl_s * 1000), job.unique_until)
 
 
 @lru_cache(maxsize=1024)
-def pack_options(options: PackOptions) -> bytes:
+def pack_options(options: BatchOptions) -> bytes:
     """As they are stored."""
     return msgpack.packb(options, use_bin_type=False)
 
 
 @lru_cache(maxsize=1024)
-def unpack_options(data: bytes) -> PackOptions | None:
+def unpack_options(data: bytes) -> BatchOptions | None:
     """What is stored; None where it is none of ours. Such a job must not run: it may be one that runs at most once."""
     if len(data) > OPTIONS_MAX_BYTES:
         return None
@@ -72,7 +72,8 @@ def unpack_options(data: bytes) -> PackOptions | None:
     match found:
         case [int() | None as attempts, float() | int() | None as timeout_s, backoff, bool() as hook, bool() as once,
               int() as ttl_ms, 0 | 1 | 2 as until, str() as name, *_]:
-            return PackOptions(attempts, None if timeout_s is None else float(timeout_s), _backoff(backoff), hook, once,
+            return BatchOptions(attempts, None if timeout_s is None else float(timeout_s), _backoff(backoff), hook,
+                                once,
                                ttl_ms, UniqueUntil(until), name)
         case _:
             return None
@@ -94,7 +95,7 @@ def packable(job: NewJob) -> bool:
     return job.unique is None and job.gate is None and not (job.waits or job.at_most_once or job.name == FLOW_NAME)
 
 
-def parts_in(jobs: Sequence[NewJob]) -> Sequence[NewJob | NewPack]:
+def parts_in(jobs: Sequence[NewJob]) -> Sequence[NewJob | NewBatch]:
     """The rows that a push of these is to write."""
     return jobs.parts if isinstance(jobs, NewJobs) else jobs
 
@@ -103,14 +104,14 @@ def firsts_in(jobs: Sequence[NewJob]) -> Sequence[NewJob]:
     """One job of each row: for who asks about options only."""
     if not isinstance(jobs, NewJobs):
         return jobs
-    return [part.job if isinstance(part, NewPack) else part for part in jobs.parts]
+    return [part.job if isinstance(part, NewBatch) else part for part in jobs.parts]
 
 
 def ids_in(jobs: Sequence[NewJob]) -> list[str]:
     """The ids of all."""
     ids: list[str] = []
     for part in parts_in(jobs):
-        if isinstance(part, NewPack):
+        if isinstance(part, NewBatch):
             ids += ids_from(part.job.id, len(part.bodies))
         else:
             ids.append(part.id)

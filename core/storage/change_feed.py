@@ -1,6 +1,7 @@
 """Which changes of jobs the leader hears of. The store writes such news in the act that changes the job.
 
-What becomes of workflows (`core/workflows/progress.py`) and of jobs with keys (`core/limits/admission.py`) only the leader
+What becomes of workflows (`core/workflows/progress.py`) and of jobs with keys (`core/limits/admission.py`) only the
+leader
 decides. Who joins a line to be let in is told as `core.limits.lines.Joined`.
 """
 
@@ -14,7 +15,7 @@ from callboard.core.storage.ids import MEMBER, flow_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from callboard.core.records import News
+    from callboard.core.records import JobChange
 
 GATE: Final = "~"
 """Stands in front of a job's id in news for those who let in."""
@@ -50,6 +51,6 @@ def gate_tells(was: JobState | None, to: JobState, due_ms: int) -> bool:
     return (to in _OVER and was not in _OVER) or (to is JobState.DELAYED and was is JobState.RUNNING and due_ms != 0)
 
 
-def flows_in(news: Iterable[News]) -> Iterator[str]:
+def flows_in(news: Iterable[JobChange]) -> Iterator[str]:
     """The workflows that these are about."""
     return (flow for one in news if (flow := flow_of(one.job_id)))

@@ -26,7 +26,7 @@ SEALED_EVENTS: Final = "events"
 """What a node's events are sealed as, with its boot id."""
 
 
-class Sealing(Protocol):
+class KeyFingerprints(Protocol):
     """How a process with a payload key seals what goes through others' hands.
 
     Attributes:
@@ -50,9 +50,9 @@ class Sealing(Protocol):
         ...
 
 
-def sealing_of(store: JobStore) -> Sealing | None:
+def sealing_of(store: JobStore) -> KeyFingerprints | None:
     """Of a store that was opened with a payload key."""
-    found: Sealing | None = getattr(store, "sealing", None)
+    found: KeyFingerprints | None = getattr(store, "sealing", None)
     return found
 
 

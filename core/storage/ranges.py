@@ -40,7 +40,7 @@ def joined(runs: Iterable[Run]) -> list[Run]:
     return found
 
 
-class EndedRun(NamedTuple):
+class EndedRange(NamedTuple):
     """Jobs of one hand that follow each other and have completed: one row, if the store has them as the node says.
 
     Attributes:
@@ -60,7 +60,7 @@ class EndedRun(NamedTuple):
         return [one._replace(result=result or None) for one, result in zip(outcomes, self.results, strict=True)]
 
 
-def gather(ends: Sequence[Outcome | Completed]) -> tuple[list[EndedRun], list[Outcome]]:
+def gather(ends: Sequence[Outcome | Completed]) -> tuple[list[EndedRange], list[Outcome]]:
     """What a finish was given: runs of jobs with counting ids that completed, by ref; and the others in their order.
 
     No job is in a run and among the others, or in two runs: where one is named twice, all are among the others.
@@ -109,8 +109,8 @@ def _overlap(ends: list[Outcome | Completed]) -> bool:
     return False
 
 
-def _ended_runs(ends: Sequence[Outcome | Completed]) -> list[EndedRun]:
-    runs: list[EndedRun] = []
+def _ended_runs(ends: Sequence[Outcome | Completed]) -> list[EndedRange]:
+    runs: list[EndedRange] = []
     first, jobs, size = ends[0].held, 0, 0
     results: dict[int, bytes] = {}
     for end in ends:
@@ -130,5 +130,5 @@ def _follows(first: Held, jobs: int, then: Held) -> bool:
     return token.seq % HAND_PLACES > 0 and then == (first.ref + jobs, id_after(first.id, jobs), token)
 
 
-def _run(first: Held, jobs: int, results: dict[int, bytes]) -> EndedRun:
-    return EndedRun(first, jobs, [results.get(offset, b"") for offset in range(jobs)] if results else ())
+def _run(first: Held, jobs: int, results: dict[int, bytes]) -> EndedRange:
+    return EndedRange(first, jobs, [results.get(offset, b"") for offset in range(jobs)] if results else ())

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
 from callboard.core.lifecycle import LIVE
-from callboard.core.records import FlowMove, FlowNews, FlowRow, JobState, News
+from callboard.core.records import FlowChanges, FlowMove, FlowRow, JobChange, JobState
 from callboard.core.storage.ids import flow_of, is_member
 from callboard.core.workflows import rerun
 from callboard.core.workflows.mover import AGAIN_S, LOOK_ENDED_S, LOOK_S, Mover
@@ -63,7 +63,7 @@ def plan_of(row: FlowRow) -> FlowPlan:
     return FlowPlan([], Root.GONE)
 
 
-def move_of(row: FlowRow, news: Sequence[News], limit: int, *, more: bool = False,
+def move_of(row: FlowRow, news: Sequence[JobChange], limit: int, *, more: bool = False,
             states: Mapping[str, JobState] | None = None, fit: Mapping[str, bool] = _NOTHING) -> FlowMove:
     """Compute the next update of one workflow.
 
@@ -87,7 +87,7 @@ def move_of(row: FlowRow, news: Sequence[News], limit: int, *, more: bool = Fals
     return move._replace(heard=heard, keep=keep, found=found, rests=move.rests or states is not None)
 
 
-def moves_of(found: FlowNews, states: Mapping[str, JobState], limit: int, least: int = 1,
+def moves_of(found: FlowChanges, states: Mapping[str, JobState], limit: int, least: int = 1,
              fit: Mapping[str, bool] = _NOTHING) -> list[FlowMove]:
     """Compute the next update of each workflow that was read.
 
@@ -109,7 +109,7 @@ def moves_of(found: FlowNews, states: Mapping[str, JobState], limit: int, least:
     return moves
 
 
-def all_to_look_at(found: FlowNews) -> list[str]:
+def all_to_look_at(found: FlowChanges) -> list[str]:
     """Apply `to_look_at` to the workflows due for a check, except those with new changes, as more may follow."""
     looks = found.looks - flows_of(found.news).keys()
     return [job_id for row in found.flows if row.flow in looks for job_id in to_look_at(row)]
@@ -122,7 +122,7 @@ def to_look_at(row: FlowRow) -> list[str]:
                         for place in step.places(At.OPEN, At.STOPS, At.FAILED))]
 
 
-def _hear(plan: FlowPlan, news: News) -> None:
+def _hear(plan: FlowPlan, news: JobChange) -> None:
     if not is_member(news.job_id):
         if news.state is JobState.RUNNING:
             rerun.order(plan, (news.data or b"").decode(errors="replace"))
@@ -200,9 +200,9 @@ def _compare(plan: FlowPlan, row: FlowRow, states: Mapping[str, JobState]) -> tu
     return tuple(found)
 
 
-def flows_of(news: Iterable[News]) -> dict[str, list[News]]:
+def flows_of(news: Iterable[JobChange]) -> dict[str, list[JobChange]]:
     """Group change-feed entries by workflow, keeping their order."""
-    found: dict[str, list[News]] = {}
+    found: dict[str, list[JobChange]] = {}
     for one in news:
         if flow := flow_of(one.job_id):
             found.setdefault(flow, []).append(one)

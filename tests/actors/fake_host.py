@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from callboard.core.definitions.job_spec import JobSpec
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
-from callboard.core.records import TakenJobs, TokenRun
+from callboard.core.records import TakenJobs, TokenRange
 
 JOBS_THREAD = "fake-job"
 """How the names of the threads begin that stand for children; more of them start as they are needed."""
@@ -78,7 +78,7 @@ class FakeExecutor:
             self.threads.submit(self._run, job, generation)
 
     def _run(self, job, generation):
-        completed, others = (TokenRun(job.token),), ()
+        completed, others = (TokenRange(job.token),), ()
         try:
             if job.name not in self.host.names:
                 raise RuntimeError(RunEnd(job.token, EndKind.UNKNOWN_JOB))  # noqa: TRY301 - as a child would say it

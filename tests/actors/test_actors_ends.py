@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from kit import eventually
 
-from callboard.actors.completions import EndsBuffer
+from callboard.actors.completions import CompletionBuffer
 from callboard.actors.outbox import BATCH_MAX, BATCH_MAX_BYTES, batch_size
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.records import Backoff, ErrorRecord, Held, JobState, Outcome, OutcomeKind, Step, Token
@@ -59,7 +59,7 @@ def test_the_summary_says_why_a_job_is_tried_again(bench):
 
 def test_a_worker_is_woken_for_each_end_that_comes_after_it_fetched_them():
     wakes = []
-    ends = EndsBuffer(lambda: wakes.append("ends"), lambda: None, lambda *_: None)
+    ends = CompletionBuffer(lambda: wakes.append("ends"), lambda: None, lambda *_: None)
     ends.on_poised([Token(1, 1)])
     ends.on_ends([Token(1, 2)], [])
     assert wakes == ["ends"], "once for all that gathers"

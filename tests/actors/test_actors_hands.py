@@ -10,18 +10,18 @@ from fake_host import FakeExecutor
 from kit import eventually
 
 from callboard.actors import worker
-from callboard.actors.completion_log import EndEvents
-from callboard.actors.completions import EndsBuffer
+from callboard.actors.completion_log import CompletionLog
+from callboard.actors.completions import CompletionBuffer
 from callboard.actors.outbox import frees_nothing
-from callboard.core.execution.held_jobs import Holding
+from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.execution.meter import Meter
-from callboard.core.execution.runs import ChildNote, EndKind, RunEnd
+from callboard.core.execution.runs import ChildEvent, EndKind, RunEnd
 from callboard.core.messages import Taken
 from callboard.core.records import (
+    AssignedRange,
     Completed,
     ErrorRecord,
     FinishReceipt,
-    Hand,
     Held,
     JobState,
     Outcome,
@@ -31,7 +31,8 @@ from callboard.core.records import (
     Token,
 )
 
-HAND = Hand(TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE, None, None,
+HAND = AssignedRange(TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE,
+                              None, None,
                      None, None, has_failed_hook=False, pushed_ms=0, due_ms=99_000), (b"",) * 5)
 RUN = Completed(HAND.held(0), 5)
 SLOW_BEATS = {"lease_ttl_s": 30.0, "session_ttl_s": 30.0}
@@ -112,8 +113,8 @@ def test_only_what_frees_nothing_may_wait():
 
 def settle(*, detail, stale=()):
     """A run of five has ended at 100 s, of which the third was seen running; the store answers."""
-    events, minutes, meter, held = [], [], Meter([0.0]), Holding()
-    told = EndEvents(lambda event, **fields: events.append((event, fields)), lambda: detail,
+    events, minutes, meter, held = [], [], Meter([0.0]), HeldJobs()
+    told = CompletionLog(lambda event, **fields: events.append((event, fields)), lambda: detail,
                      SimpleNamespace(count=lambda _queue, _name, _kind, jobs, _error="": minutes.append(jobs)), meter)
     held.add(HAND)
     told.ended([RUN], [], {HAND.at(2).token: 99.5}, 100.0)
@@ -142,8 +143,8 @@ def test_a_stale_job_of_a_run_is_told_of_and_not_counted():
 
 
 def test_what_a_job_of_a_run_said_last_goes_with_its_end():
-    ends = EndsBuffer(lambda: None, lambda: None, lambda *_: None)
-    ends.on_notes([ChildNote("job.progress", 1, HAND.at(1).token, {"fraction": 0.5, "message": "half"})])
+    ends = CompletionBuffer(lambda: None, lambda: None, lambda *_: None)
+    ends.on_notes([ChildEvent("job.progress", 1, HAND.at(1).token, {"fraction": 0.5, "message": "half"})])
     other = Completed(HAND.held(2), 3)
     assert ends.with_progress([Completed(HAND.held(0), 2), other]) == [
         Outcome(HAND.held(0), OutcomeKind.COMPLETED),

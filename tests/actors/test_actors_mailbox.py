@@ -9,7 +9,7 @@ from pykka._envelope import Envelope
 
 from callboard.actors.mailbox import Mailbox
 from callboard.core.errors import QueueFull
-from callboard.core.messages import DesiredChanged, Freed, Hello, PushJobs, Rung
+from callboard.core.messages import DesiredChanged, Freed, Hello, Notified, PushJobs
 
 
 def put(box, message):
@@ -41,11 +41,11 @@ def test_work_keeps_its_order():
 def test_coalesced_messages_wait_once_and_may_come_again_once_taken():
     box = Mailbox()
     for _ in range(5):
-        put(box, Rung())
+        put(box, Notified())
     put(box, Freed())
-    assert take_all(box) == [Rung(), Freed()]
-    put(box, Rung())
-    assert take_all(box) == [Rung()]
+    assert take_all(box) == [Notified(), Freed()]
+    put(box, Notified())
+    assert take_all(box) == [Notified()]
 
 
 def test_work_beyond_the_bound_is_refused_and_control_is_not():
@@ -62,17 +62,17 @@ def test_a_hint_is_taken_by_a_full_mailbox_once():
     box = Mailbox(limit=1)
     put(box, PushJobs(()))
     for _ in range(3):
-        put(box, Rung())
-    assert take_all(box) == [Rung(), PushJobs(())]
+        put(box, Notified())
+    assert take_all(box) == [Notified(), PushJobs(())]
 
 
 def test_hints_and_work_take_turns():
     box = Mailbox()
     for _ in range(3):
         put(box, PushJobs(()))
-    for hint in (Rung(), Freed()):
+    for hint in (Notified(), Freed()):
         put(box, hint)
-    assert take_all(box) == [Rung(), PushJobs(()), Freed(), PushJobs(()), PushJobs(())]
+    assert take_all(box) == [Notified(), PushJobs(()), Freed(), PushJobs(()), PushJobs(())]
 
 
 def test_a_full_mailbox_never_blocks_two_actors_that_flood_each_other():

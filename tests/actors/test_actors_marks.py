@@ -10,7 +10,7 @@ import pytest
 from fake_host import FakeExecutor
 from kit import eventually
 
-from callboard.actors.start_marks import Marks
+from callboard.actors.start_marks import StartMarks
 from callboard.core.errors import StoreUnavailable
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
 from callboard.core.records import CancelResult, Epoch, Held, JobState, Token
@@ -93,7 +93,7 @@ def test_a_job_that_has_only_just_begun_is_not_marked_however_long_ago_its_child
     token = Token(1, 1)
     held = {token: SimpleNamespace(held=Held(1, "j0", token))}
     running, calls = [], []
-    marks = Marks(None, SimpleNamespace(running=lambda: running), None)
+    marks = StartMarks(None, SimpleNamespace(running=lambda: running), None)
     for now_s, begun, sent in (100.1, False, 0), (100.2, True, 0), (100.202, True, 0), (100.205, True, 1):
         running[:] = [RunningJob(token, "j0", "job", 1, 100.0, begun)]
         marks.look(1, SimpleNamespace(run=calls.append), held, now_s)
@@ -163,13 +163,13 @@ def test_an_at_most_once_job_has_its_mark_before_it_starts(bench):
 
 
 def test_a_careful_job_that_is_marked_after_its_start_is_caught(bench, monkeypatch):
-    real = Marks.ask
+    real = StartMarks.ask
 
     def admit_first(marks, tokens, held):
         marks._executor.admit(tokens)
         real(marks, tokens, held)
 
-    monkeypatch.setattr(Marks, "ask", admit_first)
+    monkeypatch.setattr(StartMarks, "ask", admit_first)
     with pytest.raises(AssertionError):
         check_marked_before_it_starts(bench)
 
@@ -179,7 +179,7 @@ def test_marks_of_all_that_is_taken_are_caught(bench, monkeypatch):
         rows = [Held(job.ref, job.id, token) for token, job in held.items()]
         io.run(lambda: marks._store.mark_started(session, rows))
 
-    monkeypatch.setattr(Marks, "look", mark_all)
+    monkeypatch.setattr(StartMarks, "look", mark_all)
     with pytest.raises(AssertionError):
         check_begun_is_lost_and_the_rest_doubted(bench)
 

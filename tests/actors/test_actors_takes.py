@@ -1,6 +1,6 @@
 """A Worker's takes never pile up: with a store that answers slower than it is rung, outcomes would wait behind all."""
 
-from callboard.actors.fetcher import Takes
+from callboard.actors.fetcher import Fetcher
 from callboard.core.errors import StoreUnavailable
 from callboard.core.records import TakenJobs
 
@@ -31,7 +31,7 @@ class Store:
 
 def made():
     store, io, answers = Store(), Calls(), []
-    return store, io, answers, Takes(store, ("q",), answers.append, answers.append)
+    return store, io, answers, Fetcher(store, ("q",), answers.append, answers.append)
 
 
 def test_one_take_waits_however_often_it_is_asked_for():

@@ -6,11 +6,11 @@ import pytest
 from kit import eventually
 
 from callboard.actors.base import WORKER
-from callboard.actors.completions import EndsBuffer
-from callboard.actors.fetcher import Takes
+from callboard.actors.completions import CompletionBuffer
+from callboard.actors.fetcher import Fetcher
 from callboard.core.codec import SEALED
 from callboard.core.messages import EndsReady, TakeAnswered
-from callboard.core.records import Hand, SessionId, Step, TakenJob, TakenJobs, Token
+from callboard.core.records import AssignedRange, SessionId, Step, TakenJob, TakenJobs, Token
 
 ONE, TWO = SessionId(1), SessionId(2)
 
@@ -32,7 +32,7 @@ class Store:
         return self
 
     def take(self, _session, _queues, holding=None):
-        return TakenJobs(map(Hand.of, () if holding is None else self.running))
+        return TakenJobs(map(AssignedRange.of, () if holding is None else self.running))
 
     def close(self):
         self.rings.clear()
@@ -62,7 +62,7 @@ def started():
 
 @pytest.fixture
 def takes(store, answers, started):
-    made = Takes(store, ("q",), answers.append, started.append)
+    made = Fetcher(store, ("q",), answers.append, started.append)
     made.hear(ONE, "q")
     return made
 
@@ -78,7 +78,7 @@ def test_a_job_that_comes_with_its_ring_starts_from_the_bells_thread(store, star
 def test_a_job_that_this_node_cannot_open_does_not_start(store, started, answers):
     store.rings[ONE, "q"](taken(1, SEALED))
     assert not started
-    assert answers == [TakeAnswered(ONE, (Hand.of(taken(1, SEALED)),), healing=False)]
+    assert answers == [TakeAnswered(ONE, (AssignedRange.of(taken(1, SEALED)),), healing=False)]
 
 
 def test_a_ring_behind_the_healing_brings_nothing_more(store, started, answers, takes):
@@ -113,7 +113,7 @@ def test_a_job_that_begins_and_ends_while_its_worker_fetches_ends_is_completed(b
     node = bench.node()
     table = bench.store._table
     eventually(lambda: table.waiting and "default" in table.standing[1], 10.0, "an order that its push carries out")
-    drain, within = EndsBuffer.drain, []
+    drain, within = CompletionBuffer.drain, []
 
     def slowly(buffer):
         if not within:
@@ -122,6 +122,6 @@ def test_a_job_that_begins_and_ends_while_its_worker_fetches_ends_is_completed(b
             eventually(lambda: buffer._completed, 10.0, "its end")
         return drain(buffer)
 
-    monkeypatch.setattr(EndsBuffer, "drain", slowly)
+    monkeypatch.setattr(CompletionBuffer, "drain", slowly)
     node.parts.directory.tell(f"{WORKER}default", EndsReady())
     bench.wait_completed(1)

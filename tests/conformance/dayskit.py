@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.actors import workflows
-from callboard.actors.admission import Gating
+from callboard.actors.admission import AdmissionControl
 from callboard.backends.executors.job_runner import Runs
 from callboard.backends.system import NS, boot_ns
 from callboard.core.execution.outcome import QueueDefaults, outcome_of
@@ -30,7 +30,7 @@ class Days:
         self.rig = rig
         self.queue = Queue(rig.store, "memory://days", "q")
         self.session = rig.node(capacity=100)
-        self.gating = Gating(rig.store)
+        self.gating = AdmissionControl(rig.store)
 
     def lead(self) -> None:
         """The leader does all that it has to do now."""

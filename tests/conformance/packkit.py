@@ -12,8 +12,8 @@ from callboard.core.records import (
     Completed,
     FinishReceipt,
     JobState,
+    NewBatch,
     NewJobs,
-    NewPack,
     Outcome,
     OutcomeKind,
     Plan,
@@ -35,18 +35,18 @@ def counting_id(number: int, place: int = 0) -> str:
     return f"018bcfe56800f{16**15 - 1 - number:015x}{place:04x}"
 
 
-def pack(number: int, jobs: int, queue: str = "q", *, bodies: Sequence[bytes] = (), **options: object) -> NewPack:
+def pack(number: int, jobs: int, queue: str = "q", *, bodies: Sequence[bytes] = (), **options: object) -> NewBatch:
     """So many jobs, each with a body of its own."""
     bodies = bodies or [f"<{number}:{place}>".encode() + b"." * (place % 3) for place in range(jobs)]
-    return NewPack(replace(job(counting_id(number), queue, **options), body=bodies[0]), bodies)
+    return NewBatch(replace(job(counting_id(number), queue, **options), body=bodies[0]), bodies)
 
 
-def names(*packs: NewPack) -> list[str]:
+def names(*packs: NewBatch) -> list[str]:
     """The ids of their jobs."""
     return [one.id for part in packs for one in part.each()]
 
 
-def push(rig: Rig, *parts: NewPack | NewJob) -> PushReceipt:
+def push(rig: Rig, *parts: NewBatch | NewJob) -> PushReceipt:
     """In one act."""
     return rig.store.push(NewJobs(parts))
 

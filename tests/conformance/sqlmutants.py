@@ -10,7 +10,7 @@ import pytest
 from storekit import Rig
 
 from callboard.backends.store.sql import SqlStore, node
-from callboard.backends.store.sql.job_locks import Finding
+from callboard.backends.store.sql.job_locks import JobLocks
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import StaleEpoch
 from callboard.core.records import OutcomeKind
@@ -80,12 +80,12 @@ def the_ended_session_takes(patch: Patch) -> None:
 
 def locked_once(patch: Patch) -> None:
     """A job that has moved since it was to be locked is changed where it is now, without its lock."""
-    patch.setattr(Finding, "rows", lambda self, tx: self.attempt(tx, set())[0])
+    patch.setattr(JobLocks, "rows", lambda self, tx: self.attempt(tx, set())[0])
 
 
 def read_before_the_lock(patch: Patch) -> None:
     """A job is read as it was before its lock came free."""
-    patch.setattr(Finding, "calls", property(lambda self: (self.read, *self.locks)))
+    patch.setattr(JobLocks, "calls", property(lambda self: (self.read, *self.locks)))
 
 
 def later_at_once(connection: type, patch: Patch) -> None:

@@ -24,8 +24,8 @@ from callboard.core.records import (
     PoolReport,
     QueueCounts,
     QueueShare,
+    RerouteAssignment,
     SessionId,
-    ShelfAssignment,
     TakenJob,
     TermClaim,
 )
@@ -149,7 +149,7 @@ class Rig:
 
     def unshelve(self, session: SessionId, count: int = 1, queue: str = "q", name: str = "app.work") -> AssignReceipt:
         """Give a session jobs of one shelf."""
-        order = ShelfAssignment(session, queue, queue, shelf_line(queue, name), count)
+        order = RerouteAssignment(session, queue, queue, shelf_line(queue, name), count)
         return self.store.assign(self.epoch, Plan(shelved=(order,)))
 
     def look(self) -> AssignReceipt:

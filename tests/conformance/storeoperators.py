@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     Draw = Callable[[st.SearchStrategy[Any]], Any]
 
 
-class OperatorActs:
+class OperatorOperations:
     """A part of the state machine."""
 
     store: JobStore

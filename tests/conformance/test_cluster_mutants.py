@@ -14,7 +14,7 @@ import test_cluster_members as members
 import test_cluster_notes as notes
 from cluster_kit import ClusterRig, notes_place
 
-from callboard.backends.cluster.kv import NotesCluster
+from callboard.backends.cluster.kv import KvCluster
 from callboard.backends.cluster.memory import MemoryCluster
 from callboard.core.kv import broadcasts, leases
 from callboard.core.kv.cluster import Counter
@@ -46,26 +46,26 @@ MUTANTS = {
                    election.test_of_many_at_once_one_wins),
     "elects over a renewal": (leases.campaign, "Expect(TERM, TERM, _version(note)), unchanged", "unchanged,",
                               notes.test_a_campaign_loses_against_a_renewal_that_was_under_way),
-    "leadership is remembered": (NotesCluster.leader, "return leases", "return self._written[0] or leases",
+    "leadership is remembered": (KvCluster.leader, "return leases", "return self._written[0] or leases",
                                  election.test_what_is_seen_is_the_backends_state_and_no_memory_of_it),
     "renews what is over": (leases.renewal, ", unexpired=True", "",
                             election.test_a_renewal_after_the_end_is_refused_even_if_nobody_else_leads),
     "renews whatever was written since": (leases.renewal, "Expect(TERM, TERM, version, unexpired=True),", "", VOID),
     "renews whatever the handle": (leases.same, "other.handle", "one.handle",
                                    election.test_a_term_that_was_never_granted_neither_renews_nor_resigns),
-    "renews any term by the version it knows": (NotesCluster._renew, "leases.same(written[0], term) and ", "",
+    "renews any term by the version it knows": (KvCluster._renew, "leases.same(written[0], term) and ", "",
                                                 election.test_an_old_term_of_the_same_owner_does_not_end_its_new_one),
-    "renews for the first ttl": (NotesCluster._prolong, "term._replace(ttl_s=ttl_s)", "term",
+    "renews for the first ttl": (KvCluster._prolong, "term._replace(ttl_s=ttl_s)", "term",
                                  election.test_a_renewal_counts_from_when_it_was_made),
-    "gives up after a lost answer": (NotesCluster._renew, "read.note is None or", "True or",
+    "gives up after a lost answer": (KvCluster._renew, "read.note is None or", "True or",
                                      notes.test_a_renewal_whose_answer_was_lost_is_followed_by_one_that_holds),
-    "resigns any term": (NotesCluster._resign, "or not leases.holds(term, read.note, read.now)", "",
+    "resigns any term": (KvCluster._resign, "or not leases.holds(term, read.note, read.now)", "",
                          election.test_a_deposed_leader_can_neither_renew_nor_end_its_successors_term),
     "resigns late": (leases.resignation, "Expect(TERM, TERM, version),", "", LATE),
     "tells nobody of terms": (leases.outlook, "held is not None, ", "", EXPIRY),
     "tells nobody of changed members": (leases.registration, "(put, TOUCH)", "(put,)",
                                         members.test_a_watch_that_was_there_before_is_told_of_each_change),
-    "looks at the first members only": (NotesCluster.look, "len(first) < read.total", "False",
+    "looks at the first members only": (KvCluster.look, "len(first) < read.total", "False",
                                         notes.test_a_look_sees_each_end_however_many_members_are_over),
     "locks for whoever comes": (leases.acquisition, "held.holder != wish.holder", "False",
                                 locks.test_a_lock_excludes_others_and_not_other_locks),
@@ -75,13 +75,13 @@ MUTANTS = {
     "releases whatever the number": (leases.release, "token.number", "held.number",
                                      locks.test_a_lock_is_not_released_by_another),
     "releases late": (leases.release, "Expect(LOCK, token.key, _version(note), unexpired=True),", "", LATE),
-    "delivers what was sent before": (NotesCluster._newest, "broadcasts.newest(notes)", "0",
+    "delivers what was sent before": (KvCluster._newest, "broadcasts.newest(notes)", "0",
                                       broadcast.test_what_was_sent_before_is_not_delivered),
-    "delivers twice": (NotesCluster.messages_after, "number, limit)).notes[0]",
+    "delivers twice": (KvCluster.messages_after, "number, limit)).notes[0]",
                        ("number // 2, limit)).notes[0]; "
                         "notes = [one._replace(place=2 * one.place + k) for one in notes for k in (0, 1)]"),
                        broadcast.test_every_subscriber_gets_each_message_once_in_order_the_senders_own_too),
-    "drops doubles": (NotesCluster._broadcast, "    for _ in",
+    "drops doubles": (KvCluster._broadcast, "    for _ in",
                       "    if message in dict(self.messages_after(0, 9)).values():\n        return\n    for _ in",
                       broadcast.test_the_same_message_sent_twice_arrives_twice),
     "numbers two broadcasts alike": (broadcasts.sending, "Expect(KIND, SENT, notes[0].version),", "",

@@ -9,8 +9,8 @@ from storekit import BOOM, Rig, ids, job
 
 from callboard.actors import workflows as flows
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.key_spec import About, pack_about
-from callboard.core.records import DueTime, JobState, MinuteNote, NewJob, OutcomeKind, WaitingCount
+from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.records import DueTime, JobState, MinuteEntry, NewJob, OutcomeKind, WaitingCount
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.workflows.plan import At, StepPlan
 from callboard.core.workflows.progress import pack_body
@@ -70,7 +70,7 @@ def flow(name: str, **options: object) -> list[NewJob]:
 
 
 def test_what_waits_for_others_is_no_delayed_job(rig: Rig):
-    limited = pack_about(About("x", ("k",), None, 0))
+    limited = pack_about(KeySpec("x", ("k",), None, 0))
     rig.push("late", delay_s=5.0)
     rig.store.push([job("in-line", "x", gate=limited)])
     rig.store.push(flow("f"))
@@ -243,8 +243,9 @@ def test_notes_of_minutes_are_kept_for_a_day(rig: Rig):
     rig.clock.advance(MINUTE)
     rig.store.note_minute("1:q", 0, b"next")
     assert rig.store.minutes(minute, minute + 1) == (
-        MinuteNote(minute, "", b"leader"), MinuteNote(minute, "1:q", b"whole"), MinuteNote(minute + 1, "1:q", b"next"))
-    assert rig.store.minutes(minute + 1, minute + 1) == (MinuteNote(minute + 1, "1:q", b"next"),)
+        MinuteEntry(minute, "", b"leader"), MinuteEntry(minute, "1:q", b"whole"),
+        MinuteEntry(minute + 1, "1:q", b"next"))
+    assert rig.store.minutes(minute + 1, minute + 1) == (MinuteEntry(minute + 1, "1:q", b"next"),)
     assert rig.store.minutes(minute + 2, minute + 60) == ()
 
 

@@ -7,36 +7,36 @@ from functools import partial
 import pytest
 from storekit import Rig, info, pools
 
-from callboard.core.leader.session_cache import Kept, merge
-from callboard.core.records import JobState, Plan, SessionId, StandingOrder
+from callboard.core.leader.session_cache import CachedSessions, merge
+from callboard.core.records import DirectDispatch, JobState, Plan, SessionId
 
 CHANGES = ("redis", "memory")
 """Stores that tell which sessions changed; the others read them all at once."""
 
 
-def read(rig: Rig, kept: Kept) -> Kept:
+def read(rig: Rig, kept: CachedSessions) -> CachedSessions:
     """The leader's next survey; what it knows then must be all there is to know, but for the counters."""
     now = merge(kept, rig.store.survey(rig.epoch, 10, kept.number))
     if now is None:
-        now = merge(Kept(), rig.store.survey(rig.epoch, 10, 0))
+        now = merge(CachedSessions(), rig.store.survey(rig.epoch, 10, 0))
     assert now is not None
     assert [view._replace(counter=0) for view in now.views.values()] == [
         view._replace(counter=0) for view in rig.store.sessions()]
     return now
 
 
-def begin(rig: Rig) -> tuple[SessionId, Kept]:
+def begin(rig: Rig) -> tuple[SessionId, CachedSessions]:
     """Three nodes that the leader knows; the second one has a job, and more are ready."""
     rig.push("a", "b", "c")
     session = [rig.node(name) for name in ("n1", "n2", "n3")][1]
     rig.run(session)
-    return session, read(rig, Kept())
+    return session, read(rig, CachedSessions())
 
 
 def order(rig: Rig, session: SessionId, **options: object) -> None:
     """A push gives a job to the node, by an order of the leader that waits."""
     rig.store.purge("q")
-    with_order = Plan(standing=(StandingOrder(session, "q", "q", 5),))
+    with_order = Plan(standing=(DirectDispatch(session, "q", "q", 5),))
     bell = rig.store.hear(session, "q", lambda _job: None)
     try:
         for _ in range(2):

@@ -12,7 +12,7 @@ from callboard import Workflow, result
 from callboard.actors.commands import act_on
 from callboard.core.errors import PayloadTooLarge
 from callboard.core.kv.cron import CRON
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.messages import RunSchedule
 from callboard.core.scheduling.schedule import due, ticks_of
 
@@ -74,7 +74,7 @@ def test_it_is_written_when_a_step_changes_and_sealed_where_there_is_a_key(days:
         scheduler = callboard.Scheduler(days.queue)
         scheduler.add(flow, "@every 1h")
         scheduler.sync("shop")
-        return store.notes([InLine(CRON)]).notes[0][0]
+        return store.notes([InList(CRON)]).notes[0][0]
 
     first = synced(night())
     assert synced(night()) == first != synced(night("bad"))

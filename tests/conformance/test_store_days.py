@@ -1,4 +1,4 @@
-"""Sleep, events and runs of other jobs: real jobs' code on each store. The rules are in docs/internals/days.md."""
+"""Sleep, events and runs of other jobs: real jobs' code on each store. The rules are in docs/internals/durable.md."""
 
 from __future__ import annotations
 

@@ -11,10 +11,10 @@ from dayskit import Days
 import callboard
 from callboard import current_job
 from callboard.backends.executors.durable.step_memory import StepMemory, jobs_come_from
-from callboard.backends.store.sql.kv import NotePart
+from callboard.backends.store.sql.kv import KvPart
 from callboard.core.codec import decode
 from callboard.core.kv.runs import STEP, WAKES, read_memory
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.records import JobState, Outcome, OutcomeKind
 
 DONE = []
@@ -50,7 +50,7 @@ def test_pages_are_small_once_all_nodes_are_new(days, monkeypatch, version, coun
     monkeypatch.setattr(store, "sessions", lambda: views)
     job_id = days.queue.push(export.bind(10))
     days.work()
-    pages = {note.id: decode(note.data) for note in store.notes([InLine(STEP, job_id)]).notes[0]}
+    pages = {note.id: decode(note.data) for note in store.notes([InList(STEP, job_id)]).notes[0]}
     assert len(pages) == count
     assert all(isinstance(data, bytes) for data in pages[job_id].values()) == (count == 1), "0.2 reads all, or refuses"
     days.queue.send(job_id, "go", 7)
@@ -74,7 +74,7 @@ def test_a_later_step_is_fenced_and_expects_its_page(days, monkeypatch, jobs):
         late.read()
         with monkeypatch.context() as patch:
             if days.rig.place.name == "postgresql":
-                patch.delattr(NotePart, "note")
+                patch.delattr(KvPart, "note")
             write(own, "second")
         write(late, "third")
         epoch, seq = job.token

@@ -16,7 +16,7 @@ from callboard.core.errors import CodecError, StaleEpoch
 from callboard.core.kv import debounce
 from callboard.core.kv.compare_and_set import ask_guard
 from callboard.core.kv.cron import DEBOUNCED, WRITTEN
-from callboard.core.kv.values import Change, Put, These
+from callboard.core.kv.values import ByIds, Change, Put
 from callboard.core.messages import CancelJob, PurgeQueue
 from callboard.core.records import CancelResult, QueueLimits
 from callboard.why import reason_of
@@ -169,7 +169,7 @@ def test_what_finds_no_room_or_is_damaged_holds_up_no_other(days: Days):
 
 def test_with_a_payload_key_its_arguments_are_sealed(days: Days):
     job_id, store = days.queue.push(index.bind("a", "a secret")), days.rig.store
-    ((kept,),) = getattr(store, "_inner", store).notes([These(DEBOUNCED, [job_id])]).notes
+    ((kept,),) = getattr(store, "_inner", store).notes([ByIds(DEBOUNCED, [job_id])]).notes
     assert (b"a secret" in kept.data) is not hasattr(store, "sealing")
 
 

@@ -6,19 +6,19 @@ import pytest
 from storekit import BOOM, Rig, held, job
 
 from callboard.actors import workflows
-from callboard.actors.admission import Gating
+from callboard.actors.admission import AdmissionControl
 from callboard.core.errors import StaleEpoch
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.wait_lists import KEY, RESTS, SHARE, TENANT, unpack_joined
 from callboard.core.records import (
     GONE,
     LET_IN,
+    AdmissionStep,
     CancelResult,
-    GatedRow,
-    GateStep,
     JobState,
     KeyLimit,
     KeyRow,
+    LimitedRow,
     NewJob,
     OutcomeKind,
     Plan,
@@ -37,7 +37,7 @@ class Leader:
 
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
-        self.gating = Gating(rig.store)
+        self.gating = AdmissionControl(rig.store)
 
     def settle(self) -> int:
         return workflows.settle(self.rig.store, self.rig.epoch, 500, self.gating)
@@ -50,7 +50,7 @@ def leader(rig: Rig) -> Leader:
 
 def limited(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None,
             **options: object) -> list[NewJob]:
-    about = pack_about(About("q", keys, tenant and Tenant(tenant), 0))
+    about = pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0))
     return [job(job_id, gate=about, **options) for job_id in job_ids]
 
 
@@ -213,13 +213,14 @@ def test_a_key_waits_also_where_the_job_that_was_told_so_gives_it_back(rig: Rig,
     assert leader.settle() == 1
 
 
-def step_of(rig: Rig, job_id: str, *step) -> GateStep:
+def step_of(rig: Rig, job_id: str, *step) -> AdmissionStep:
     """A step that is decided by where the job is now."""
     found = rig.record(job_id)
-    return GateStep(GatedRow(job_id, line_of(rig, job_id) or found.line, found.place, limited("x")[0].gate), *step)
+    return AdmissionStep(LimitedRow(job_id, line_of(rig, job_id) or found.line, found.place, limited("x")[0].gate),
+                         *step)
 
 
-def advance(rig: Rig, *steps: GateStep, spent=None):
+def advance(rig: Rig, *steps: AdmissionStep, spent=None):
     return rig.store.advance_gates(rig.epoch, rig.store.gates(rig.epoch).version, [], steps, spent or {})
 
 
@@ -314,7 +315,7 @@ def test_who_waits_for_another_attempt_expires_all_the_same(rig: Rig, leader: Le
 
 
 def test_a_paused_queue_holds_no_key_that_others_wait_for(rig: Rig, leader: Leader):
-    about = pack_about(About("paused", ("k",), None, 0))
+    about = pack_about(KeySpec("paused", ("k",), None, 0))
     rig.store.push([job(one, "paused", gate=about) for one in ("p1", "p2", "p3")])
     leader.settle()
     rig.store.push(limited("a", "b"))

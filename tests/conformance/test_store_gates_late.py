@@ -11,7 +11,7 @@ from test_store_gates import Leader, limited
 
 from callboard.actors import workflows
 from callboard.core.errors import StoreUnavailable
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def check_an_act_without_an_answer_is_sent_again_before_others_are_let_in(rig: R
     away.loses = True
     with pytest.raises(StoreUnavailable):
         leader.settle()
-    urgent = pack_about(About("q", ("k",), None, 5))
+    urgent = pack_about(KeySpec("q", ("k",), None, 5))
     rig.store.push([job("urgent", gate=urgent)])
     leader.settle()
     away.lost[0]()

@@ -13,8 +13,8 @@ from callboard.core.errors import InvalidArgument
 from callboard.core.kv import admission as notes
 from callboard.core.kv.start_permits import take_leave
 from callboard.core.kv.stops import order_stop, stopped
-from callboard.core.kv.values import Change, InLine, Put
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.kv.values import Change, InList, Put
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.messages import StopKey
@@ -44,7 +44,7 @@ def as_the_version_before(patch: pytest.MonkeyPatch) -> None:
 
 def test_nothing_of_a_stopped_key_starts_until_its_time_whoever_leads(rig: Rig):
     rig.store.set_key("k", KeyLimit(3))
-    elsewhere = job("e", queue="other", gate=pack_about(About("other", ("k",))))
+    elsewhere = job("e", queue="other", gate=pack_about(KeySpec("other", ("k",))))
     rig.store.push([*limited(*"abcd"), elsewhere, *limited("free", keys=("another",), priority=-1)])
     leader = Leader(rig)
     leader.settle()
@@ -175,7 +175,7 @@ def test_a_leader_without_jobs_ends_a_stop_and_leaves_no_note(rig: Rig):
     rig.clock.advance(61)
     assert stopped(rig.store) == {}
     leader.settle()
-    assert rig.store.notes([InLine(notes.STOP), InLine(notes.LIMIT)]).notes == ((), ())
+    assert rig.store.notes([InList(notes.STOP), InList(notes.LIMIT)]).notes == ((), ())
 
 
 def test_a_stop_that_cannot_be_read_holds_and_a_past_one_is_refused(rig: Rig):

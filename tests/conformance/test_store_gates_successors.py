@@ -15,7 +15,7 @@ from test_store_gates_stops import stop
 from callboard.core.codec import encode
 from callboard.core.kv.start_permits import hand_over, take_leave
 from callboard.core.limits.handover import Handover
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S, SUCCESSOR, USED
 from callboard.core.limits.wait_lists import KEY
 from callboard.core.records import JobState, KeyLimit, NewJob, OutcomeKind, TakenJob
@@ -27,7 +27,7 @@ NAMES = "abcdefghij"
 
 
 def patient(*job_ids: str, keys: tuple[str, ...] = ("k",), tenant: str | None = None, **options: Any) -> list[NewJob]:
-    about = pack_about(About("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
+    about = pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0, may_wait=True))
     return [job(job_id, gate=about, **options) for job_id in job_ids]
 
 
@@ -202,8 +202,8 @@ def test_a_key_has_no_successors(rig: Rig, where: str):
 
 
 @pytest.mark.parametrize("other", [
-    job("x", gate=pack_about(About("q", ("k",)))),
-    job("x", gate=pack_about(About("q", ("k",), Tenant("small")))),
+    job("x", gate=pack_about(KeySpec("q", ("k",)))),
+    job("x", gate=pack_about(KeySpec("q", ("k",), Tenant("small")))),
     *patient("x", keys=("a key", "k")),
 ], ids=["in their line", "of a tenant", "with two keys"])
 def test_who_can_be_no_successor_is_not_overtaken_for_ever(rig: Rig, other: NewJob):

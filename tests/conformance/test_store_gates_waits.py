@@ -11,8 +11,8 @@ from test_store_gates_stops import stop
 from callboard.actors import waiter_counts
 from callboard.core.kv import waits as keywaits
 from callboard.core.kv.waits import key_waits, read_keys
-from callboard.core.limits.key_spec import About, pack_about
-from callboard.core.limits.wait_reason import Why
+from callboard.core.limits.key_spec import KeySpec, pack_about
+from callboard.core.limits.wait_reason import HoldReason
 from callboard.core.monitoring.periods import HOUR
 from callboard.core.records import KeyLimit
 from callboard.reads.key_detail import one_key
@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 
 
 def calling(queue: str, key: str, jobs: int, **options: object) -> list:
-    about = pack_about(About(queue, (key,)))
+    about = pack_about(KeySpec(queue, (key,)))
     return [job(f"{queue}-{key}-{len(options)}-{n}", queue=queue, gate=about, **options) for n in range(jobs)]
 
 
-def held(rig: Rig) -> list[tuple[str, Why, int]]:
+def held(rig: Rig) -> list[tuple[str, HoldReason, int]]:
     uses = key_uses(rig.store)
     return [(one.name, uses.keys.why(one.name), one.waiting) for one in uses.views]
 
@@ -43,13 +43,15 @@ def test_each_key_has_its_count_its_reason_and_its_age(rig: Rig):
     leader = Leader(rig)
     leader.settle()
     rig.clock.advance(300)
-    assert held(rig) == [("account:*", Why.LIMIT, 12), ("stripe", Why.LIMIT, 5), ("shut", Why.SHUT, 3)]
+    assert held(rig) == [("account:*", HoldReason.LIMIT, 12), ("stripe", HoldReason.LIMIT, 5),
+                         ("shut", HoldReason.SHUT, 3)]
     stop(rig, "stripe")
     stop(rig, "account:*", for_s=9_000)
     leader.settle()
-    assert held(rig) == [("account:*", Why.STOPPED, 24), ("stripe", Why.STOPPED, 6), ("shut", Why.SHUT, 3)]
+    assert held(rig) == [("account:*", HoldReason.STOPPED, 24), ("stripe", HoldReason.STOPPED, 6),
+                         ("shut", HoldReason.SHUT, 3)]
     assert all(began_ms <= one.since_ms < began_ms + 60_000 for one in key_uses(rig.store).views)
-    assert read_keys(rig.store, ["account:3"]).why("account:3") is Why.STOPPED
+    assert read_keys(rig.store, ["account:3"]).why("account:3") is HoldReason.STOPPED
     assert [one[1:3] for one in one_key(rig.store, "stripe").callers] == [("q", 4), ("r", 2)]
 
 

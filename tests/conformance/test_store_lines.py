@@ -7,23 +7,23 @@ from storekit import BOOM, Rig, held, job
 
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv.runs import OF_A_JOB, put_steps
-from callboard.core.kv.values import Change, InLine, Move
+from callboard.core.kv.values import Change, InList, Move
 from callboard.core.leader.unroutable import shelf_line
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.wait_lists import KEY, TENANT
-from callboard.core.records import Front, JobState, OutcomeKind, Progress
+from callboard.core.records import JobState, ListHead, OutcomeKind, Progress
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_GATE, GATE_LATER, LATER, STEP, state_in
 
-KEYED = pack_about(About("q", ("k",), None, 0))
+KEYED = pack_about(KeySpec("q", ("k",), None, 0))
 
 
 def where(rig: Rig, job_id: str) -> tuple[str, int]:
     """Its line, and when it is due."""
     found = rig.record(job_id)
     assert not found.line or found.state is state_in(found.line)
-    assert not found.line or job_id in [one.id for one in rig.store.lines([Front(found.line, 100)]).fronts[0]]
+    assert not found.line or job_id in [one.id for one in rig.store.lines([ListHead(found.line, 100)]).fronts[0]]
     return found.line, found.due_ms
 
 
@@ -45,7 +45,7 @@ def test_a_job_that_is_held_or_has_ended_stands_in_no_line(rig: Rig):
     assert where(rig, "a") == ("", now_ms)
     rig.succeed(session, found)
     assert where(rig, "a") == ("", now_ms)
-    assert rig.store.lines([Front("q", 9)]).fronts == ((),)
+    assert rig.store.lines([ListHead("q", 9)]).fronts == ((),)
 
 
 def test_shelves_and_those_that_run_alone_have_lines_of_their_own(rig: Rig):
@@ -68,9 +68,9 @@ def test_a_step_with_keys_asks_once_however_often_it_is_told_to_begin(rig: Rig):
 
 def test_lines_whose_names_differ_in_a_space_or_a_case_are_not_one(rig: Rig):
     names = ["acme", "Acme", "acme x", "äcme", "a" * 100]
-    rig.store.push([job(f"j{n}", gate=pack_about(About("q", (), Tenant(name), 0))) for n, name in enumerate(names)])
+    rig.store.push([job(f"j{n}", gate=pack_about(KeySpec("q", (), Tenant(name), 0))) for n, name in enumerate(names)])
     rig.push("ready")
-    found = rig.store.lines([Front(f"{TENANT}q {name}", 9) for name in names], lengths_of=FOR_GATE)
+    found = rig.store.lines([ListHead(f"{TENANT}q {name}", 9) for name in names], lengths_of=FOR_GATE)
     assert [[one.id for one in front] for front in found.fronts] == [[f"j{n}"] for n in range(len(names))]
     assert found.lengths == {f"{TENANT}q {name}": 1 for name in names}
     assert rig.store.lines([]) == ((), {})
@@ -97,7 +97,7 @@ def test_the_notes_of_a_run_go_with_its_job(rig: Rig, how: str, said: str):
     rig.finish(session, found, kind, progress=(0.9, "") if said == "at its end" else None)
 
     def notes(job_id: str) -> int:
-        return sum(map(len, rig.store.notes([InLine(one, job_id) for one in OF_A_JOB]).notes))
+        return sum(map(len, rig.store.notes([InList(one, job_id) for one in OF_A_JOB]).notes))
 
     assert notes("a") == (2 if said == "meanwhile" else 1)
     rig.clock.advance(1.0)

@@ -8,10 +8,10 @@ import pytest
 from storekit import Rig, ids
 
 from callboard.core.errors import StaleEpoch
-from callboard.core.records import Look, NewJob, ScheduleRow
+from callboard.core.records import LeaderPoll, NewJob, ScheduleRow
 
 
-def look(rig: Rig) -> Look:
+def look(rig: Rig) -> LeaderPoll:
     """One look of the leader."""
     return rig.store.look(rig.epoch)
 

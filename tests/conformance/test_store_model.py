@@ -30,11 +30,11 @@ from storedraws import (
 )
 from storekit import BOOM, claim, held, info, job, pools
 from storemodel import CAPACITY, HELD, QUEUES, Model, ModelJob, seen_of
-from storeoperators import OperatorActs
+from storeoperators import OperatorOperations
 from storeplaces import PLACES, rigs
 
 from callboard.core.errors import QueueFull, SessionEnded, StaleEpoch, TermRefused
-from callboard.core.leader.session_cache import Kept, merge
+from callboard.core.leader.session_cache import CachedSessions, merge
 from callboard.core.leader.unroutable import shelf_line
 from callboard.core.records import (
     Assignment,
@@ -49,7 +49,7 @@ from callboard.core.records import (
     OutcomeKind,
     Plan,
     Progress,
-    ShelfAssignment,
+    RerouteAssignment,
     outcomes_in,
 )
 from callboard.core.storage.ids import split_id
@@ -67,7 +67,7 @@ EXAMPLES, _, STEPS = os.environ.get("MODEL_PROFILE", "").partition("x")
 DEFAULTS = {"memory": 60, "sqlite": 15, "postgresql": 5, "mariadb": 5, "mysql": 5}
 
 
-class Acts(OperatorActs, RuleBasedStateMachine):
+class Acts(OperatorOperations, RuleBasedStateMachine):
     """Acts in any order, by anybody, also late and doubled ones.
 
     Few rules with many acts each: Hypothesis leaves out rules at random, and a job's way needs most of them.
@@ -84,7 +84,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
         self.model = Model(self.rig.clock)
         self.model.claim = claim(1)
         self.epochs = [self.store.begin_term(claim(1))]
-        self.kept = Kept()
+        self.kept = CachedSessions()
         self.refs: dict[str, int] = {}
         self.sessions: list[int] = []
         self.runs: list[Held] = []
@@ -184,7 +184,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
     def shelf(self, draw: Draw) -> None:
         queues = [queue for queue in QUEUES if self.model.on_shelf(queue)]
         session, queue, count = self.session(draw), draw(st.sampled_from(queues * 3 + [*QUEUES])), draw(COUNTS)
-        plan = Plan(shelved=(ShelfAssignment(session, queue, queue, shelf_line(queue, "app.work"), count),))
+        plan = Plan(shelved=(RerouteAssignment(session, queue, queue, shelf_line(queue, "app.work"), count),))
         expected = self.model.choose_shelf(session, queue, count)
         self.given(plan, session, expected, run=False)
         for one in expected:
@@ -384,7 +384,7 @@ class Acts(OperatorActs, RuleBasedStateMachine):
                                 if (beside := sum(one.losses < 2 for one in jobs))}
         assert {one.id for one in survey.isolated} == {
             one.new.id for jobs in ready.values() for one in jobs if one.losses >= 2}
-        self.kept = merge(self.kept, survey) or merge(Kept(), self.store.survey(self.epochs[-1], 2, 0))
+        self.kept = merge(self.kept, survey) or merge(CachedSessions(), self.store.survey(self.epochs[-1], 2, 0))
         beaten = {view.session: view.counter for view in self.store.sessions()}
         assert self.store.sessions() == tuple(
             view._replace(counter=beaten.get(session)) for session, view in self.kept.views.items())

@@ -33,7 +33,7 @@ from callboard.backends.store.sql.sqlite.dialect import sqlite_dialect
 from callboard.core.kv import start_permits as leaves
 from callboard.core.kv import workflows as composed
 from callboard.core.limits import admission as deciding
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.permits import Start
 from callboard.core.records import JobState
 
@@ -79,7 +79,7 @@ def without(module: Any, **conditions: Any) -> Plant:
 def any_move(patch: Patch) -> None:
     """Whatever it was decided by."""
     without(memory_notes, expects=(), hears=())(patch)
-    patch.setattr(composed, "Heard", lambda _n: b"")
+    patch.setattr(composed, "AckChanges", lambda _n: b"")
 
 
 def nothing_expected(patch: Patch) -> None:
@@ -104,7 +104,7 @@ RULES: dict[str, tuple[Check, dict[str, Plant]]] = {
     }),
     "2: what a job returned is kept in the same act": (
         flows.test_results_and_plans_go_with_the_workflow_when_that_is_pruned, {
-            "memory": replaced(composed, "Heard", lambda _n: b""),
+            "memory": replaced(composed, "AckChanges", lambda _n: b""),
             "sqlite": in_sql("notes.put_heard", "WHERE n = ?7", "WHERE n = -?7"),
             "redis": in_lua("noting", "cmsgpack.unpack(HEARD[data])[4]", "''"),
         }),
@@ -178,18 +178,18 @@ def expect_caught(check: Check, place: str, plant: Plant, folder: Path, patch: P
 
 def act_forgotten(patch: Patch) -> None:
     """The next act is decided though the last one got no answer, and that one is still heeded."""
-    patch.setattr(leading.Gating, "_answered", lambda _self, act: act())
+    patch.setattr(leading.AdmissionControl, "_answered", lambda _self, act: act())
     without(memory_notes, expects=())(patch)
 
 
 def refusals_not_noticed(patch: Patch) -> None:
     """What the store could not do counts as done."""
-    answered = leading.Gating._answered
+    answered = leading.AdmissionControl._answered
 
     def mutant(self: Any, act: Any) -> Any:
         return answered(self, act)._replace(moved=frozenset(step.row.id for step in act.args[3]))
 
-    patch.setattr(leading.Gating, "_answered", mutant)
+    patch.setattr(leading.AdmissionControl, "_answered", mutant)
 
 
 def keys_given_back_with_others(patch: Patch) -> None:
@@ -200,18 +200,19 @@ def keys_given_back_with_others(patch: Patch) -> None:
 
 def first_look_believed(patch: Patch) -> None:
     """What holds a key and does not run has ended, though its news may be unread."""
-    advance = leading.Gating.advance
-    patch.setattr(leading.Gating, "advance", lambda self, epoch, news, **_: advance(self, epoch, news, more=False))
+    advance = leading.AdmissionControl.advance
+    patch.setattr(leading.AdmissionControl, "advance", lambda self, epoch, news,
+                  **_: advance(self, epoch, news, more=False))
 
 
 def paused_jobs_keep_their_keys(patch: Patch) -> None:
     """Whoever was let in holds its keys, though it begins nowhere."""
-    patch.setattr(Gates, "idle", lambda _self: [])
+    patch.setattr(Admission, "idle", lambda _self: [])
 
 
 def throttled_stops_nobody(patch: Patch) -> None:
     """Who was let in before a key was told to wait starts all the same."""
-    patch.setattr(leading.Gating, "_stop", lambda *_: [])
+    patch.setattr(leading.AdmissionControl, "_stop", lambda *_: [])
 
 
 def a_leave_is_good_for_any_run(patch: Patch) -> None:
@@ -221,23 +222,23 @@ def a_leave_is_good_for_any_run(patch: Patch) -> None:
 
 def who_is_let_in_does_not_count(patch: Patch) -> None:
     """Only those count for a rate that are known to have started."""
-    enter = Gates._enter
-    patch.setattr(Gates, "_enter", lambda self, job_id, about, _flags, *more: enter(self, job_id, about, 0, *more))
+    enter = Admission._enter
+    patch.setattr(Admission, "_enter", lambda self, job_id, about, _flags, *more: enter(self, job_id, about, 0, *more))
 
 
 def short_pauses_keep_keys(patch: Patch) -> None:
     """Whoever comes again soon keeps its keys, though others wait."""
-    patch.setattr(Gates, "_keeps", lambda _self, _row, pause_ms: pause_ms < 2_000)
+    patch.setattr(Admission, "_keeps", lambda _self, _row, pause_ms: pause_ms < 2_000)
 
 
 def no_key_is_kept(patch: Patch) -> None:
     """A job with several keys needs them all free in one instant."""
-    patch.setattr(Gates, "_claim", lambda *_: None)
+    patch.setattr(Admission, "_claim", lambda *_: None)
 
 
 def claims_outlive_their_jobs(patch: Patch) -> None:
     """A key is kept for a job that was cancelled."""
-    patch.setattr(Gates, "ended_in_line", lambda *_: None)
+    patch.setattr(Admission, "ended_in_line", lambda *_: None)
 
 
 def tenants_have_one_line_for_a_key(patch: Patch) -> None:

@@ -41,7 +41,7 @@ from storeplaces import mariadb_place, rigs
 from callboard.backends.store.sql import producer
 from callboard.backends.store.sql.mariadb.connection import MariadbConnection
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect
-from callboard.backends.store.sql.mariadb.notifier import MariadbBells
+from callboard.backends.store.sql.mariadb.notifier import MariadbNotifier
 from callboard.backends.store.sql.tx import Tx
 from callboard.core.errors import QueueError
 
@@ -165,8 +165,8 @@ def rung_before_the_commit(patch: Patch) -> None:
 def bell_lost(patch: Patch) -> None:
     """Nobody is rung."""
     for way in ("ring", "ring_near"):
-        patch.setattr(MariadbBells, way, lambda _self, _topic: None)
-    patch.setattr(MariadbBells, "ringing", lambda _self, _topic: "DO 0")
+        patch.setattr(MariadbNotifier, way, lambda _self, _topic: None)
+    patch.setattr(MariadbNotifier, "ringing", lambda _self, _topic: "DO 0")
 
 
 def expired_jobs_given(patch: Patch) -> None:

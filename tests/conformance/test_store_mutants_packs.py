@@ -21,7 +21,7 @@ from callboard.backends.store.memory.rows import JobRow, QueueRow, SessionRow
 from callboard.backends.store.memory.table import Table
 from callboard.core.errors import QueueError
 from callboard.core.lifecycle import Event
-from callboard.core.records import Completed, Hand, JobState, NewPack, Token
+from callboard.core.records import AssignedRange, Completed, JobState, NewBatch, Token
 from callboard.core.storage import assignments
 from callboard.core.storage.ids import split_id
 
@@ -54,7 +54,7 @@ def of_pack(rows: Iterable[JobRow], job_id: str) -> list[JobRow]:
 # Pushed, and in order -------------------------------------------------------------------------------------------------
 
 
-@instead_of(NewPack, "at", partial(going.test_bodies_come_back_as_they_were, kind="some empty"))
+@instead_of(NewBatch, "at", partial(going.test_bodies_come_back_as_they_were, kind="some empty"))
 def all_have_the_first_body(real, pack, place):
     return replace(real(pack, place), body=pack.job.body)
 
@@ -90,7 +90,7 @@ def a_pause_withdraws_one_job_of_a_hand(real, session, state, queues=None):
     return found[:1] if len(session.held) > len(found) else found
 
 
-@instead_of(Hand, "held", going.test_one_plan_shares_a_pack_among_nodes)
+@instead_of(AssignedRange, "held", going.test_one_plan_shares_a_pack_among_nodes)
 def a_hand_has_one_token(real, hand, offset):
     return real(hand, offset)._replace(token=hand.job.token)
 
@@ -187,7 +187,7 @@ def a_hand_goes_back_without_doubts(real, row, **named):
     return real(row, **named)._replace(careful=True)
 
 
-@instead_of(NewPack, "at", living.test_a_pack_is_due_at_its_time)
+@instead_of(NewBatch, "at", living.test_a_pack_is_due_at_its_time)
 def only_the_first_is_delayed(real, pack, place):
     return replace(real(pack, place), delay_s=0.0 if place else pack.job.delay_s)
 

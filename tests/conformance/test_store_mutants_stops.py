@@ -11,7 +11,7 @@ from test_store_mutants_flows import expect_caught, replaced
 from callboard.core.kv import admission as numbers
 from callboard.core.kv import stops as noted
 from callboard.core.limits import admission as deciding
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.stops import Stops
 from callboard.core.records import KeyStop
 
@@ -38,7 +38,7 @@ BUGS: dict[str, tuple[Plant, Check]] = {
     "the leader lets in all the same": (replaced(Stops, "of", lambda *_: None), PROMISE),
     "it never ends": (replaced(KeyStop, "holds", lambda *_: True), PROMISE),
     "a node starts what it was given": (replaced(noted, "_take_leaves", lambda *_: None), PROMISE),
-    "what is ready stays so": (replaced(Gates, "stopped", lambda *_: set()),
+    "what is ready stays so": (replaced(Admission, "stopped", lambda *_: set()),
                                stops.test_what_starts_at_most_once_goes_back_unharmed),
     "it uses up a rate": (replaced(deciding, "UNTOUCHED", 0), stops.test_a_stop_that_is_undone_has_cost_a_rate_nothing),
     "a late act lets in": (replaced(noted, "GATES", "another"),

@@ -10,9 +10,9 @@ import test_store_gates_successors as suite
 from test_store_mutants_flows import expect_caught, replaced
 
 from callboard.core.kv import start_permits, stops
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.permits import USED
-from callboard.core.limits.prefetch import Successors
+from callboard.core.limits.prefetch import KeyPrefetch
 from callboard.core.records import KeyLimit, OutcomeKind
 
 if TYPE_CHECKING:
@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 CHAINS, HANDING_OVER = start_permits.chains_of, start_permits._handing_over
 BUGS: dict[str, tuple[Plant, Check]] = {
     "the leader does not read who has taken over": (
-        replaced(Gates, "successors", ()),
+        replaced(Admission, "successors", ()),
         partial(suite.test_a_key_that_was_handed_over_is_given_to_nobody_else, leader="the same")),
     "a free key stays free": (
-        replaced(Gates, "promote", lambda *_: []),
+        replaced(Admission, "promote", lambda *_: []),
         partial(suite.test_a_key_that_was_not_handed_over_goes_to_the_oldest_successor, kind=OutcomeKind.FAILED)),
     "the giver keeps its leave": (
         replaced(start_permits, "without_leave", lambda flags: flags),
@@ -44,10 +44,10 @@ BUGS: dict[str, tuple[Plant, Check]] = {
         replaced(stops, "without_leave", lambda flags: flags | USED),
         suite.test_a_stop_holds_for_successors_when_its_order_returns),
     "new numbers leave them waiting": (
-        replaced(Gates, "stopped", lambda *_: set()),
+        replaced(Admission, "stopped", lambda *_: set()),
         partial(suite.test_successors_go_back_when_their_key_can_have_none, what=KeyLimit(2, rate=100))),
     "all jobs are brief": (
-        replaced(Successors, "ended", lambda self, _id, key, most, _now_ms: self.want(key, most)),
+        replaced(KeyPrefetch, "ended", lambda self, _id, key, most, _now_ms: self.want(key, most)),
         partial(suite.test_a_key_has_no_successors, where="jobs are not brief")),
 }
 

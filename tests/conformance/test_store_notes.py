@@ -13,16 +13,16 @@ from callboard.core.kv.values import (
     ABSENT,
     ID_MAX,
     LINE_MAX,
+    AckChanges,
+    ByIds,
     Change,
     Drop,
     Expect,
-    Heard,
-    InLine,
+    InList,
+    KvEntry,
     Move,
-    Note,
     Put,
     Sweep,
-    These,
 )
 from callboard.core.lifecycle import Event
 from callboard.core.records import JobState, OutcomeKind, Token
@@ -51,64 +51,64 @@ def test_a_note_is_read_as_it_was_put_and_kinds_keep_apart(rig):
     odd = "ü 😀 '\"\\ ? %s; :in:"
     noted = write(rig, Put("a", odd, b"\x00\xff", odd, -7), Put("b", odd, b""), Put("a", odd.upper(), b"other"))
     assert noted.done == (True,)
-    found = rig.another().notes([These("a", [odd, odd, "none"]), These("b", [odd]), These("c", [odd]), These("a", []),
-                                 InLine("a", odd), InLine("a", odd)])
-    one = Note(odd, noted.version, odd, -7, b"\x00\xff")
-    assert found.notes == ((one,), (Note(odd, noted.version, "", 0, b""),), (), (), (one,), (one,))
+    found = rig.another().notes([ByIds("a", [odd, odd, "none"]), ByIds("b", [odd]), ByIds("c", [odd]), ByIds("a", []),
+                                 InList("a", odd), InList("a", odd)])
+    one = KvEntry(odd, noted.version, odd, -7, b"\x00\xff")
+    assert found.notes == ((one,), (KvEntry(odd, noted.version, "", 0, b""),), (), (), (one,), (one,))
     assert found.now_ms == noted.now_ms == rig.store.store_now_ms()
 
 
 def test_the_longest_names_and_large_data_fit(rig):
     put = Put("k" * 32, "😀" * ID_MAX, bytes(range(256)) * 4_200, "😀" * LINE_MAX, 1 << 51)
     version = write(rig, put).version
-    assert read(rig, InLine(put.kind, put.line)) == (Note(put.id, version, put.line, put.place, put.data),)
+    assert read(rig, InList(put.kind, put.line)) == (KvEntry(put.id, version, put.line, put.place, put.data),)
 
 
 @pytest.mark.parametrize("change", [
     Change([Put("", "x", b"")]), Change([Put("a:b", "x", b"")]), Change([Put("a", "x" * (ID_MAX + 1), b"")]),
     Change([Put("a", "x", b"", "x" * (LINE_MAX + 1))]), Change([Put("a", "x", b"", place=1 << 53)]),
-    Change([Put("a", "x", Heard(1))]), Change(moves=[Move("x", Event.COMPLETE)]),
+    Change([Put("a", "x", AckChanges(1))]), Change(moves=[Move("x", Event.COMPLETE)]),
     Change(moves=[Move("x", Event.CANCEL)], jobs=[job("y")]),
 ])
 def test_what_is_beyond_the_bounds_is_refused_and_nothing_is_written(rig, change):
     with pytest.raises(InvalidArgument):
         rig.store.note([Change([Put("a", "fine", b"")]), change])
-    assert names(rig, InLine("a")) == []
+    assert names(rig, InList("a")) == []
 
 
 def test_a_line_is_read_by_place_and_then_by_id(rig):
     write(rig, *(Put("a", name, b"", "l", place) for name, place in {"z": -1, "b": 5, "a": 5, "B": 5, "c": 9}.items()),
           Put("a", "elsewhere", b"", "lines", 0))
-    assert names(rig, InLine("a", "l")) == ["z", "B", "a", "b", "c"]
-    assert names(rig, InLine("a", "l", 2)) == ["z", "B"]
-    assert names(rig, InLine("a", "l", first=5, last=5)) == ["B", "a", "b"]
+    assert names(rig, InList("a", "l")) == ["z", "B", "a", "b", "c"]
+    assert names(rig, InList("a", "l", 2)) == ["z", "B"]
+    assert names(rig, InList("a", "l", first=5, last=5)) == ["B", "a", "b"]
     assert rig.store.notes([], lengths_of="a").lengths == {"l": 5, "lines": 1}
 
 
 def test_a_note_that_moves_keeps_its_data_and_leaves_its_line(rig):
     write(rig, Put("a", "x", b"data", "first", 1))
     version = write(rig, Put("a", "x", None, "second", 2), Put("a", "none", None, "second", 3)).version
-    assert read(rig, InLine("a", "second")) == (Note("x", version, "second", 2, b"data"),)
-    assert rig.store.notes([InLine("a", "first")], lengths_of="a")[1:] == (((),), (), {"second": 1})
+    assert read(rig, InList("a", "second")) == (KvEntry("x", version, "second", 2, b"data"),)
+    assert rig.store.notes([InList("a", "first")], lengths_of="a")[1:] == (((),), (), {"second": 1})
     write(rig, Drop("a", "x"), Drop("a", "none"))
-    assert rig.store.notes([These("a", ["x"]), InLine("a", "second")], lengths_of="a")[1:] == (((), ()), (), {})
+    assert rig.store.notes([ByIds("a", ["x"]), InList("a", "second")], lengths_of="a")[1:] == (((), ()), (), {})
 
 
 def test_of_two_writes_of_a_note_the_later_one_counts(rig):
     rig.store.note([Change([Put("a", "x", b"1", "one"), Put("a", "y", b"1"), Drop("a", "z")]),
                     Change([Put("a", "x", b"2", "two"), Drop("a", "y"), Put("a", "z", b"3", "two")])])
-    found = rig.store.notes([InLine("a", "two")], lengths_of="a")
+    found = rig.store.notes([InList("a", "two")], lengths_of="a")
     assert ([note.data for note in found.notes[0]], found.lengths) == ([b"2", b"3"], {"two": 2})
 
 
 def test_places_count_from_the_stores_time_and_come_due(rig):
     noted = write(rig, Put("a", "lease", b"", place=5_000, from_now=True))
-    assert read(rig, These("a", ["lease"]))[0].place == noted.now_ms + 5_000
+    assert read(rig, ByIds("a", ["lease"]))[0].place == noted.now_ms + 5_000
     holds = [Expect("a", "lease", noted.version, unexpired=True)]
     rig.clock.advance(4.999)
-    assert (names(rig, InLine("a", last=None)), write(rig, expects=holds).done) == ([], (True,))
+    assert (names(rig, InList("a", last=None)), write(rig, expects=holds).done) == ([], (True,))
     rig.clock.advance(0.001)
-    assert (names(rig, InLine("a", last=None)), write(rig, expects=holds).done) == (["lease"], (False,))
+    assert (names(rig, InList("a", last=None)), write(rig, expects=holds).done) == (["lease"], (False,))
 
 
 def test_a_change_is_carried_out_whole_or_not_at_all_and_others_go_on(rig):
@@ -119,7 +119,7 @@ def test_a_change_is_carried_out_whole_or_not_at_all_and_others_go_on(rig):
                    moves=[Move("j", Event.CANCEL)], tells=[("~", S.RUNNING, None)])
     right = Change([Put("b", "z", b"3")], [Expect("a", "x", version), Expect("b", "z", ABSENT)])
     assert rig.store.note([stale, right, Change(expects=[Expect("a", "x", ABSENT)])]).done == (False, True, False)
-    assert (read(rig, InLine("a"))[0].data, names(rig, InLine("b"))) == (b"1", ["z"])
+    assert (read(rig, InList("a"))[0].data, names(rig, InList("b"))) == (b"1", ["z"])
     assert (rig.state("j"), news(rig)) == (S.READY, ())
 
 
@@ -144,8 +144,8 @@ def test_of_those_who_decided_by_one_version_one_is_heard(rig, there):
         for name in map(str, range(15)):
             version = write(rig, Put("a", name, b"")).version if there else ABSENT
             won = list(pool.map(race, range(4), [name] * 4, [version] * 4))
-            assert (sum(won), read(rig, These("a", [name]))[0].data) == (1, b"%d" % won.index(True))
-    assert len(names(rig, InLine("won"))) == 15
+            assert (sum(won), read(rig, ByIds("a", [name]))[0].data) == (1, b"%d" % won.index(True))
+    assert len(names(rig, InList("won"))) == 15
 
 
 def test_a_sweep_takes_a_line_up_to_a_place_or_all_lines_that_begin_alike(rig):
@@ -153,7 +153,7 @@ def test_a_sweep_takes_a_line_up_to_a_place_or_all_lines_that_begin_alike(rig):
     write(rig, *(Put(kind, f"{line} {place}", b"", line, place) for line in lines for place in (1, 2) for kind in "ab"))
     write(rig, Sweep("a", "f~", prefix=True), Sweep("a", "g", 1), Put("a", "f~a 1", b"new", "f~a"))
     assert rig.store.notes([], lengths_of="a").lengths == {"f~a": 1, "f": 2, "ff~a": 2, "g": 1}
-    assert names(rig, These("a", ["f~a 2", "f~😀 1", "g 1", "g 2"])) == ["g 2"]
+    assert names(rig, ByIds("a", ["f~a 2", "f~😀 1", "g 1", "g 2"])) == ["g 2"]
     assert len(rig.store.notes([], lengths_of="b").lengths) == len(lines)
 
 
@@ -165,17 +165,17 @@ def test_only_the_leader_reads_and_writes_under_an_epoch(rig):
         rig.store.note([Change(moves=[Move("x", Event.CANCEL)])], old)
     with pytest.raises(StaleEpoch):
         rig.store.notes([], old)
-    assert rig.store.notes([InLine("a")], rig.epoch).notes == ((),)
+    assert rig.store.notes([InList("a")], rig.epoch).notes == ((),)
 
 
 def test_news_are_heard_once_and_hand_their_data_to_a_note(rig):
     write(rig, tells=[("f~a", S.COMPLETED, b"returned"), ("f~b", S.COMPLETED, None), ("~x", S.WAITING, b"17")])
     a, b, other = news(rig)
     assert [one[1:] for one in (a, other)] == [("f~a", S.COMPLETED, None), ("~x", S.WAITING, b"17")]
-    keep = [Put("r", "a", Heard(a.n)), Put("r", "b", Heard(b.n))]
+    keep = [Put("r", "a", AckChanges(a.n)), Put("r", "b", AckChanges(b.n))]
     assert write(rig, keep[0], hears=[a.n], unless_news_of="f").done == (False,)
     assert [write(rig, *keep, hears=[a.n, b.n], unless_news_of="f").done for _ in range(2)] == [(True,), (False,)]
-    assert ([note.data for note in read(rig, InLine("r"))], news(rig)) == ([b"returned", b""], (other,))
+    assert ([note.data for note in read(rig, InList("r"))], news(rig)) == ([b"returned", b""], (other,))
 
 
 def test_moves_follow_the_lifecycle_and_leave_alone_what_runs(rig):
@@ -198,7 +198,7 @@ def test_a_move_that_is_needed_and_cannot_happen_takes_its_change_along(rig):
     rig.push("ready")
     changes = [Change([Put("a", name, b"")], moves=[Move(name, event, needed=True)])
                for name, event in (("ready", Event.BEGIN), ("none", Event.CANCEL))]
-    assert (rig.store.note(changes).done, names(rig, InLine("a"))) == ((False, False), [])
+    assert (rig.store.note(changes).done, names(rig, InList("a"))) == ((False, False), [])
 
 
 def test_a_job_that_begins_anew_leaves_its_key_to_who_has_it_by_now(rig):
@@ -219,9 +219,9 @@ def test_jobs_are_pushed_with_their_change_and_where_they_do_not_fit_nothing_is_
         write(rig, Drop("a", "x"), jobs=[job("two"), job("three")])
     with pytest.raises(Conflict):
         write(rig, Drop("a", "x"), jobs=[job("two"), job("one")], fresh=True)
-    assert (names(rig, InLine("a")), rig.state("two")) == (["x"], None)
+    assert (names(rig, InList("a")), rig.state("two")) == (["x"], None)
     write(rig, Drop("a", "x"), jobs=[job("two"), job("one")])
-    assert (names(rig, InLine("a")), rig.state("two")) == ([], S.READY)
+    assert (names(rig, InList("a")), rig.state("two")) == ([], S.READY)
 
 
 def test_a_change_of_a_run_holds_while_that_run_is_under_way(rig):

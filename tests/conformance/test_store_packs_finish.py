@@ -11,7 +11,7 @@ from test_store_await import await_end, silent
 from test_store_bells import Ear
 
 from callboard.core.kv.runs import OF_A_JOB
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.records import (
     Completed,
     FinishReceipt,
@@ -260,7 +260,7 @@ def test_progress_and_steps_are_of_one_job_and_go_with_it(rig: Rig):
         None, "half", None, "all", None]
     assert [rig.store.remembered(one.id) for one in taken] == [None, None, b"steps", None, None]
     assert rig.store.prune_finished() == 5
-    assert not any(rig.store.notes([InLine(kind, one.id) for kind in OF_A_JOB for one in taken]).notes)
+    assert not any(rig.store.notes([InList(kind, one.id) for kind in OF_A_JOB for one in taken]).notes)
 
 
 def test_a_run_completes_jobs_at_their_second_attempt(rig: Rig):

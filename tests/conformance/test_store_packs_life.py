@@ -8,7 +8,7 @@ from storekit import BOOM, Rig, held, ids, job, pools
 from test_store_await import await_end
 
 from callboard.core.leader.unroutable import shelf_line
-from callboard.core.records import Front, Outcome, OutcomeKind, Released
+from callboard.core.records import ListHead, Outcome, OutcomeKind, Released
 from callboard.core.storage.wait_lists import LATER, SHELF
 
 # Rescue ---------------------------------------------------------------------------------------------------------------
@@ -91,7 +91,7 @@ def test_a_pack_is_due_at_its_time(rig: Rig):
     late, soon, now_ms = pack(1, 3, delay_s=9.0), pack(2, 4, delay_s=5.0), rig.store.store_now_ms()
     job_ids = push(rig, late, soon).ids
     assert [one.due_ms - now_ms for one in rig.store.due_times(6)] == [5_000] * 4 + [9_000] * 2
-    assert ids(rig.store.lines([Front(LATER, 5)]).fronts[0]) == names(soon, late)[:5]
+    assert ids(rig.store.lines([ListHead(LATER, 5)]).fronts[0]) == names(soon, late)[:5]
     rig.clock.advance(4.0)
     assert (rig.store.promote_due(rig.epoch, 100), rig.store.look(rig.epoch).due_s) == ((0, 1.0, 0), 1.0)
     rig.clock.advance(1.0)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from callboard.core.records import NewPack, TakenJob
+    from callboard.core.records import NewBatch, TakenJob
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +57,7 @@ class Twins:
 
     def __init__(self, twins: list[Twin], seed: int, *, expires: bool) -> None:
         self.twins, self.rng, self.expires = twins, random.Random(seed), expires
-        self.packs: list[NewPack] = []
+        self.packs: list[NewBatch] = []
         self.ids: list[str] = []
 
     def both(self, act: Callable[[Twin], object]) -> Any:

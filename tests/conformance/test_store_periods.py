@@ -4,7 +4,7 @@ import pasts
 from storekit import Rig
 
 from callboard.core.kv.periods import PERIOD, fold, read_folded
-from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.kv.values import Change, InList, Put
 from callboard.core.monitoring.periods import DAY, HOUR, SCALES, WEEK
 from callboard.core.monitoring.rollups import KeyUse
 from callboard.reads.periods import Periods, read_period
@@ -85,7 +85,7 @@ def test_it_outlives_the_sweep_of_an_older_leader_and_goes_in_its_own_time(rig: 
         rig.store.note_minute("", 0, b"\x91\x80")
         work(rig, [now_minute(rig) - 200])
         pasts.fold_all(rig.store)
-        lines = rig.store.notes([InLine(PERIOD, name, last=then) for name in SCALES]).notes
+        lines = rig.store.notes([InList(PERIOD, name, last=then) for name in SCALES]).notes
         kept.append([len(notes) for notes in lines])
     assert kept == [[1, 1, 1], [0, 1, 1], [0, 0, 1], [0, 0, 0]]
 

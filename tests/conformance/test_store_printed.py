@@ -13,7 +13,7 @@ from callboard.core.errors import StoreUnavailable
 from callboard.core.kv import output
 from callboard.core.kv.output import Line, Printed
 from callboard.core.kv.runs import DATA
-from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.kv.values import Change, InList, Put
 from callboard.core.records import Completed, JobState
 from callboard.queue import Queue
 
@@ -43,11 +43,11 @@ def test_lines_of_all_runs_are_kept_by_time_once_and_go_with_the_job(rig: Rig):
     for _ in range(2):
         assert output.keep(rig.store, {"a": lines("a secret", "a secret")}) == []
     assert texts(rig) == ["a secret", "a secret", "later"]
-    ((kept,),) = getattr(rig.store, "_inner", rig.store).notes([InLine(DATA, "a")]).notes
+    ((kept,),) = getattr(rig.store, "_inner", rig.store).notes([InList(DATA, "a")]).notes
     assert (b"a secret" in kept.data) is not hasattr(rig.store, "sealing")
     rig.clock.advance(1)
     rig.store.prune_finished()
-    assert rig.store.notes([InLine(DATA, "a")]).notes == ((),)
+    assert rig.store.notes([InList(DATA, "a")]).notes == ((),)
 
 
 def test_jobs_of_a_pack_keep_their_own_lines_while_they_run_and_afterwards(rig: Rig):
@@ -97,7 +97,7 @@ def test_lines_wait_for_the_store_within_a_bound_and_what_is_lost_is_told(rig: R
     monkeypatch.setattr(output_writer, "PAUSE_S", 0.01)
     rig.push("a", "b")
     store, lost = Away(rig.store), []
-    writer = output_writer.PrintedLines(store, rig.clock, lambda *told: lost.append(told))
+    writer = output_writer.OutputWriter(store, rig.clock, lambda *told: lost.append(told))
     writer.add("a", 1, "job.output", {"stream": "stdout", "line": "x" * 3_000 + "\ud800"})
     assert store.asked.wait(30)
     writer.add("a", 1, "job.output_dropped", {"lines": 7})

@@ -16,7 +16,7 @@ from test_store_bells import Ear
 from test_store_concurrent import Act, before_commit, give, heard, sql
 
 from callboard.core.kv.runs import PROGRESS
-from callboard.core.kv.values import Change, Move, These
+from callboard.core.kv.values import ByIds, Change, Move
 from callboard.core.lifecycle import LIVE, Event
 from callboard.core.records import CancelResult, JobState, Outcome, OutcomeKind, Progress
 
@@ -190,7 +190,7 @@ def check_a_finish_that_waited_keeps_the_flag_for_notes(rig: Rig, count: int = B
            partial(rig.store.finish, session, ends(jobs)))
     assert (rig.record("a").progress.fraction, rig.record("a").attempts) == (0.5, 1)
     assert rig.store.prune_finished() == count
-    assert rig.store.notes([These(PROGRESS, ("a",))]).notes == ((),)
+    assert rig.store.notes([ByIds(PROGRESS, ("a",))]).notes == ((),)
 
 
 @pytest.mark.parametrize("count", [1, BATCH])

@@ -16,7 +16,7 @@ from callboard.core.kv.cron import DEBOUNCED
 from callboard.core.kv.recalls import RECALL, recalls_for
 from callboard.core.kv.start_permits import take_leave
 from callboard.core.kv.stops import stopped
-from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.kv.values import Change, InList, Put
 from callboard.core.messages import Done, PurgeQueue, PurgeTenant, StopKey
 from callboard.core.records import JobState, KeyLimit, OutcomeKind
 
@@ -49,7 +49,7 @@ def test_a_purge_deletes_prefetched_jobs_and_leaves_started_and_later_ones(rig: 
     assert act_on(rig.store, PurgeQueue("q"), meanwhile, obeying(rig, session, [runs, held])) == Done(2)
     assert [rig.state(one) for one in ("runs", "held", "later")] == [JobState.RUNNING, None, JobState.READY]
     assert (rig.counts().running, rig.store.sessions()[0].held) == (1, 1)
-    assert rig.store.notes([InLine(RECALL, "n1")]).notes == ((),)
+    assert rig.store.notes([InList(RECALL, "n1")]).notes == ((),)
     assert rig.push("held").new == 1, "its id is free"
     assert rig.record("held").history == ()
 

@@ -12,7 +12,7 @@ from callboard.core.codec import decode, encode
 from callboard.core.errors import Conflict, QueueFull
 from callboard.core.kv import compare_and_set
 from callboard.core.kv.cron import CRON, entry_put
-from callboard.core.kv.values import Change, These
+from callboard.core.kv.values import ByIds, Change
 from callboard.core.records import Backoff, JobState, NewJob, ScheduleRow, Tick
 
 TEMPLATE = NewJob("nightly", "app.report", "q", b"\x80", priority=3, max_attempts=2, timeout_s=1.5,
@@ -246,7 +246,7 @@ DATA = decode(entry_put(ROW._replace(program="shop")).data)
 
 def test_what_a_newer_version_added_outlives_ticks_and_pauses(rig: Rig):
     def stored():
-        return decode(rig.store.notes([These(CRON, ["nightly"])]).notes[0][0].data)
+        return decode(rig.store.notes([ByIds(CRON, ["nightly"])]).notes[0][0].data)
 
     rig.store.put_schedule(ROW)
     put_data(rig, stored() | {"colour": "red", "job": stored()["job"] | {"weight": 3}})

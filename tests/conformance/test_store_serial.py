@@ -13,7 +13,7 @@ from callboard.actors import workflows
 from callboard.core.kv.start_permits import take_leave
 from callboard.core.kv.turns import job_with_turn
 from callboard.core.kv.values import Change
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.permits import AGAIN_S
 from callboard.core.records import JobState, NewJob, OutcomeKind
 from callboard.why import reason_of
@@ -21,7 +21,8 @@ from callboard.why import reason_of
 
 def serial(*job_ids: str, key: str = "k", keys: tuple[str, ...] = (), tenant: str | None = None,
            may_wait: bool = True, **options: Any) -> list[NewJob]:
-    about = About(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait, key)
+    about = KeySpec(options.get("queue", "q"), keys, tenant and Tenant(tenant), options.get("priority", 0), may_wait,
+                    key)
     return [job(job_id, gate=pack_about(about), **options) for job_id in job_ids]
 
 

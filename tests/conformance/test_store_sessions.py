@@ -8,7 +8,7 @@ from storekit import BOOM, Rig, info, pools
 from callboard.core.codec import decode, encode
 from callboard.core.errors import Conflict, SessionEnded
 from callboard.core.kv.slots import DESIRED, desired_puts, draining_put
-from callboard.core.kv.values import Change, Put, These
+from callboard.core.kv.values import ByIds, Change, Put
 from callboard.core.records import Desired, JobState, OutcomeKind, Released, SessionId
 
 
@@ -176,7 +176,7 @@ def test_what_a_newer_version_added_to_an_order_stays(rig: Rig):
     rig.store.note([Change([Put(DESIRED, "*", encode([[[7, "a", 3, "more"]]]))])])
     rig.store.set_desired(Desired("b", "*", 1))
     assert rig.store.desired() == (Desired("a", "*", 3), Desired("b", "*", 1))
-    assert decode(rig.store.notes([These(DESIRED, ["*"])]).notes[0][0].data)[0][0] == [7, "a", 3, "more"]
+    assert decode(rig.store.notes([ByIds(DESIRED, ["*"])]).notes[0][0].data)[0][0] == [7, "a", 3, "more"]
 
 
 def test_a_beat_tells_of_draining_in_every_life_of_the_node(rig: Rig):

@@ -20,9 +20,9 @@ from callboard.core.records import (
     OutcomeKind,
     Plan,
     Released,
-    Shelf,
-    ShelfAssignment,
-    Shelves,
+    RerouteAssignment,
+    UnroutableGroup,
+    UnroutableJobs,
 )
 from callboard.core.storage.key_fingerprints import UNSEALED, mark
 
@@ -42,10 +42,10 @@ def check_nobody_else_is_given_it(rig: Rig) -> None:
     assert rig.store.promote_due(rig.epoch, 10).moved == 0
     assert rig.assign(old, 5).assigned == {}
     new = rig.node("new", known=(NAME,))
-    assert rig.store.shelves() == Shelves(
-        (Shelf("q", NAME, SHELF, 1),), {old: frozenset({digest("other")}), new: frozenset({digest(NAME)})})
+    assert rig.store.shelves() == UnroutableJobs(
+        (UnroutableGroup("q", NAME, SHELF, 1),), {old: frozenset({digest("other")}), new: frozenset({digest(NAME)})})
     assert rig.unshelve(new).assigned == {new: 1}
-    assert rig.store.shelves() == Shelves()
+    assert rig.store.shelves() == UnroutableJobs()
     (job,) = rig.take(new)
     rig.begin(new, job)
     assert (job.id, job.attempt, job.losses) == ("a", 1, 0)
@@ -113,7 +113,7 @@ def test_an_old_leader_gives_nothing_from_a_shelf(rig: Rig):
     rig.shelve(session, rig.get_one(session))
     old = rig.depose()
     with pytest.raises(StaleEpoch):
-        rig.store.assign(old, Plan(shelved=(ShelfAssignment(session, "q", "q", SHELF, 1),)))
+        rig.store.assign(old, Plan(shelved=(RerouteAssignment(session, "q", "q", SHELF, 1),)))
     assert rig.state("a") is JobState.DELAYED
 
 
@@ -157,7 +157,7 @@ def test_on_a_shelf_a_job_can_be_cancelled_purged_and_expire(rig: Rig):
     assert rig.store.promote_due(rig.epoch, 10).expired == 1
     assert (rig.state("a"), rig.state("e")) == (JobState.CANCELLED, JobState.CANCELLED)
     assert rig.store.purge("q") == 1
-    assert rig.store.shelves() == Shelves()
+    assert rig.store.shelves() == UnroutableJobs()
     assert rig.unshelve(session, 5).assigned == {}
 
 
@@ -200,7 +200,7 @@ def test_what_comes_from_a_shelf_is_taken_by_its_own_node(rig: Rig):
     rig.push("b")
     rung = threading.Event()
     bell = rig.store.listen(f"session-{session}", rung.set)
-    plan = Plan((Assignment(session, "q", "q", 1),), shelved=(ShelfAssignment(session, "q", "q", SHELF, 1),))
+    plan = Plan((Assignment(session, "q", "q", 1),), shelved=(RerouteAssignment(session, "q", "q", SHELF, 1),))
     receipt = rig.store.assign(rig.epoch, plan, session)
     assert (receipt.assigned, ids(receipt.taken)) == ({session: 2}, ["b"])
     assert rung.wait(WAIT_S), "the node hears of it"
@@ -226,9 +226,9 @@ def test_a_job_that_was_not_opened_waits_for_who_has_its_key(rig: Rig):
     shelf = shelf_line("q", NAME, needs)
     rig.store.finish(old, [Outcome(held(rig.get_one(old)), OutcomeKind.NOT_KNOWN, shelf=shelf)])
     new = rig.node("new", known=(NAME, needs))
-    assert rig.store.shelves() == Shelves((Shelf("q", NAME, shelf, 1),), {
+    assert rig.store.shelves() == UnroutableJobs((UnroutableGroup("q", NAME, shelf, 1),), {
         old: frozenset({digest(NAME), UNSEALED}), new: frozenset({digest(NAME), needs})})
-    order = Plan(shelved=(ShelfAssignment(new, "q", "q", shelf, 1),))
+    order = Plan(shelved=(RerouteAssignment(new, "q", "q", shelf, 1),))
     assert rig.store.assign(rig.epoch, order).assigned == {new: 1}
     assert [job.attempt for job in rig.take(new)] == [1]
 
@@ -247,8 +247,8 @@ def test_one_of_the_jobs_tells_what_their_arguments_need(rig: Rig):
         SHELF: "", needs["language"]: "language", needs["other"]: ""}
     assert [shelf.line for shelf in unknown(found, rig.store.sessions())] == sorted(needs.values())
     new = rig.node("new", known=(NAME, mark_of(NAME, "language")))
-    order = Plan(shelved=(ShelfAssignment(new, "q", "q", needs["language"], 5),))
-    assert takes(rig.store.shelves(), new, Shelf("q", NAME, needs["language"], 1))
+    order = Plan(shelved=(RerouteAssignment(new, "q", "q", needs["language"], 5),))
+    assert takes(rig.store.shelves(), new, UnroutableGroup("q", NAME, needs["language"], 1))
     assert rig.store.assign(rig.epoch, order).assigned == {new: 1}
     assert ids(rig.take(new)) == ["a"]
 

@@ -22,8 +22,8 @@ from test_store_sql_rows import select
 from callboard.backends.store.sql import assign, changes, node, producer, prune, range_cuts
 from callboard.backends.store.sql import tx as tx_retry
 from callboard.backends.store.sql.claims import Choice
-from callboard.backends.store.sql.job_locks import Finding
-from callboard.backends.store.sql.lock_sizing import FIRST_ROWS, Fronts
+from callboard.backends.store.sql.job_locks import JobLocks
+from callboard.backends.store.sql.lock_sizing import FIRST_ROWS, LockSizing
 from callboard.backends.store.sql.mariadb.dialect import mariadb_dialect, mysql_dialect
 from callboard.backends.store.sql.postgresql.dialect import postgresql_dialect
 from callboard.core.errors import QueueError
@@ -160,7 +160,7 @@ def test_rows(rig: Rig, check: Any):
 
 
 def test_few_rows_are_asked_for_where_runs_are_long_and_more_where_they_are_not():
-    fronts, asked = Fronts(), []
+    fronts, asked = LockSizing(), []
 
     def read(line: list[int], jobs: int) -> list[int]:
         asked.clear()
@@ -320,7 +320,7 @@ def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind:
                                                               monkeypatch: pytest.MonkeyPatch):
     """It would hold the run that the first mark has cut, and the second mark the piece: a deadlock."""
     session, first, second, all_ids = server.node(), server.another(), server.another(), pushed(server, 6)
-    jobs, read, late = give(server, session, 6), Finding.attempt, []
+    jobs, read, late = give(server, session, 6), JobLocks.attempt, []
 
     def mark_later() -> None:
         if not late:
@@ -330,7 +330,7 @@ def test_a_finish_between_two_marks_of_its_pack_is_not_undone(server: Rig, kind:
     flush = node.Completing.flush
     monkeypatch.setattr(tx_retry, "_CLASHES_MAX", 1)
     monkeypatch.setattr(node.Completing, "flush", lambda self: mark_later() or flush(self))
-    monkeypatch.setattr(Finding, "attempt", lambda *given: (read(*given), mark_later())[0])
+    monkeypatch.setattr(JobLocks, "attempt", lambda *given: (read(*given), mark_later())[0])
     failed = [Outcome(held(one), kind, error=BOOM) for one in jobs[1:3]]
     ends = runs(jobs[1:3]) if kind is OutcomeKind.COMPLETED else failed
     receipt = behind(first, partial(first.mark_started, session, [held(jobs[2])]),
@@ -411,7 +411,7 @@ PLANTED = {
         "server", check_a_leader_that_passed_a_job_by_does_not_sleep,
         setting(assign, "_wait", lambda tx, _: WAIT(tx, ()))),
     "locked once": ("server", check_who_waited_for_a_run_finds_its_piece,
-                    setting(Finding, "rows", lambda self, tx: self.attempt(tx, set())[0])),
+                    setting(JobLocks, "rows", lambda self, tx: self.attempt(tx, set())[0])),
     "hands not locked": ("server", check_a_finish_that_waited_completes_all_pieces, unlocked("finding.hands")),
     "a mark looks once": ("server", check_a_mark_that_waited_is_not_refused, setting(node, "split_id", nothing)),
     "no ring for pieces": ("server", check_a_node_is_rung_for_the_pieces_that_its_take_missed, setting(

@@ -32,7 +32,7 @@ def check_a_new_leaders_wait_revives_no_order(rig: Rig) -> None:
     with standing.hearing(rig, session), pytest.MonkeyPatch.context() as patch:
         standing.leave(rig, session)
         rig.depose()
-        patch.setattr(orders.StandingStore, "_leave_orders", lambda *_: None)
+        patch.setattr(orders.DirectDispatchStore, "_leave_orders", lambda *_: None)
         rig.look()
         standing.waits(rig)
 
@@ -58,7 +58,7 @@ def never_silent(_kind: str, patch: Patch) -> None:
 
 def room_for_all(_kind: str, patch: Patch) -> None:
     """Nobody counts what the pool holds."""
-    patch.setattr(orders.Giving, "_has_room", lambda *_: True)
+    patch.setattr(orders.DirectDispatcher, "_has_room", lambda *_: True)
 
 
 def ends(how: str):

@@ -16,7 +16,7 @@ from callboard.actors.pruner import Pruner
 from callboard.core.config import NodeConfig
 from callboard.core.errors import InvalidArgument
 from callboard.core.kv import debounce, tags
-from callboard.core.kv.values import Change, InLine, Put
+from callboard.core.kv.values import Change, InList, Put
 from callboard.core.messages import PushJobs
 from callboard.core.storage.batches import place_of
 from callboard.reads import jobs
@@ -181,7 +181,7 @@ def test_no_tag_stands_in_clear_with_a_payload_key(days: Days):
     flow = days.queue.push(Workflow().add("pay", charge.bind(4711)), tags=["customer:4711"])
     inner = getattr(store, "_inner", store)
     lines = inner.notes([], lengths_of=tags.TAG).lengths
-    assert "customer" not in repr(inner.notes([InLine(tags.TAGGED), *(InLine(tags.TAG, one) for one in lines)]))
+    assert "customer" not in repr(inner.notes([InList(tags.TAGGED), *(InList(tags.TAG, one) for one in lines)]))
     is_sealed = hasattr(store, "sealing")
     assert (b"customer" in inner.job(flow).body) is not is_sealed
     assert (tags.lines_of(inner, "customer:4711")[0] in lines) is not is_sealed, "nobody can try tags without the key"

@@ -24,9 +24,9 @@ from storeplaces import PLACES, rigs
 from test_store_flows import jobs_of, step
 
 from callboard.actors import workflows
-from callboard.actors.admission import Gating
+from callboard.actors.admission import AdmissionControl
 from callboard.core.errors import QueueError
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.wait_lists import unpack_joined
 from callboard.core.records import JobState, KeyLimit, NewJobs, Outcome, OutcomeKind
 from callboard.core.storage.change_feed import GATE
@@ -37,7 +37,7 @@ from callboard.core.workflows.progress import all_to_look_at, moves_of, pack_add
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from callboard.core.records import FlowNews, NewJob, TakenJob
+    from callboard.core.records import FlowChanges, NewJob, TakenJob
 
 EXAMPLES, _, STEPS = os.environ.get("TWINS_PROFILE", "").partition("x")
 DEFAULTS = {"sqlite": 25, "postgresql": 6, "mariadb": 6, "mysql": 6, "redis": 12}
@@ -58,7 +58,7 @@ class Twin:
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
         self.store = rig.store
-        self.gating = Gating(rig.store)
+        self.gating = AdmissionControl(rig.store)
         self.again: frozenset[str] = frozenset()
         self.session = rig.node(capacity=4)
         self.running: dict[str, TakenJob] = {}
@@ -156,7 +156,7 @@ class Twins(RuleBasedStateMachine):
     def decide_and_act_later(self) -> None:
         """A leader's act that is on its way while others go on."""
         def decide(twin: Twin) -> None:
-            found: FlowNews = twin.store.flow_news(twin.rig.epoch, 500)
+            found: FlowChanges = twin.store.flow_news(twin.rig.epoch, 500)
             moves = moves_of(found, twin.store.job_states(all_to_look_at(found)), 500)
             twin.late.append(partial(twin.store.advance_flows, twin.rig.epoch, moves))
 
@@ -276,10 +276,10 @@ def unversioned(rows) -> list:
 
 def about(keys: tuple[str, ...], tenant: str | None = None) -> bytes:
     """What a job says."""
-    return pack_about(About("q", keys, tenant and Tenant(tenant), 0))
+    return pack_about(KeySpec("q", keys, tenant and Tenant(tenant), 0))
 
 
-def told(found: FlowNews) -> tuple[object, ...]:
+def told(found: FlowChanges) -> tuple[object, ...]:
     """The news by job, and how many joined each line: one act may tell in any order."""
     jobs: dict[str, list[object]] = defaultdict(list)
     lines: dict[str, int] = defaultdict(int)

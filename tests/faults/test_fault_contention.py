@@ -16,7 +16,7 @@ from kit import eventually
 
 from callboard.backends.clock import SystemClock
 from callboard.core.errors import StaleEpoch
-from callboard.core.records import Assignment, JobState, NewJob, NewJobs, NewPack, Plan, TermClaim
+from callboard.core.records import Assignment, JobState, NewBatch, NewJob, NewJobs, Plan, TermClaim
 from callboard.stores import open_store
 
 pytestmark = [pytest.mark.faults, pytest.mark.timeout(400 if FULL else 120)]
@@ -86,7 +86,7 @@ class Feeder(threading.Thread):
                 continue
             jobs = [NewJob(f"j{self.pushed + n:08}", "work", "q", b"\x81\xa1a\x80") for n in range(BATCH)]
             first = replace(jobs[0], id=f"{self.pushed:012x}f{0:019x}")
-            self.store.push(jobs if self.pushed // BATCH % 2 else NewJobs([NewPack(first, [first.body] * BATCH)]))
+            self.store.push(jobs if self.pushed // BATCH % 2 else NewJobs([NewBatch(first, [first.body] * BATCH)]))
             self.pushed += BATCH
 
 

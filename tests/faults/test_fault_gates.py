@@ -16,7 +16,7 @@ from kit import eventually
 
 import callboard
 from callboard.core.kv.admission import HOLDS
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.limits.permits import SUCCESSOR
 from callboard.core.limits.wait_lists import KEY
 
@@ -104,7 +104,7 @@ def test_a_limit_holds_while_keys_are_handed_over_whoever_dies(fleet, kind):
         return len(nodes.queue.store.in_line(f"{KEY}three", 10 * LIMIT))
 
     def let_in():
-        return nodes.queue.store.notes([InLine(HOLDS)]).notes[0]
+        return nodes.queue.store.notes([InList(HOLDS)]).notes[0]
 
     def hands_over():
         if in_line() < 10 * LIMIT:

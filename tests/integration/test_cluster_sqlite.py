@@ -8,7 +8,7 @@ import pytest
 from kit import eventually
 
 from callboard.backends.cluster.sql import SqliteCluster
-from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql import open_sqlite
 from callboard.core.errors import ClusterUnavailable, StoreUnavailable
 from callboard.core.records import NewJob, NodeInfo, TermClaim
@@ -196,8 +196,8 @@ def test_without_bells_the_poll_delivers(opened, monkeypatch):
     def refuse(*_):
         raise StoreUnavailable("no directory for sockets is safe")
 
-    monkeypatch.setattr(SocketBells, "listen", refuse)
-    monkeypatch.setattr(SocketBells, "ring", lambda *_: None)
+    monkeypatch.setattr(SocketNotifier, "listen", refuse)
+    monkeypatch.setattr(SocketNotifier, "ring", lambda *_: None)
     cluster, other, got, hints = opened(), opened(), [], []
     cluster.subscribe(got.append)
     cluster.watch(lambda: hints.append(cluster.leader()))

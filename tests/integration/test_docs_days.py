@@ -1,4 +1,4 @@
-"""The code of docs/days.md runs on each store and executor, and in the testing kit, where weeks pass at once."""
+"""The code of docs/durable.md runs on each store and executor, and in the testing kit, where weeks pass at once."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from callboard.stores import migrate_store
 
 pytestmark = pytest.mark.slow
 
-PAGE = read("days.md")
+PAGE = read("durable.md")
 WEEKS = """
 from orders import fulfil
 from callboard import testing

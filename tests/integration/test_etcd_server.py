@@ -10,7 +10,7 @@ from kit import eventually
 
 from callboard.backends.cluster.etcd import backend as module
 from callboard.backends.cluster.etcd import requests as ask
-from callboard.backends.cluster.etcd.notifier import EtcdBells
+from callboard.backends.cluster.etcd.notifier import EtcdNotifier
 from callboard.core.errors import ClusterUnavailable
 from callboard.core.records import LockToken
 
@@ -89,7 +89,7 @@ def test_bells_are_heard_again_after_a_restart_and_tell_without_a_poll(server, o
 
 
 def test_without_bells_the_poll_tells(opened, monkeypatch):
-    monkeypatch.setattr(EtcdBells, "listen", lambda _: None)
+    monkeypatch.setattr(EtcdNotifier, "listen", lambda _: None)
     cluster, got, hint = opened(), [], threading.Event()
     cluster.subscribe(got.append)
     cluster.watch(hint.set)

@@ -28,7 +28,7 @@ DONE = [EndKind.COMPLETED]
 def rig(hosts, request, monkeypatch):
     """One slot. Its jobs count as quick whatever they take, so all of a hand waits in the child."""
     monkeypatch.setattr(Expectations, "of", lambda *_: 0.000_001)
-    monkeypatch.setattr(watchdog.Watch, "_stalled", lambda *_: None)
+    monkeypatch.setattr(watchdog.Watchdog, "_stalled", lambda *_: None)
     with hosts.running(request.param, 1) as made:
         made.run("acts")
         yield made
@@ -150,7 +150,7 @@ def test_its_rest_does_not_start_when_the_lease_has_passed(rig, log):
 
 def test_a_death_cuts_it_and_loses_no_result(rig, log, monkeypatch):
     monkeypatch.setattr(PoolContext, "hurries", lambda _, child: child.held > child.slots)
-    monkeypatch.setattr(watchdog.Watch, "look", lambda *_: None)  # results are left to a look that never comes
+    monkeypatch.setattr(watchdog.Watchdog, "look", lambda *_: None)  # results are left to a look that never comes
     (dying,), heard = rig.pool.children.links, Children._heard
     monkeypatch.setattr(Children, "_heard", lambda children, child: child is dying or heard(children, child))
     tokens = hand(rig, ["waits"] + ["returns", ""] * 5 + ["dies"] + [""] * 5, log)

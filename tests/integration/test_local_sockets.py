@@ -17,7 +17,7 @@ from kit import eventually
 
 from callboard.backends import socket_notifier
 from callboard.backends.local_sockets import PortSockets, door_of
-from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.control import socket_client, socket_file
 from callboard.control.socket_client import SocketClient
 from callboard.core.cluster.frames import frame
@@ -41,7 +41,7 @@ def base(monkeypatch, tmp_path):
 @pytest.fixture
 def bells(base):
     del base
-    one = SocketBells("subject")
+    one = SocketNotifier("subject")
     yield one
     one.close()
 
@@ -54,7 +54,7 @@ def test_who_listens_is_woken_also_by_a_topic_that_came_later(bells):
     for topic in ("leader", "nodes"):
         heard = threading.Event()
         bells.listen(topic, heard.set)
-        SocketBells("subject").ring(topic)
+        SocketNotifier("subject").ring(topic)
         assert heard.wait(WAIT_S / 4), "sooner than the next look"
 
 
@@ -89,7 +89,7 @@ def test_what_a_killed_process_left_is_removed(base, bells, left):
     if left == "half a file":
         os.utime(dead, (0, 0))
     os.utime(file, (0, 0))  # the machine has slept
-    SocketBells("subject").listen("nodes", lambda: None).close()
+    SocketNotifier("subject").listen("nodes", lambda: None).close()
     assert not dead.exists()
     assert file.exists()
 

@@ -17,7 +17,7 @@ from pymysql.err import MySQLError
 from servers.mariadbserver import connect, cut
 from storesteps import claim, node_of
 
-from callboard.backends.notifier import Bells
+from callboard.backends.notifier import Notifier
 from callboard.backends.store.sql import open_mariadb
 from callboard.backends.store.sql.mariadb import listener, notifier
 from callboard.backends.store.sql.mariadb.connection import STATEMENT_TIMEOUT_S, MariadbConnection
@@ -33,7 +33,7 @@ class NoSockets:
     """Nobody on this machine."""
 
     def __init__(self, _subject: str) -> None:
-        """As SocketBells."""
+        """As SocketNotifier."""
 
     def listen(self, _topic: str, _callback: Any) -> Any:
         return self
@@ -47,7 +47,7 @@ class NoSockets:
 
 @pytest.fixture(autouse=True)
 def _far(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(notifier, "SocketBells", NoSockets)
+    monkeypatch.setattr(notifier, "SocketNotifier", NoSockets)
 
 
 @pytest.fixture(params=KINDS)
@@ -296,7 +296,7 @@ def test_the_connection_for_rings_is_closed_while_nobody_rings(two, monkeypatch)
 
 def test_a_bell_that_is_closed_before_the_server_answers_leaves_nothing():
     """Else a program that awaits results for long grows, beside a busy server."""
-    heard = listener.Ears(None, {}, Bells("test-bells"), "me", callers=False)
+    heard = listener.Listener(None, {}, Notifier("test-bells"), "me", callers=False)
     topic = Topic("job-1")
     alive = weakref.ref(topic)
     heard.know([topic], [])

@@ -25,7 +25,7 @@ from servers import shared
 from stored_data import STORES, load, text_file
 from test_migrations import RIGHTS, as_it_is, asked, execute
 
-from callboard.actors.admission import Gating
+from callboard.actors.admission import AdmissionControl
 from callboard.actors.workflows import settle
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.migration import ledger, redis_jobs, redis_parts, run, sql_parts
@@ -40,7 +40,7 @@ from callboard.control import migration
 from callboard.control.migration import administrators_sql, migrate_all
 from callboard.core.error_record import decode_error
 from callboard.core.errors import Conflict, QueueError, SchemaTooOld, StoreError
-from callboard.core.kv.values import InLine
+from callboard.core.kv.values import InList
 from callboard.core.records import Assignment, JobState, NewJob, NodeInfo, Plan, PoolReport, QueueShare, TermClaim
 from callboard.stores import migrate_store, open_cluster, open_store
 
@@ -108,7 +108,7 @@ def migrate(url):
 def notes_of(url):
     with closing(open_store(url, SystemClock())) as store:
         lines = [(kind, line) for kind in KINDS for line in store.notes([], lengths_of=kind).lengths]
-        found = store.notes([InLine(*line) for line in lines]).notes
+        found = store.notes([InList(*line) for line in lines]).notes
     return {line: [note._replace(version=0) for note in notes] for line, notes in zip(lines, found, strict=True)}
 
 
@@ -338,7 +338,7 @@ def test_what_no_leader_had_heard_of_limits_leaves_nobody_stuck_and_no_limit_exc
     assert [note.id for note in notes["holds", ""]] == ["account:1-1", "stripe-1"]
     assert [one[:2] for one in news[2:]] == [("~account:1-1", JobState.DELAYED), ("chain~b", JobState.FAILED)]
     with closing(open_store(url, SystemClock())) as store:
-        settle(store, begin_term(store), 2, Gating(store))
+        settle(store, begin_term(store), 2, AdmissionControl(store))
         ready = {job.id for job in store.jobs(JobState.READY, None, 1_000)}
         assert store.job("chain").state is JobState.FAILED
     assert [sum(one.startswith(key) for one in ready) for key in ("stripe-", "account:1", "unheard~b")] == [2, 2, 1]

@@ -9,7 +9,7 @@ import pytest
 from kit import eventually, state_of
 
 from callboard.backends.processes import Processes
-from callboard.core.cluster.process_identity import Life, boot_id_of, life_of
+from callboard.core.cluster.process_identity import ProcessIdentity, boot_id_of, life_of
 
 TELL = """
 import sys
@@ -49,7 +49,7 @@ def test_who_has_the_pid_of_a_dead_process_is_another(other):
     process, boot_id = other
     life = life_of(boot_id)
     assert Processes().has_ended(boot_id_of("ab12", life._replace(started=life.started - 1)))
-    assert not Processes().has_ended(boot_id_of("ab12", Life("0" * 16, process.pid, life.started - 1)))
+    assert not Processes().has_ended(boot_id_of("ab12", ProcessIdentity("0" * 16, process.pid, life.started - 1)))
 
 
 def test_this_process_lives():

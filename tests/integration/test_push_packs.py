@@ -14,11 +14,11 @@ import pytest
 
 import callboard
 from callboard import testing
-from callboard.backends.store.encrypted import Sealer
+from callboard.backends.store.encrypted import Encryptor
 from callboard.core.definitions.hooks import hooks
 from callboard.core.errors import InvalidArgument, PayloadTooLarge, Unserialisable
 from callboard.core.leader.due import DUE_TOPIC
-from callboard.core.records import NewPack, PushReceipt
+from callboard.core.records import NewBatch, PushReceipt
 from callboard.core.storage.batches import PACK_MAX_BYTES, PIECES_MAX_BYTES, SHARES_MAX_BYTES, ids_in, parts_in
 from callboard.core.storage.ids import ids_from, split_id
 from callboard.core.storage.payload_keys import PayloadKeys
@@ -90,7 +90,7 @@ class Store:
 
     @property
     def packs(self):
-        return [[len(part.bodies) if isinstance(part, NewPack) else 1 for part in parts_in(jobs)]
+        return [[len(part.bodies) if isinstance(part, NewBatch) else 1 for part in parts_in(jobs)]
                 for jobs in self.pushes]
 
     @property
@@ -132,7 +132,7 @@ WAYS = {
 
 @pytest.mark.parametrize("way", WAYS)
 def test_a_batch_is_one_pack_whose_ids_count_and_no_job_is_made_of_it(queue, way, monkeypatch):
-    monkeypatch.delattr(NewPack, "at")
+    monkeypatch.delattr(NewBatch, "at")
     ids = WAYS[way](queue, some(2 * BATCH + 1))
     assert queue.store.packs == ([[BATCH], [BATCH], [1]] if way == "transaction" else [[BATCH, BATCH], [1]])
     assert ids == [*ids_from(ids[0], BATCH), *ids_from(ids[BATCH], BATCH), ids[-1]]
@@ -217,7 +217,7 @@ def test_a_right_type_under_another_name_is_refused(queue):
 
 
 def test_the_fullest_pack_has_room_for_its_seals():
-    sealed = Sealer(PayloadKeys(("k" * 32,))).seal(b"", "arguments", new_job_id())
+    sealed = Encryptor(PayloadKeys(("k" * 32,))).seal(b"", "arguments", new_job_id())
     assert PACK_MAX_BYTES + BATCH * len(sealed) <= PIECES_MAX_BYTES
 
 

@@ -16,7 +16,7 @@ from servers import shared
 from callboard.backends.store.redis import RedisStoreOptions, open_redis
 from callboard.core.errors import StoreError
 from callboard.core.leader.unroutable import shelf_line
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import (
     Assignment,
     Held,
@@ -126,7 +126,7 @@ def test_nothing_stays_of_jobs_that_are_gone(scene: Scene, *, at_once: bool):
     store = scene.store
     store.push([replace(job("done", unique="p", unique_until=UniqueUntil.PERIOD, unique_period_s=5.0), body=LARGE),
                 job("failed", unique="k"), job("shelved"), job("retried", expires_s=50.0), job("stopped"),
-                job("gated", gate=pack_about(About("q", ("k",), None, 0))), job("later", delay_s=9.0, expires_s=99.0),
+                job("gated", gate=pack_about(KeySpec("q", ("k",), None, 0))), job("later", delay_s=9.0, expires_s=99.0),
                 job("f~a", waits=True)])
     done, failed, shelved, retried, stopped = scene.run(5)
     store.remember("done", done.token, b"step")

@@ -18,14 +18,14 @@ from test_redis_keys import Scene
 
 from callboard.core.error_record import decode_error
 from callboard.core.errors import StoreError
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import (
     Assignment,
     Completed,
     Held,
     JobState,
+    NewBatch,
     NewJobs,
-    NewPack,
     Outcome,
     OutcomeKind,
     Plan,
@@ -51,7 +51,7 @@ def scene() -> Iterator[Scene]:
 def push(scene: Scene, jobs: int, size_bytes: int = 10, **options: object) -> Sequence[str]:
     """One pack, in which each body says its place; the ids."""
     bodies = [(b"<%d>" % place).ljust(size_bytes, b".") for place in range(jobs)]
-    return scene.store.push(NewJobs([NewPack(replace(job(HEAD + "0000", **options), body=bodies[0]), bodies)])).ids
+    return scene.store.push(NewJobs([NewBatch(replace(job(HEAD + "0000", **options), body=bodies[0]), bodies)])).ids
 
 
 def complete(scene: Scene, taken) -> None:
@@ -119,7 +119,7 @@ def test_who_takes_one_job_reads_one_slice_and_writes_none(scene: Scene):
 
 
 def test_an_assign_reads_no_more_runs_than_it_needs(scene: Scene):
-    scene.store.push(NewJobs([NewPack(job(f"{HEAD[:-2]}{number:02x}0000"), [b"x"] * 100) for number in range(100)]))
+    scene.store.push(NewJobs([NewBatch(job(f"{HEAD[:-2]}{number:02x}0000"), [b"x"] * 100) for number in range(100)]))
     (read,) = [one for one in calls(scene, lambda: scene.run(100)) if one.startswith(f"HMGET {scene.prefix}packs")]
     assert read.count("*") == 1
 
@@ -217,7 +217,7 @@ def test_an_absurd_count_of_a_line_keeps_no_job_back_and_ends_with_the_line(scen
 
 
 WAITING = {"ready": {}, "delayed": {"delay_s": 9.0}, "for its steps": {"waits": True},
-           "at a gate": {"gate": pack_about(About("q", ("k",), None, 0))}}
+           "at a gate": {"gate": pack_about(KeySpec("q", ("k",), None, 0))}}
 
 
 @pytest.mark.parametrize("options", WAITING.values(), ids=WAITING)
@@ -236,7 +236,7 @@ def test_a_purge_takes_what_cannot_be_read_out_of_its_line(scene: Scene, options
 def test_random_bytes_in_place_of_any_value_of_a_pack(scene: Scene):
     chance, store = random.Random(40), scene.store
     for number in range(40):
-        ids = store.push(NewJobs([NewPack(job(f"{HEAD[:-2]}{number:02x}0000"), [b"body"] * 9)])).ids
+        ids = store.push(NewJobs([NewBatch(job(f"{HEAD[:-2]}{number:02x}0000"), [b"body"] * 9)])).ids
         taken = scene.run(6)
         store.finish(scene.session, [Outcome(Held(*one[:3]), OutcomeKind.COMPLETED, result=b"r") for one in taken[:3]])
         key = scene.prefix + chance.choice(["bodies", "moved", "ends", "ends:results", f"hands:{scene.session}"])

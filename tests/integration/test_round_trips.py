@@ -22,9 +22,10 @@ from callboard.backends.cluster.server.postgresql import PostgresqlCluster
 from callboard.backends.store.sql import open_mariadb, open_postgresql
 from callboard.core.error_record import encode_error
 from callboard.core.leader.unroutable import shelf_line
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import (
     Assignment,
+    DirectDispatch,
     ErrorRecord,
     Held,
     JobState,
@@ -35,8 +36,7 @@ from callboard.core.records import (
     Plan,
     PoolReport,
     QueueShare,
-    ShelfAssignment,
-    StandingOrder,
+    RerouteAssignment,
     TermClaim,
 )
 
@@ -150,13 +150,13 @@ def test_jobs_are_pushed(counted):
 @pytest.mark.parametrize("proxied", ["postgresql"], indirect=True)
 def test_a_single_job_takes_one(counted):
     counted.push(1)
-    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_about(About("q", keys=("k",)))}):
+    for settings in ({}, {"delay_s": 9.0}, {"gate": pack_about(KeySpec("q", keys=("k",)))}):
         assert counted.count(lambda settings=settings: counted.push(1, **settings)) == 1
 
 
 def test_a_lone_job_is_given_away_by_its_push(counted):
     """By a standing order, whose locks and looks go with what writes the job."""
-    order = StandingOrder(counted.sessions[0], "p", "q", 10)
+    order = DirectDispatch(counted.sessions[0], "p", "q", 10)
     with closing(OPEN[counted.kind](counted.url)) as node, closing(node.hear(order.session, "p", lambda _job: None)):
         counted.store.assign(counted.epoch, Plan())
         assert counted.store.assign(counted.epoch, Plan(standing=(order,))).idle
@@ -226,7 +226,7 @@ def test_jobs_from_shelves(counted):
         assert counted.count(lambda outcomes=outcomes: counted.store.finish(counted.sessions[0], outcomes)) <= 2
     found = []
     assert counted.count(lambda: found.append(counted.store.shelves())) == 1 + 3
-    plan = Plan(shelved=tuple(ShelfAssignment(session, "p", shelf.queue, shelf.line, 2)
+    plan = Plan(shelved=tuple(RerouteAssignment(session, "p", shelf.queue, shelf.line, 2)
                               for shelf in found[0].shelves for session in counted.sessions))
     receipts = []
     assert counted.count(lambda: receipts.append(counted.store.assign(counted.epoch, plan))) <= 2

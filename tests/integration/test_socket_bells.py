@@ -14,16 +14,16 @@ import pytest
 from kit import eventually, require
 
 from callboard.backends import socket_notifier
-from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.core.errors import StoreUnavailable
 
 pytestmark = pytest.mark.usefixtures("base")
 WAIT_S = 20.0
 LISTENER = """
 import sys, threading
-from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.socket_notifier import SocketNotifier
 rung = threading.Semaphore(0)
-bells = SocketBells("subject")
+bells = SocketNotifier("subject")
 bells.listen("leader", rung.release)
 print("listening", flush=True)
 while rung.acquire():
@@ -46,7 +46,7 @@ def bells():
     every = []
 
     def make(subject="subject"):
-        every.append(SocketBells(subject))
+        every.append(SocketNotifier(subject))
         return every[-1]
 
     yield make
@@ -211,7 +211,7 @@ def test_an_odd_topic_is_a_topic(bells):
 def test_listeners_come_and_go_at_the_same_moment(base):
     """Each removes the folder that it found empty, while another is about to use it."""
     def come_and_go(number):
-        one = SocketBells("subject")
+        one = SocketNotifier("subject")
         for _ in range(50):
             one.listen(f"t{number}", lambda: None).close()
         one.close()

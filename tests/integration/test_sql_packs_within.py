@@ -15,9 +15,9 @@ from servers import shared
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.sql import open_mariadb, open_postgresql, open_sqlite
 from callboard.core.errors import StoreUnavailable
-from callboard.core.records import JobState, NewJob, NewJobs, NewPack
+from callboard.core.records import JobState, NewBatch, NewJob, NewJobs
 
-PACK = NewPack(NewJob("018bcfe56800f0123456789abcde0000", "app.work", "q", b"a"), [b"a", b"b", b"c", b"d"])
+PACK = NewBatch(NewJob("018bcfe56800f0123456789abcde0000", "app.work", "q", b"a"), [b"a", b"b", b"c", b"d"])
 FORMS = {"pack": NewJobs([PACK]), "some": PACK.each()[1:3], "all": PACK.each()}
 
 

@@ -17,7 +17,7 @@ from storesteps import claim, finish_all, node_of, plan
 from callboard.backends.clock import SystemClock
 from callboard.backends.store.migration.postgresql import PostgresqlLink
 from callboard.core.errors import StoreUnavailable
-from callboard.core.records import JobState, Plan, StandingOrder
+from callboard.core.records import DirectDispatch, JobState, Plan
 from callboard.stores import migrate_store, open_cluster, open_store
 
 WAIT_S = 30.0
@@ -47,7 +47,7 @@ def check_it_works(url: str, caller) -> None:
         assert [one.id for one in taken] == list("abdef")
         given = threading.Event()
         store.hear(session, "q", lambda _job: given.set())
-        store.assign(epoch, Plan(standing=(StandingOrder(session, "q", "q", 9),)))
+        store.assign(epoch, Plan(standing=(DirectDispatch(session, "q", "q", 9),)))
         store.push([job("g")])
         assert given.wait(WAIT_S)
         assert finish_all(store, session, taken).applied == 5

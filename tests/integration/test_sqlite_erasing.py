@@ -9,7 +9,7 @@ from sqlitekit import job, lead, node, opened, outcome, run
 
 from callboard.backends.store.sql import SqlStoreOptions
 from callboard.backends.store.sql.sqlite import database
-from callboard.core.records import NewJob, NewJobs, NewPack, OutcomeKind
+from callboard.core.records import NewBatch, NewJob, NewJobs, OutcomeKind
 from callboard.core.storage.retention import Retention
 
 ADDRESS = b"grace.h@example.org"
@@ -49,7 +49,7 @@ def test_nor_where_a_busy_leader_has_pruned_the_rest_of_its_pack(path):
     with closing(opened(path, BUSY)) as store:
         epoch, session = lead(store), node(store)
         bodies = [ADDRESS if place == 150 else b"x" * 200 for place in range(200)]
-        store.push(NewJobs([NewPack(replace(job(HEAD + "0000"), body=bodies[0]), bodies)]))
+        store.push(NewJobs([NewBatch(replace(job(HEAD + "0000"), body=bodies[0]), bodies)]))
         store.finish(session, [failing(one) if one.body == ADDRESS else outcome(one)
                                for one in run(store, epoch, session, 200)])
         assert store.prune(epoch, 1_000) == 199

@@ -6,7 +6,7 @@ import threading
 
 import pytest
 
-from callboard.backends.notifier import Bells
+from callboard.backends.notifier import Notifier
 from callboard.backends.store.memory import MemoryStore, table
 from callboard.core.errors import QueueFull, StoreUnavailable
 from callboard.core.records import (
@@ -124,7 +124,7 @@ def test_many_threads_lose_nothing_and_do_nothing_twice():
 
 
 def test_rings_during_a_callback_are_one_more_call():
-    bells = Bells("test-bells")
+    bells = Notifier("test-bells")
     calls: list[str] = []
     entered, go_on, over = threading.Event(), threading.Event(), threading.Event()
 
@@ -147,7 +147,7 @@ def test_rings_during_a_callback_are_one_more_call():
 
 
 def test_closing_ends_the_thread():
-    bells = Bells("test-bells-closed")
+    bells = Notifier("test-bells-closed")
     heard = threading.Event()
     bells.listen("topic", heard.set)
     bells.ring("topic")
@@ -159,7 +159,7 @@ def test_closing_ends_the_thread():
 
 
 def test_a_callback_may_close():
-    bells = Bells("test-bells-itself")
+    bells = Notifier("test-bells-itself")
     over = threading.Event()
 
     def callback() -> None:
@@ -172,6 +172,6 @@ def test_a_callback_may_close():
 
 
 def test_nobody_listens_no_thread():
-    bells = Bells("test-bells-idle")
+    bells = Notifier("test-bells-idle")
     bells.ring("topic")
     assert "test-bells-idle" not in {thread.name for thread in threading.enumerate()}

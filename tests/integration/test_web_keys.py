@@ -9,9 +9,9 @@ import pytest
 from pasts import keys_minute, write
 from webkit import EVIL, Board, body, without_nodes
 
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.monitoring.key_rates import key_pace
-from callboard.core.monitoring.rollups import KeyUse, Stretch
+from callboard.core.monitoring.rollups import KeyUse, Rollup
 from callboard.core.records import KeyLimit, NewJob
 
 ODD = '<b onclick="evil()">&'
@@ -23,7 +23,7 @@ def url(monkeypatch):
 
 
 def call(board, key, jobs, name="charge", queue="pay"):
-    gate = pack_about(About(queue, (key,)))
+    gate = pack_about(KeySpec(queue, (key,)))
     store = board.client.store
     first = sum(one.delayed for one in store.counts())
     store.push([NewJob(f"j{first + n}", name, queue, body(), gate=gate) for n in range(jobs)])
@@ -134,4 +134,4 @@ def test_a_reader_gets_no_buttons_and_nobody_s_words_are_markup(board, url):
 
 def test_the_minutes_of_a_stop_do_not_count_once_a_key_goes_on():
     uses = [*(KeyUse(0, 10 * n) for n in range(1, 14)), KeyUse(50, 90), KeyUse(50, 50)]
-    assert key_pace("k", [Stretch(keys={"k": use}) for use in uses]) == (50, 10)
+    assert key_pace("k", [Rollup(keys={"k": use}) for use in uses]) == (50, 10)

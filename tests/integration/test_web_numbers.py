@@ -18,7 +18,7 @@ from callboard.config.settings import NodeSettings
 from callboard.core.codec import SEALED
 from callboard.core.kv import causes
 from callboard.core.kv.stops import order_stop
-from callboard.core.kv.values import Change, Move, These
+from callboard.core.kv.values import ByIds, Change, Move
 from callboard.core.lifecycle import Event
 from callboard.core.messages import MinuteDue, StopKey
 from callboard.core.monitoring.minutes import leaders_minute
@@ -195,7 +195,7 @@ def test_a_count_is_sealed_and_that_of_a_leader_without_the_key_is_not_believed(
     groups = failed.Failures().read(keyed, 5, keyed.store_now_ms()).groups
     assert [(one.cause.kind, one.number) for one in groups] == [("TimeoutError", "3"), ("KeyError", "2")]
     causes.keep_counted(keyed, causes.read_counted(plain))
-    assert plain.notes([These("causes", ["failed"])]).notes[0][0].data.startswith(SEALED)
+    assert plain.notes([ByIds("causes", ["failed"])]).notes[0][0].data.startswith(SEALED)
 
 
 def test_the_node_that_leads_counts_each_minute(board, url):

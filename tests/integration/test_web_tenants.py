@@ -14,7 +14,7 @@ from callboard.core.body import encode_body
 from callboard.core.kv.changes import DEPLOY, Changed, Changes
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.limits.wait_lists import line_of
 from callboard.core.records import NewJob, Outcome, OutcomeKind
 from callboard.core.storage.ids import FLOW_NAME
@@ -33,9 +33,9 @@ def board(monkeypatch):
 def fill(store):
     """Of globex five wait for their turn and three for the key; of the other tenant, one for its turn."""
     for tenant, jobs in (("globex", 8), (EVIL, 1)):
-        gate = pack_about(About("docs", ("ocr",), Tenant(tenant)))
+        gate = pack_about(KeySpec("docs", ("ocr",), Tenant(tenant)))
         store.push([NewJob(f"{jobs}-{n}", "read", "docs", encode_body("read", {}, {}), gate=gate) for n in range(jobs)])
-    about = About("docs", ("ocr",), Tenant("globex"))
+    about = KeySpec("docs", ("ocr",), Tenant("globex"))
     store.note([Change(moves=[Move(f"8-{n}", Event.STAND_BACK, leaves=line_of(about, None), line=line_of(about, "ocr"))
                               for n in range(3)])])
 

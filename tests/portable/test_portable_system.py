@@ -14,7 +14,7 @@ from callboard.backends import system
 from callboard.backends.clock import SystemClock
 from callboard.backends.cluster.sql import SqliteCluster
 from callboard.backends.processes import Processes
-from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql.sqlite.store import open_sqlite
 from callboard.core.cluster.process_identity import boot_id_of, life_of
 
@@ -71,7 +71,7 @@ def test_two_spellings_of_a_file_are_one_store(tmp_path):
 
 
 def test_a_bell_is_heard(tmp_path):
-    with closing(SocketBells(str(tmp_path))) as ours, closing(SocketBells(str(tmp_path))) as theirs:
+    with closing(SocketNotifier(str(tmp_path))) as ours, closing(SocketNotifier(str(tmp_path))) as theirs:
         rung = threading.Event()
         ours.listen("due", rung.set)
         theirs.ring("due")

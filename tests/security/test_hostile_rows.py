@@ -29,7 +29,7 @@ from callboard.core.records import (
     QueueShare,
     TermClaim,
 )
-from callboard.core.storage.batches import PackOptions
+from callboard.core.storage.batches import BatchOptions
 
 LARGE = 2**62
 BODIES = {
@@ -48,12 +48,12 @@ OPTIONS = {
     "sealed_name": ("\x1b[31m",),
 }
 UNREADABLE = (b"", b"\xc1", b"\xdd\xff\xff\xff\xff", b"\x91" * 4_000, b"\x90", bytes(100_000),
-              *(msgpack.packb(PackOptions()._replace(**{option: value})) for option, value in (
+              *(msgpack.packb(BatchOptions()._replace(**{option: value})) for option, value in (
                   ("at_most_once", 99), ("at_most_once", -1), ("has_failed_hook", 77), ("unique_until", 77))))
 """Options with which a job must not run."""
 COLUMNS = {
     "packs.name": ("os:system", "os.system", "../x", "\x1b[31mred\x1b[0m", "x" * 100_000, ""),
-    "packs.options": (*UNREADABLE, *(msgpack.packb(PackOptions()._replace(**{option: value}))
+    "packs.options": (*UNREADABLE, *(msgpack.packb(BatchOptions()._replace(**{option: value}))
                                      for option, values in OPTIONS.items() for value in values)),
     "packs.pushed_ms": (-LARGE, LARGE),
     "packs.priority": (-LARGE, LARGE),

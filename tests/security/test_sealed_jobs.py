@@ -18,7 +18,7 @@ from kit import eventually
 from servers import shared
 
 from callboard.backends.clock import SystemClock
-from callboard.backends.store.encrypted import Sealer, sealed
+from callboard.backends.store.encrypted import Encryptor, sealed
 from callboard.backends.store.memory import MemoryStore
 from callboard.client import Client
 from callboard.connections import connect
@@ -163,7 +163,7 @@ def _job(name: str, text: str) -> NewJob:
 
 def sealed_job(job: NewJob) -> NewJob:
     """As it stands in a store."""
-    return replace(job, body=Sealer(PayloadKeys([KEY])).seal_body(job, "arguments", job.id))
+    return replace(job, body=Encryptor(PayloadKeys([KEY])).seal_body(job, "arguments", job.id))
 
 
 def _push(store, name: str, text: str) -> str:
@@ -173,7 +173,7 @@ def _push(store, name: str, text: str) -> str:
 
 
 def test_a_piece_opens_with_its_key_in_its_place_only():
-    sealer = Sealer(PayloadKeys([KEY]))
+    sealer = Encryptor(PayloadKeys([KEY]))
     piece = sealer.seal(b"data", "arguments", "a")
     assert sealer.open(piece, "arguments", "a") == b"data"
     assert piece != sealer.seal(b"data", "arguments", "a"), "equal data does not look equal"
@@ -183,11 +183,11 @@ def test_a_piece_opens_with_its_key_in_its_place_only():
         with pytest.raises(CodecError):
             sealer.open(data, what, owner)
     with pytest.raises(CodecError, match="another payload key"):
-        Sealer(PayloadKeys([OTHER])).open(piece, "arguments", "a")
+        Encryptor(PayloadKeys([OTHER])).open(piece, "arguments", "a")
 
 
 def test_arguments_are_of_a_job_of_one_name_and_versions_that_bind_none_work_beside():
-    sealer, job = Sealer(PayloadKeys([KEY])), NewJob("a", "keep", "q", b"\x81\xa1a\x80")
+    sealer, job = Encryptor(PayloadKeys([KEY])), NewJob("a", "keep", "q", b"\x81\xa1a\x80")
     piece = sealer.seal_body(job, "arguments", "a")
     assert sealer.open_body(piece, "keep", "arguments", "a") == job.body
     for other in (("delete", "arguments", "a"), ("keep", "arguments", "b"), ("keep", "schedule", "a")):
@@ -199,11 +199,11 @@ def test_arguments_are_of_a_job_of_one_name_and_versions_that_bind_none_work_bes
 
 
 def test_keys_change_and_begin_without_a_stop():
-    old, both, begun = (Sealer(PayloadKeys.of(text)) for text in (OTHER, f"{KEY},{OTHER}", f"{KEY},plain"))
+    old, both, begun = (Encryptor(PayloadKeys.of(text)) for text in (OTHER, f"{KEY},{OTHER}", f"{KEY},plain"))
     assert both.open(old.seal(b"x", "result", "a"), "result", "a") == b"x"
-    assert Sealer(PayloadKeys([KEY])).open(both.seal(b"x", "result", "a"), "result", "a") == b"x"
+    assert Encryptor(PayloadKeys([KEY])).open(both.seal(b"x", "result", "a"), "result", "a") == b"x"
     assert begun.open(b"x", "result", "a") == b"x"
-    ready = Sealer(PayloadKeys.of(f"plain,{KEY}"))
+    ready = Encryptor(PayloadKeys.of(f"plain,{KEY}"))
     assert ready.seal(b"x", "result", "a") == b"x", "nothing is sealed before everybody can open it"
     assert ready.open(begun.seal(b"x", "result", "a"), "result", "a") == b"x"
 

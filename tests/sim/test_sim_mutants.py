@@ -8,8 +8,8 @@ from simmutants import each, expect_caught
 
 from callboard.actors import dispatcher
 from callboard.actors.heartbeat import Heartbeat
-from callboard.actors.leadership import Leading
-from callboard.actors.start_marks import Marks
+from callboard.actors.leadership import Leadership
+from callboard.actors.start_marks import StartMarks
 from callboard.actors.worker import Worker
 from callboard.backends.store.memory import MemoryStore, nodes, table
 from callboard.backends.store.memory.rows import JobRow
@@ -33,7 +33,7 @@ def trust_from_the_reply(patch):
 
 
 def a_leader_never_looks_at_its_trust(patch):
-    patch(Leading, "_trusted", lambda self: self._term is not None)
+    patch(Leadership, "_trusted", lambda self: self._term is not None)
 
 
 def begin_term_for_anybody(patch):
@@ -123,7 +123,7 @@ def marks_do_not_arrive(patch):
 
 
 def careful_jobs_do_not_wait_for_their_mark(patch):
-    patch(Marks, "ask", lambda self, tokens, _held: self._executor.admit(tokens))
+    patch(StartMarks, "ask", lambda self, tokens, _held: self._executor.admit(tokens))
 
 
 def all_that_was_taken_is_charged(patch):

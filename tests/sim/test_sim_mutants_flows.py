@@ -35,7 +35,7 @@ def rule_1_ends_of_jobs_are_no_news(patch):
 
 
 def rule_2_results_are_not_kept(patch):
-    patch(composed, "Heard", lambda _n: b"")
+    patch(composed, "AckChanges", lambda _n: b"")
 
 
 def rule_4_nobody_waits_for_what_was_added(patch):

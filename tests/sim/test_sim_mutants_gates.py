@@ -7,19 +7,19 @@ from simmutants import each, expect_caught
 from callboard.actors import admission as leading
 from callboard.core.kv import start_permits
 from callboard.core.limits import admission
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.permits import Start
-from callboard.core.limits.rate_window import Spent
+from callboard.core.limits.rate_window import RateWindow
 from callboard.core.limits.window import AHEAD
 from callboard.core.records import LET_IN, JobState
 
 
 def rule_1_what_has_ended_holds_its_key(patch):
-    patch(Gates, "_leave", lambda _self, _row: None)
+    patch(Admission, "_leave", lambda _self, _row: None)
 
 
 def rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time(patch):
-    heard = Gates.heard
+    heard = Admission.heard
 
     def hearing(self, row, state, due_ms, now_ms):
         if state is JobState.DELAYED:
@@ -27,16 +27,16 @@ def rule_2_a_key_is_free_though_its_job_may_begin_again_at_any_time(patch):
             return None
         return heard(self, row, state, due_ms, now_ms)
 
-    patch(Gates, "heard", hearing)
+    patch(Admission, "heard", hearing)
 
 
 def rule_3_one_key_with_room_is_enough(patch):
-    room = Gates._room
-    patch(Gates, "_room", lambda self, key, now_ms: 1 if key == "one" else room(self, key, now_ms))
+    room = Admission._room
+    patch(Admission, "_room", lambda self, key, now_ms: 1 if key == "one" else room(self, key, now_ms))
 
 
 def rule_6_the_leader_never_looks(patch):
-    patch(leading.Gating, "_look", lambda *_: [])
+    patch(leading.AdmissionControl, "_look", lambda *_: [])
 
 
 def what_waits_for_a_key_holds_up_others(patch):
@@ -44,16 +44,16 @@ def what_waits_for_a_key_holds_up_others(patch):
 
 
 def tenants_come_in_the_order_of_their_names(patch):
-    patch(Gates, "_turns", lambda self, _now_ms: [
+    patch(Admission, "_turns", lambda self, _now_ms: [
         (line, AHEAD * self._slots_of("b")) for line in sorted(self._lines) if line.startswith(admission.TENANT)][:1])
 
 
 def a_rate_counts_nothing(patch):
-    patch(Spent, "room", lambda *_: None)
+    patch(RateWindow, "room", lambda *_: None)
 
 
 def rule_8_a_rate_counts_when_jobs_are_let_in(patch):
-    look = Gates._look
+    look = Admission._look
 
     def looking(self, row, now_ms, **more):
         step = look(self, row, now_ms, **more)
@@ -61,7 +61,7 @@ def rule_8_a_rate_counts_when_jobs_are_let_in(patch):
             self._count(row._replace(place=step.place), now_ms)
         return step
 
-    patch(Gates, "_look", looking)
+    patch(Admission, "_look", looking)
 
 
 def rule_9_who_comes_again_starts_without_leave(patch):

@@ -6,23 +6,24 @@ from simmutants import each, expect_caught
 
 from callboard.actors.outbox import Outbox
 from callboard.core.execution import held_jobs
-from callboard.core.execution.held_jobs import Holding
-from callboard.core.records import Completed, Hand, Held, TokenRun
+from callboard.core.execution.held_jobs import HeldJobs
+from callboard.core.records import AssignedRange, Completed, Held, TokenRange
 
 
 def a_run_names_one_job_more(patch):
-    completed = Holding.completed
-    patch(Holding, "completed", lambda self, run: completed(self, run._replace(jobs=run.jobs + (run.jobs > 1))))
+    completed = HeldJobs.completed
+    patch(HeldJobs, "completed", lambda self, run: completed(self, run._replace(jobs=run.jobs + (run.jobs > 1))))
 
 
 def a_run_names_its_first_job_only(patch):
-    completed = Holding.completed
-    patch(Holding, "completed", lambda self, run: completed(self, TokenRun(run.token)))
+    completed = HeldJobs.completed
+    patch(HeldJobs, "completed", lambda self, run: completed(self, TokenRange(run.token)))
 
 
 def all_jobs_of_a_hand_have_one_id(patch):
-    held = Hand.held
-    patch(Hand, "held", lambda self, offset: Held(self.job.ref + offset, self.job.id, held(self, offset).token))
+    held = AssignedRange.held
+    patch(AssignedRange, "held", lambda self,
+          offset: Held(self.job.ref + offset, self.job.id, held(self, offset).token))
 
 
 def a_run_begins_at_its_hands_first_job(patch):
@@ -30,18 +31,18 @@ def a_run_begins_at_its_hands_first_job(patch):
         hands = self._many.get(held_jobs._key(run.token), ())
         return [Completed(one.hand.held(0), run.jobs) for one in hands if one.among(run)] or real(self, run)
 
-    real = Holding.completed
-    patch(Holding, "completed", completed)
+    real = HeldJobs.completed
+    patch(HeldJobs, "completed", completed)
 
 
 def what_is_left_of_a_hand_goes_with_its_first_end(patch):
-    release = Holding.release
-    patch(Holding, "release", lambda self, run: release(self, run._replace(jobs=8)))
+    release = HeldJobs.release
+    patch(HeldJobs, "release", lambda self, run: release(self, run._replace(jobs=8)))
 
 
 def a_hand_that_is_held_is_started_again(patch):
-    lacks = Holding.lacks
-    patch(Holding, "lacks", lambda self, hand: [hand] if len(hand.bodies) > 1 else lacks(self, hand))
+    lacks = HeldJobs.lacks
+    patch(HeldJobs, "lacks", lambda self, hand: [hand] if len(hand.bodies) > 1 else lacks(self, hand))
 
 
 def runs_are_not_sent(patch):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.start_permits import Starts
+from callboard.actors.start_permits import StartPermits
 from callboard.core.kv import admission, state
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.handover import PoolTurns
 from callboard.core.limits.wait_lists import NO_TICKET, SERIAL, about_of
 from callboard.core.records import Outcome, OutcomeKind
@@ -23,8 +23,8 @@ def rule_1_priority_counts(patch):
 
 
 def rule_1_a_delayed_job_joins_the_front(patch):
-    await_turn = Gates._await_turn
-    patch(Gates, "_await_turn", lambda self, row, key, _asked_ms: await_turn(self, row, key, 1))
+    await_turn = Admission._await_turn
+    patch(Admission, "_await_turn", lambda self, row, key, _asked_ms: await_turn(self, row, key, 1))
 
 
 def rule_2_a_new_leader_reads_no_tickets(patch):
@@ -32,13 +32,13 @@ def rule_2_a_new_leader_reads_no_tickets(patch):
 
 
 def rule_2_a_delayed_job_needs_no_ticket(patch):
-    await_turn = Gates._await_turn
-    patch(Gates, "_await_turn", lambda self, row, key, asked_ms: await_turn(self, row, key, asked_ms)
+    await_turn = Admission._await_turn
+    patch(Admission, "_await_turn", lambda self, row, key, asked_ms: await_turn(self, row, key, asked_ms)
           if row.id in self.serial.ids else self._try_keys(row, about_of(row.about), row.place, asked_ms))
 
 
 def rule_3_a_pause_ends_the_turn(patch):
-    heard = Gates.heard
+    heard = Admission.heard
 
     def passing(self, row, *more):
         step = heard(self, row, *more)
@@ -46,21 +46,21 @@ def rule_3_a_pause_ends_the_turn(patch):
             self.serial.release(row.id)
         return step
 
-    patch(Gates, "heard", passing)
+    patch(Admission, "heard", passing)
 
 
 def rule_3_an_end_during_a_pause_keeps_the_turn(patch):
-    patch(Gates, "pass_turn", lambda *_: None)
+    patch(Admission, "pass_turn", lambda *_: None)
 
 
 def rule_4_any_end_starts_the_follower(patch):
-    confirmed = Starts.confirmed
-    patch(Starts, "confirmed", lambda self, batch, stale: confirmed(
+    confirmed = StartPermits.confirmed
+    patch(StartPermits, "confirmed", lambda self, batch, stale: confirmed(
         self, [Outcome(one.held, OutcomeKind.COMPLETED) for one in batch], stale))
 
 
 def rule_4_a_follower_does_not_wait_for_the_store(patch):
-    patch(Starts, "completed", lambda self, runs: self.confirmed(
+    patch(StartPermits, "completed", lambda self, runs: self.confirmed(
         [Outcome(run, OutcomeKind.COMPLETED) for run in runs], ()))
 
 
@@ -69,7 +69,8 @@ def rule_5_a_follower_never_returns(patch):
 
 
 def rule_5_a_follower_returns_to_the_back(patch):
-    patch(Gates, "_await_turn", lambda self, row, key, asked_ms: self._line_up(row, SERIAL + key, NO_TICKET + asked_ms))
+    patch(Admission, "_await_turn", lambda self, row, key,
+          asked_ms: self._line_up(row, SERIAL + key, NO_TICKET + asked_ms))
 
 
 def _saving(patch, spoil):

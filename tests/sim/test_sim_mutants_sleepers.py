@@ -1,4 +1,4 @@
-"""The rules of docs/internals/days.md: the simulation notices each that is left out."""
+"""The rules of docs/internals/durable.md: the simulation notices each that is left out."""
 
 from __future__ import annotations
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.fetcher import Takes
+from callboard.actors.fetcher import Fetcher
 from callboard.backends.store.memory import base, direct_dispatch, leader
 from callboard.backends.store.memory.table import Table
 
 
 def an_order_outlives_its_epoch(patch):
-    begin_term = leader.LeaderActs.begin_term
+    begin_term = leader.LeaderOperations.begin_term
 
     def still_waiting(self, claim):
         waiting, epoch = self._table.waiting, begin_term(self, claim)
@@ -18,11 +18,12 @@ def an_order_outlives_its_epoch(patch):
         return epoch
 
     patch(direct_dispatch, "_in_force", lambda table, _epoch: table.waiting)
-    patch(leader.LeaderActs, "begin_term", still_waiting)
+    patch(leader.LeaderOperations, "begin_term", still_waiting)
 
 
 def a_job_overtakes_one_that_is_ready(patch):
-    patch(direct_dispatch, "_in_force", lambda table, epoch: table.epoch == epoch)  # else a ring for that one ends the order
+    patch(direct_dispatch, "_in_force", lambda table,
+          epoch: table.epoch == epoch)  # else a ring for that one ends the order
     patch(direct_dispatch, "_overtakes", lambda *_: False)
 
 
@@ -44,13 +45,13 @@ def what_waits_for_others_is_given(patch):
 
 
 def a_late_ring_starts_a_job_again(patch):
-    call = Takes._call
+    call = Fetcher._call
 
     def forgetful(self, *args):
         call(self, *args)
         self._healed.clear()
 
-    patch(Takes, "_call", forgetful)
+    patch(Fetcher, "_call", forgetful)
 
 
 MUTANTS = (

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from simmutants import each, expect_caught
 
-from callboard.actors.start_permits import Starts
+from callboard.actors.start_permits import StartPermits
 from callboard.core.kv import start_permits
-from callboard.core.limits.admission import Gates
+from callboard.core.limits.admission import Admission
 from callboard.core.limits.handover import PoolKeys
 from callboard.core.limits.permits import SUCCESSOR, Start
 from callboard.testing.simulation.run import has_successors
@@ -25,7 +25,7 @@ def rule_17_any_key_will_do(patch):
 
 
 def rule_18_a_handover_is_not_told(patch):
-    patch(Starts, "tell_handovers", lambda _self: None)
+    patch(StartPermits, "tell_handovers", lambda _self: None)
 
 
 def rule_18_the_giver_keeps_its_leave(patch):
@@ -33,7 +33,7 @@ def rule_18_the_giver_keeps_its_leave(patch):
 
 
 def rule_19_the_leader_does_not_read_who_has_taken_over(patch):
-    patch(Gates, "successors", ())
+    patch(Admission, "successors", ())
 
 
 MUTANTS = (

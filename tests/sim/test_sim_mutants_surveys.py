@@ -32,7 +32,7 @@ def what_a_session_is_rid_of_is_not_noted(patch):
 
 
 def a_drained_node_is_not_noted(patch):
-    _unnoted(patch, operators.OperatorActs, "set_draining")
+    _unnoted(patch, operators.OperatorOperations, "set_draining")
 
 
 def sessions_that_ended_are_kept(patch):

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from callboard.core.cluster.candidates import PATIENCE_S, Standing, looked, may_campaign
+from callboard.core.cluster.candidates import PATIENCE_S, Candidate, looked, may_campaign
 from callboard.core.records import NodeInfo
 
 
@@ -15,7 +15,7 @@ def node(number: int, started_ms: int | None = None) -> NodeInfo:
 
 
 def stands(me: NodeInfo, members: list[NodeInfo], candidates_max: int = 5) -> bool:
-    return looked(Standing(), me, members, candidates_max, 0.0).stands
+    return looked(Candidate(), me, members, candidates_max, 0.0).stands
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -53,7 +53,7 @@ def test_the_next_oldest_stands_when_one_of_the_few_is_gone():
 
 def test_who_does_not_stand_waits_until_nobody_has_led_for_a_while():
     """A script: each line is an instant, whether somebody leads, and whether the node may campaign."""
-    state = Standing(stands=False)
+    state = Candidate(stands=False)
     for now_s, led, expected in (
         (0.0, True, False),
         (1.0, False, False),

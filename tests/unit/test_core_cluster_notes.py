@@ -3,11 +3,11 @@
 import pytest
 
 from callboard.core.kv import broadcasts, cluster
-from callboard.core.kv.values import Note, Sweep
+from callboard.core.kv.values import KvEntry, Sweep
 
 
 def notes_of(puts):
-    return [Note(put.id, 7, put.line, put.place, put.data) for put in puts]
+    return [KvEntry(put.id, 7, put.line, put.place, put.data) for put in puts]
 
 
 def test_a_cluster_that_was_carried_over_keeps_its_id_and_its_numbers_go_on():

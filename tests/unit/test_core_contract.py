@@ -12,7 +12,7 @@ from callboard.backends.store.redis.store import RedisStore
 from callboard.backends.store.sql.mariadb.store import MariadbStore
 from callboard.backends.store.sql.postgresql.store import PostgresqlStore
 from callboard.backends.store.sql.sqlite.store import SqliteStore
-from callboard.core.ports import JobStore, StoreActs
+from callboard.core.ports import JobStore, StoreOperations
 
 ACTS = {
     "push", "store_now_ms", "notes", "note",
@@ -31,18 +31,19 @@ def operations(contract) -> set[str]:
 
 
 def test_the_contract_does_not_grow():
-    assert operations(StoreActs) - ACTS == set(), "what is new is a note: see docs/internals/notes.md"
+    assert operations(StoreOperations) - ACTS == set(), "what is new is a note: see docs/internals/kv.md"
 
 
 @pytest.mark.parametrize("store", [MemoryStore, SqliteStore, PostgresqlStore, MariadbStore, RedisStore])
 def test_a_store_writes_each_act_itself_and_nothing_that_is_composed(store):
     homes = {name: next(kind for kind in store.__mro__ if name in vars(kind)).__module__
              for name in operations(JobStore)}
-    assert {name for name, home in homes.items() if home.startswith("callboard.backends.")} == operations(StoreActs)
+    assert {name for name, home in homes.items()
+            if home.startswith("callboard.backends.")} == operations(StoreOperations)
 
 
 def test_each_file_of_a_feature_is_on_the_page_of_notes():
     root = Path(__file__).parents[2]
-    named = set(re.findall(r"(\w+)\.py`", (root / "docs/internals/notes.md").read_text()))
+    named = set(re.findall(r"(\w+)\.py`", (root / "docs/internals/kv.md").read_text()))
     assert {file.stem for file in (root / "core/kv").glob("*.py")} - named == {
         "__init__", "clock", "composed", "job_states", "queues", "store"}

@@ -11,7 +11,15 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from callboard.core.errors import InvalidSchedule
-from callboard.core.scheduling.cron import ALIASES, CronLine, check_steps, newest_tick, next_after, parse, ticks_between
+from callboard.core.scheduling.cron import (
+    ALIASES,
+    CronExpression,
+    check_steps,
+    newest_tick,
+    next_after,
+    parse,
+    ticks_between,
+)
 
 MINUTE_MS = 60_000
 CHANGES = (  # where and when clocks change, and places where they don't
@@ -179,7 +187,7 @@ def test_instants_out_of_range_have_no_tick():
 
 @pytest.mark.parametrize("alias", [*ALIASES, "@Daily", " @hourly "])
 def test_aliases(alias):
-    assert parse(alias, "UTC") == CronLine(ALIASES[alias.strip().lower()], "UTC")
+    assert parse(alias, "UTC") == CronExpression(ALIASES[alias.strip().lower()], "UTC")
 
 
 def test_spaces_do_not_matter():
@@ -192,7 +200,7 @@ def test_spaces_do_not_matter():
     ("0 9 * * FRI-7", "0 9 * * FRI-7"), ("0 0 * * 5L", "0 0 * * 5L"),
 ])
 def test_ranges_go_round(line, plain):
-    assert parse(line, "UTC") == CronLine(plain, "UTC")
+    assert parse(line, "UTC") == CronExpression(plain, "UTC")
 
 
 @pytest.mark.parametrize(("line", "says"), [
@@ -277,6 +285,6 @@ def test_any_text_is_a_schedule_or_a_clear_error(text):
 
 def test_a_row_with_a_spoiled_line_is_an_error_of_ours():
     with pytest.raises(InvalidSchedule):
-        next_after(CronLine("nonsense * * * *", "UTC"), 0)
+        next_after(CronExpression("nonsense * * * *", "UTC"), 0)
     with pytest.raises(InvalidSchedule):
-        next_after(CronLine("* * * * *", "Nowhere"), 0)
+        next_after(CronExpression("* * * * *", "Nowhere"), 0)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from test_core_assignment import session
 
-from callboard.core.leader.dispatch import Dispatch, Phase, Then
+from callboard.core.leader.dispatch import Dispatch, NextAction, Phase
 from callboard.core.records import Assignment, AssignReceipt, IsolatedJob, Plan, SessionId, Survey
 
 OWN = SessionId(1)
@@ -48,26 +48,27 @@ def test_the_head_start_counts_once_and_only_where_no_job_was_ready_before(phase
 
 
 @pytest.mark.parametrize(("state", "ready", "then"), [
-    (Dispatch(), 0, Then.WAIT), (Dispatch(), 5, Then.WAIT), (Dispatch(Phase.WOKEN, lone=True), 0, Then.WAIT),
-    (Dispatch(lone=True), 5, Then.NOTHING),  # its own Workers tell of room
-    (Dispatch(Phase.IDLE), 0, Then.NOTHING), (Dispatch(Phase.BLOCKED), 5, Then.NOTHING)])
+    (Dispatch(), 0, NextAction.WAIT), (Dispatch(), 5, NextAction.WAIT),
+    (Dispatch(Phase.WOKEN, lone=True), 0, NextAction.WAIT),
+    (Dispatch(lone=True), 5, NextAction.NOTHING),  # its own Workers tell of room
+    (Dispatch(Phase.IDLE), 0, NextAction.NOTHING), (Dispatch(Phase.BLOCKED), 5, NextAction.NOTHING)])
 def test_with_nothing_to_give_the_store_is_told_to_ring_once(state, ready, then):
     assert state.after_no_plan(ready) is then
 
 
 @pytest.mark.parametrize(("state", "planned", "given", "ready", "then"), [
-    (Dispatch(), 3, 3, 3, Then.WAIT),
-    (Dispatch(lone=True), 10, 10, 10, Then.ROUND),  # the survey counted no further
-    (Dispatch(), 3, 3, 5, Then.ROUND),
-    (Dispatch(lone=True), 3, 3, 5, Then.NOTHING),
-    (Dispatch(lone=True), 3, 2, 5, Then.ROUND),
-    (Dispatch(seen=ALONE, lone=True), 3, 3, 5, Then.ROUND),
-    (Dispatch(), 3, 0, 5, Then.NOTHING)])  # the store rings, after a plan that gave nothing
+    (Dispatch(), 3, 3, 3, NextAction.WAIT),
+    (Dispatch(lone=True), 10, 10, 10, NextAction.ROUND),  # the survey counted no further
+    (Dispatch(), 3, 3, 5, NextAction.ROUND),
+    (Dispatch(lone=True), 3, 3, 5, NextAction.NOTHING),
+    (Dispatch(lone=True), 3, 2, 5, NextAction.ROUND),
+    (Dispatch(seen=ALONE, lone=True), 3, 3, 5, NextAction.ROUND),
+    (Dispatch(), 3, 0, 5, NextAction.NOTHING)])  # the store rings, after a plan that gave nothing
 def test_what_follows_a_plan(state, planned, given, ready, then):
     assert state.after_plan(planned=planned, given=given, ready=ready, most=10) is then
 
 
 @pytest.mark.parametrize(("lone", "given", "then"), [
-    (True, 1, Then.WAIT), (True, 0, Then.ROUND), (True, 4, Then.ROUND), (False, 1, Then.ROUND)])
+    (True, 1, NextAction.WAIT), (True, 0, NextAction.ROUND), (True, 4, NextAction.ROUND), (False, 1, NextAction.ROUND)])
 def test_a_lone_leader_needs_no_look_after_a_head_start_that_had_room_left(lone, given, then):
     assert Dispatch(lone=lone).after_ahead(planned=4, given=given) is then

@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from callboard.core.cluster.broadcast_filter import AHEAD_MAX_S, SENDERS_MAX, WINDOW, Gate, Replays
+from callboard.core.cluster.broadcast_filter import AHEAD_MAX_S, SENDERS_MAX, WINDOW, BroadcastFilter, Replays
 from callboard.core.cluster.envelope import (
     BODY_MAX_BYTES,
     PARTS_MAX,
@@ -31,7 +31,7 @@ def everyone(_sender):
 
 
 def gate(*keys, cluster_id="c1"):
-    return Gate(cluster_id, ClusterKeys(keys))
+    return BroadcastFilter(cluster_id, ClusterKeys(keys))
 
 
 def said(*keys, me="client-1", cluster_id="c1", body=b"body", at_s=NOW_S, **about):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.errors import CodecError
-from callboard.core.records import FlowEnd, FlowRow, JobState, News
+from callboard.core.records import FlowEnd, FlowRow, JobChange, JobState
 from callboard.core.workflows.plan import At, FlowPlan, Root, StepPlan, decode_plan, encode_plan
 from callboard.core.workflows.progress import (
     AGAIN_S,
@@ -42,7 +42,7 @@ class Flow:
         news = []
         for job_id, state, *data in told:
             self.n += 1
-            news.append(News(self.n, f"f~{job_id}" if job_id else "f", state, *data))
+            news.append(JobChange(self.n, f"f~{job_id}" if job_id else "f", state, *data))
         self.move = move = move_of(self.row, news, self.limit, more=more, states=states)
         self.row = FlowRow("f", self.row.version + 1, move.plan or b"", None)
         self.begun += [job_id.partition("~")[2] for job_id, _ in move.begin]

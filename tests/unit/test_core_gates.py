@@ -8,10 +8,10 @@ from collections import Counter, defaultdict
 import pytest
 
 from callboard.core.errors import InvalidArgument
-from callboard.core.limits.admission import ROUND_MAX, Gates
-from callboard.core.limits.key_spec import About, Tenant, keys_of, pack_about, tenant_of, unpack_about
+from callboard.core.limits.admission import ROUND_MAX, Admission
+from callboard.core.limits.key_spec import KeySpec, Tenant, keys_of, pack_about, tenant_of, unpack_about
 from callboard.core.limits.wait_lists import KEY, RESTS, Joined, first_line
-from callboard.core.records import GONE, LET_IN, GatedRow, GateView, JobState, KeyLimit, KeyRow
+from callboard.core.records import GONE, LET_IN, AdmissionView, JobState, KeyLimit, KeyRow, LimitedRow
 from callboard.core.storage.wait_lists import GATE_LATER
 
 S = JobState
@@ -22,7 +22,7 @@ class Place:
 
     def __init__(self, **limits):
         keys = tuple(KeyRow(key.replace("_all", "*"), limit) for key, limit in limits.items())
-        self.gates = Gates(GateView((), {}, keys))
+        self.gates = Admission(AdmissionView((), {}, keys))
         self.rows = {}
         self.now_ms = 1_000_000
         self.began = []
@@ -30,11 +30,11 @@ class Place:
         self.slots = {"q": 5}
 
     def push(self, *job_ids, priority=0, queue="q", keys=(), tenant=None):
-        about = pack_about(About(queue, tuple(keys), tenant and tenant_of(tenant), priority))
+        about = pack_about(KeySpec(queue, tuple(keys), tenant and tenant_of(tenant), priority))
         for job_id in job_ids:
             self.now_ms += 1
             line, place = first_line(about, 0)
-            self.rows[job_id] = GatedRow(job_id, line, self.now_ms + place, about)
+            self.rows[job_id] = LimitedRow(job_id, line, self.now_ms + place, about)
             self.gates.join(Joined(1, self.now_ms + place, line))
         self.go_on()
 
@@ -340,9 +340,10 @@ def test_a_new_leader_goes_on_from_what_the_store_has():
     place.push(*"abcde", keys=["k"])
     place.start()
     rows = tuple(place.rows.values())
-    view = GateView(tuple(row for row in rows if row.line == LET_IN), Counter(row.line for row in rows if row.line),
+    view = AdmissionView(tuple(row for row in rows if row.line == LET_IN),
+                         Counter(row.line for row in rows if row.line),
                     (KeyRow("k", KeyLimit(2, 3, 10.0), place.gates.spent()["k"]),))
-    place.gates = Gates(view)
+    place.gates = Admission(view)
     place.go_on()
     assert place.began == ["a", "b"]
     place.end("a")
@@ -354,7 +355,7 @@ def test_what_a_job_says_of_keys_and_tenants():
     assert keys_of("stripe") == ("stripe",)
     assert keys_of(["b", "a", "b"]) == ("a", "b")
     assert keys_of([]) is None
-    about = About("q", ("a",), Tenant("acme", 2.5), -3)
+    about = KeySpec("q", ("a",), Tenant("acme", 2.5), -3)
     assert unpack_about(pack_about(about)) == about
     for wrong in (7, "", ["a"] * 11, "a*", ["a", None]):
         with pytest.raises(InvalidArgument):
@@ -365,7 +366,7 @@ def test_what_a_job_says_of_keys_and_tenants():
 
 
 def test_what_it_waits_for_is_said_in_a_sentence():
-    from callboard.core.limits.wait_reason import InLine, told_in_line  # noqa: PLC0415
+    from callboard.core.limits.wait_reason import WaitingJob, told_in_line  # noqa: PLC0415
 
     place = Place(stripe=KeyLimit(running=1), api=KeyLimit(rate=1, per_s=60.0))
     place.push("a", "b", "c", keys=["stripe"])
@@ -379,7 +380,7 @@ def test_what_it_waits_for_is_said_in_a_sentence():
     def told(job_id, *, throttled=False):
         keys = [KeyRow("api", KeyLimit(rate=1, per_s=60.0), spent["api"]),
                 KeyRow("stripe", KeyLimit(running=1), spent["stripe"] if throttled else b"")]
-        return told_in_line(InLine(*place.rows[job_id][1:3], keys, 1), place.now_ms)
+        return told_in_line(WaitingJob(*place.rows[job_id][1:3], keys, 1), place.now_ms)
 
     assert told("c")[0] == "key"
     assert told("c")[1].startswith("key stripe lets 1 run at once, and so many do; `callboard limit --key stripe")
@@ -387,22 +388,22 @@ def test_what_it_waits_for_is_said_in_a_sentence():
     assert "key api lets 1 begin in 60 s; the next one begins in" in told("e")[1]
     assert told("t15")[0] == "tenant"
     assert "tenant acme" in told("t15")[1]
-    place.rows["x"] = GatedRow("x", GATE_LATER, place.now_ms + 9_000, b"")
+    place.rows["x"] = LimitedRow("x", GATE_LATER, place.now_ms + 9_000, b"")
     assert told("x")[1].startswith("it may begin in 9.0 s")
-    place.rows["x"] = GatedRow("x", GATE_LATER, place.now_ms, b"")
+    place.rows["x"] = LimitedRow("x", GATE_LATER, place.now_ms, b"")
     assert told("x")[0] == "next"
 
 
 def test_a_round_is_bounded_and_the_next_one_begins_with_the_other_keys():
-    gates = Gates(GateView((), {f"{KEY}{n}": 1 for n in range(2 * ROUND_MAX)}, ()))
+    gates = Admission(AdmissionView((), {f"{KEY}{n}": 1 for n in range(2 * ROUND_MAX)}, ()))
     first, second = gates.wants(0, {}), gates.wants(0, {})
     assert (len(first), len({*first, *second})) == (ROUND_MAX, 2 * ROUND_MAX)
 
 
 def test_a_round_looks_at_no_key_that_is_still_full(monkeypatch):
-    place, asked, room = Place(), set(), Gates._room
+    place, asked, room = Place(), set(), Admission._room
     for key in "abc":
         place.push(f"{key}1", f"{key}2", keys=[key])
-    monkeypatch.setattr(Gates, "_room", lambda self, key, now_ms: asked.add(key) or room(self, key, now_ms))
+    monkeypatch.setattr(Admission, "_room", lambda self, key, now_ms: asked.add(key) or room(self, key, now_ms))
     place.end("b1")
     assert (place.began[-1], asked) == ("b2", {"b"})

@@ -5,13 +5,23 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from callboard.core.execution.held_jobs import Holding
-from callboard.core.records import Completed, Hand, Held, Outcome, OutcomeKind, Step, TakenJob, Token, TokenRun
+from callboard.core.execution.held_jobs import HeldJobs
+from callboard.core.records import (
+    AssignedRange,
+    Completed,
+    Held,
+    Outcome,
+    OutcomeKind,
+    Step,
+    TakenJob,
+    Token,
+    TokenRange,
+)
 from callboard.core.records import outcomes_in as singly
 
 FIRST = TakenJob(4096, f"{0:012x}f{7:015x}0000", Token(3, 8192), "work", "q", b"", 1, 0, Step.HANDLE, None, None, None,
                  None, has_failed_hook=False, pushed_ms=0)
-WHOLE = Hand(FIRST, tuple(b"x" * place for place in range(24)))
+WHOLE = AssignedRange(FIRST, tuple(b"x" * place for place in range(24)))
 STEPS = st.lists(st.tuples(st.sampled_from(["add", "add", "release", "pop"]), st.integers(0, 15), st.integers(1, 8)),
                  max_size=20)
 
@@ -19,7 +29,7 @@ STEPS = st.lists(st.tuples(st.sampled_from(["add", "add", "release", "pop"]), st
 @settings(max_examples=150, deadline=None, derandomize=True)
 @given(STEPS)
 def test_it_is_a_dict_of_single_jobs(steps):
-    holding, model = Holding(), {}
+    holding, model = HeldJobs(), {}
     for what, start, jobs in steps:
         hand = WHOLE.part(start, start + jobs)
         known = [job for job in hand.each() if job.token in model]
@@ -42,7 +52,7 @@ def test_it_is_a_dict_of_single_jobs(steps):
 
 
 def test_a_run_stays_one_value_but_where_a_job_of_it_is_gone():
-    holding = Holding()
+    holding = HeldJobs()
     holding.add(WHOLE)
     assert holding.completed(WHOLE.tokens) == [Completed(WHOLE.held(0), 24)]
     holding.pop(WHOLE.at(5).token)
@@ -50,16 +60,16 @@ def test_a_run_stays_one_value_but_where_a_job_of_it_is_gone():
 
 
 def test_the_same_numbers_of_another_epoch_are_other_jobs():
-    holding = Holding()
+    holding = HeldJobs()
     holding.add(WHOLE)
-    other = TokenRun(Token(4, 8192), 24)
+    other = TokenRange(Token(4, 8192), 24)
     assert (holding.completed(other), holding.release(other), other.token in holding) == ([], None, False)
     assert len(holding) == 24
 
 
 def test_nothing_is_kept_of_a_hand_whose_jobs_are_gone():
-    holding = Holding()
+    holding = HeldJobs()
     holding.add(WHOLE)
     holding.release(WHOLE.part(0, 10).tokens)
     holding.release(WHOLE.part(10, 24).tokens)
-    assert vars(holding) == vars(Holding())
+    assert vars(holding) == vars(HeldJobs())

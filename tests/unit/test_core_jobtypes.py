@@ -9,22 +9,22 @@ from hypothesis import strategies as st
 
 from callboard.core.codec import decode, encode
 from callboard.core.errors import CodecError
-from callboard.core.execution.held_jobs import Holding
+from callboard.core.execution.held_jobs import HeldJobs
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.monitoring.job_types import headline_of, job_types_of, percent, quicker_than
 from callboard.core.monitoring.minutes import NOTE_MAX_BYTES, OTHERS, History, Tally, Waiting, pool_minute
 from callboard.core.monitoring.periods import DAY, HOUR, WEEK, Period, finest_at, in_steps
-from callboard.core.monitoring.rollups import NAMES_MAX, KeyUse, Stretch, by_minute, joined, pack, unpack
+from callboard.core.monitoring.rollups import NAMES_MAX, KeyUse, Rollup, by_minute, joined, pack, unpack
 from callboard.core.monitoring.runs import KINDS_MAX, Runs, all_runs, bucket_of
 from callboard.core.monitoring.stopwatch import Stopwatch
 from callboard.core.monitoring.work_tally import COUNTED_MAX, WorkTally
-from callboard.core.records import Completed, Hand, MinuteNote, Outcome, OutcomeKind, Step, TakenJob, Token
+from callboard.core.records import AssignedRange, Completed, MinuteEntry, Outcome, OutcomeKind, Step, TakenJob, Token
 
 NOW = 28_000_000
 
 
-def noted(tally: Tally, now_s: float = 60.0) -> Stretch:
-    (found,) = by_minute([MinuteNote(1, "pool", tally.note("n", "p", 2, now_s))])[0].values()
+def noted(tally: Tally, now_s: float = 60.0) -> Rollup:
+    (found,) = by_minute([MinuteEntry(1, "pool", tally.note("n", "p", 2, now_s))])[0].values()
     tally.begin(now_s)
     return found
 
@@ -103,14 +103,14 @@ JOB = TakenJob(1, "000000000000f0000000000000000000", Token(1, 0), "work", "q", 
 DONE = Outcome(JOB.held, OutcomeKind.COMPLETED)
 
 
-def watch(hand: Hand) -> tuple[WorkTally, Stopwatch]:
-    tally, held = WorkTally(), Holding()
+def watch(hand: AssignedRange) -> tuple[WorkTally, Stopwatch]:
+    tally, held = WorkTally(), HeldJobs()
     held.add(hand)
     return tally, Stopwatch(tally, held)
 
 
 def test_a_long_run_counts_in_each_minute_and_its_whole_time_at_its_end():
-    tally, stopwatch = watch(Hand.of(JOB))
+    tally, stopwatch = watch(AssignedRange.of(JOB))
     stopwatch.looked({JOB.token: 40.0}, 40.1)
     minutes = []
     for end_s in (60.0, 120.0, 180.0):
@@ -122,7 +122,7 @@ def test_a_long_run_counts_in_each_minute_and_its_whole_time_at_its_end():
 
 
 def test_a_run_keeps_its_time_though_a_look_misses_it_before_its_end_is_heard():
-    tally, stopwatch = watch(Hand.of(JOB))
+    tally, stopwatch = watch(AssignedRange.of(JOB))
     stopwatch.looked({JOB.token: 1.0}, 1.1)
     stopwatch.looked({}, 9.0)
     stopwatch.ended([DONE], [], 12.0)
@@ -131,7 +131,7 @@ def test_a_run_keeps_its_time_though_a_look_misses_it_before_its_end_is_heard():
 
 @pytest.mark.parametrize(("busy_s", "took_s"), [(0.7, 0.7), (50.0, 1.0)])
 def test_runs_too_short_to_be_seen_share_the_busy_time_that_is_left_over(busy_s: float, took_s: float):
-    hand = Hand(JOB, (b"",) * 101)
+    hand = AssignedRange(JOB, (b"",) * 101)
     tally, stopwatch = watch(hand)
     tally.see(1, 0.0)
     stopwatch.looked({hand.at(2).token: 0.1}, 0.2)
@@ -145,7 +145,7 @@ def test_runs_too_short_to_be_seen_share_the_busy_time_that_is_left_over(busy_s:
     (Step.HANDLE, EndKind.RAISED, 3.0, 1), (Step.FAILED_HOOK, EndKind.COMPLETED, 3.0, 0),
     (Step.HANDLE, EndKind.NOT_STARTED, 0.0, 0)])
 def test_only_a_run_of_the_job_itself_counts_for_its_percentile(step: Step, kind: EndKind, took_s: float, timed: int):
-    tally, stopwatch = watch(Hand.of(JOB._replace(step=step)))
+    tally, stopwatch = watch(AssignedRange.of(JOB._replace(step=step)))
     stopwatch.ended([], [RunEnd(JOB.token, kind, duration_s=3.0)], 5.0)
     runs = noted(tally).runs()
     assert (runs.took_s, runs.timed) == (took_s, timed)

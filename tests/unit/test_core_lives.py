@@ -4,13 +4,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.core.cluster.process_identity import GONE, Life, boot_id_of, has_ended, is_seen, life_of
+from callboard.core.cluster.process_identity import GONE, ProcessIdentity, boot_id_of, has_ended, is_seen, life_of
 
 HERE, THERE = "0123456789abcdef", "fedcba9876543210"
-NODE = Life(HERE, 77, 1_000)
+NODE = ProcessIdentity(HERE, 77, 1_000)
 BOOT_ID = boot_id_of("ab12", NODE)
 
-lives = st.builds(Life, st.sampled_from([HERE, THERE]), st.integers(1, 4), st.integers(0, 3))
+lives = st.builds(ProcessIdentity, st.sampled_from([HERE, THERE]), st.integers(1, 4), st.integers(0, 3))
 
 
 @pytest.mark.parametrize(("space", "started", "ended"), [

@@ -22,9 +22,9 @@ from callboard.core.messages import (
     message,
 )
 from callboard.core.records import (
+    AssignedRange,
     Backoff,
     FinishReceipt,
-    Hand,
     Held,
     NewJob,
     PoolReport,
@@ -40,7 +40,7 @@ JOB = TakenJob(7, "id", Token(1, 2), "name", "queue", b"\x00", 1, 0, Step.HANDLE
                has_failed_hook=True, pushed_ms=5)
 SAMPLES = [
     Begin(restarted=True),
-    Taken(SessionId(3), (Hand.of(JOB),)),
+    Taken(SessionId(3), (AssignedRange.of(JOB),)),
     Finished(FinishReceipt(1, (Held(1, "a", Token(1, 1)),), ("q",))),
     Finished(None, "away"),
     Lead(Term(1, "owner", 5.0, "handle"), 12.5),
@@ -83,5 +83,5 @@ def test_a_tag_is_taken_once():
 
 def test_tags_never_change():
     names = {tag: kind.__name__ for tag, kind in known_messages().items()}
-    assert {1: "Begin", 4: "StopNode", 20: "Campaign", 27: "Lead", 40: "SessionOpened", 60: "Rung", 64: "Taken",
+    assert {1: "Begin", 4: "StopNode", 20: "Campaign", 27: "Lead", 40: "SessionOpened", 60: "Notified", 64: "Taken",
             80: "PushJobs", 82: "Scale", 87: "AskStatus", 91: "FollowEvents"}.items() <= names.items()

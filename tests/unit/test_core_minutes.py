@@ -20,7 +20,7 @@ from callboard.core.monitoring.minutes import (
     minute_of,
     pool_minute,
 )
-from callboard.core.records import MinuteNote, OutcomeKind, QueueCounts
+from callboard.core.records import MinuteEntry, OutcomeKind, QueueCounts
 
 
 def counts(queue: str, ready: int = 0, delayed: int = 0, running: int = 0) -> QueueCounts:
@@ -80,8 +80,8 @@ def test_notes_become_lines():
     first.add("b", OutcomeKind.FAILED, 1)
     one, other = first.note("n1", "p", 3, 60.0), first.note("n2", "p", 3, 60.0)
     waiting = leaders_note([counts("a", 5)], {"a": 0}, 90_000)
-    history = History([MinuteNote(11, "x:p", one), MinuteNote(11, "y:p", other), MinuteNote(10, "", waiting),
-                       MinuteNote(12, "z", b"\xc1"), MinuteNote(99, "", waiting)], 10, 12)
+    history = History([MinuteEntry(11, "x:p", one), MinuteEntry(11, "y:p", other), MinuteEntry(10, "", waiting),
+                       MinuteEntry(12, "z", b"\xc1"), MinuteEntry(99, "", waiting)], 10, 12)
     a, b = history.queue("a"), history.queue("b")
     assert (a.completed, b.failed) == ([0, 14, 0], [0, 2, 0])
     assert (a.waiting, a.wait_s) == ([5, None, None], [90, None, None])

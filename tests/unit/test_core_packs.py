@@ -14,12 +14,12 @@ import pytest
 
 from callboard.core.codec import SEALED
 from callboard.core.records import (
+    AssignedRange,
     Completed,
-    Hand,
     Held,
+    NewBatch,
     NewJob,
     NewJobs,
-    NewPack,
     Outcome,
     OutcomeKind,
     Step,
@@ -29,7 +29,7 @@ from callboard.core.records import (
     jobs_in,
     outcomes_in,
 )
-from callboard.core.records.batches import TokenRun
+from callboard.core.records.batches import TokenRange
 from callboard.core.storage import assignments, batches, ids, ranges
 
 if TYPE_CHECKING:
@@ -102,7 +102,7 @@ def test_jobs_that_are_added_to_a_list_leave_it_that_list():
 
 
 def test_a_push_of_packs_is_the_sequence_of_its_jobs():
-    alone, pack = replace(FIRST, id="a"), NewPack(FIRST, [b"0", b"1", b""])
+    alone, pack = replace(FIRST, id="a"), NewBatch(FIRST, [b"0", b"1", b""])
     each = alone, FIRST, replace(FIRST, id=f"{HEAD}0001", body=b"1"), replace(FIRST, id=f"{HEAD}0002", body=b""), alone
     jobs = NewJobs([alone, pack, alone])
     assert (jobs, len(jobs), hash(jobs), pack.each()) == (each, 5, hash(each), list(each[1:4]))
@@ -175,7 +175,7 @@ def test_a_run_is_the_outcomes_of_its_jobs():
 
 
 def test_the_tokens_of_a_run_are_found_among_few_and_among_many():
-    run = TokenRun(Token(2, 10), 4)
+    run = TokenRange(Token(2, 10), 4)
     for others in (0, 20):
         tokens = {Token(1, 11), Token(2, 10), Token(2, 13), Token(2, 14), *(Token(3, seq) for seq in range(others))}
         assert sorted(run.among(tokens)) == [Token(2, 10), Token(2, 13)]
@@ -228,7 +228,7 @@ def test_a_hand_is_its_jobs():
     assert (hand.each(), hand.tokens.each()) == (jobs, [one.token for one in jobs])
     for start, stop in combinations(range(6), 2):
         assert hand.part(start, stop).each() == jobs[start:stop]
-    both = TakenJobs([hand, Hand.of(taken(1, id="own"))])
+    both = TakenJobs([hand, AssignedRange.of(taken(1, id="own"))])
     assert (both, both[4], both[-1].id) == ((*jobs, taken(1, id="own")), jobs[4], "own")
     assert assignments.body_bytes(both.hands) == 16
 
@@ -237,7 +237,7 @@ def test_jobs_that_differ_are_in_no_hand_together():
     for own in ({"ref": 5}, {"id": named(2).id}, {"id": "own"}, {"token": Token(3, named(1).token.seq)}, {"due_ms": 9},
                 {"body": SEALED}, {"name": "app.other"}):
         jobs = [taken(0), taken(1, **own)]
-        assert assignments.hands_of(jobs) == list(map(Hand.of, jobs)), own
+        assert assignments.hands_of(jobs) == list(map(AssignedRange.of, jobs)), own
     assert len(assignments.hands_of([taken(place, token=Token(2, 4_095 + place)) for place in (0, 1)])) == 2
 
 
@@ -258,7 +258,8 @@ BUGS = [
     (batches, "split_pieces", " or head + ends[-1] > len(data)", "", test_damaged_pieces_are_told),
     (batches, "without_pieces", " if any(kept) else", " if kept else", test_pieces_that_are_taken_out_leave_no_byte),
     (ranges, "rest_of", "max(at, end)", "end", test_the_rest_of_a_run_is_what_no_other_one_has),
-    (ranges, "_follows", "id_after(first.id, jobs)", "then.id", test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
+    (ranges, "_follows", "id_after(first.id, jobs)", "then.id",
+     test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
     (ranges, "_follows", "> 0", ">= 0", test_a_run_takes_no_neighbours_word_for_an_id_or_a_hand),
     (ranges, "_ended_runs", "results[jobs]", "results[len(results)]", test_neighbours_that_completed_are_gathered),
     (ranges, "_ended_runs", "size += len(result)", "pass", test_the_results_of_a_run_fit_into_a_row),

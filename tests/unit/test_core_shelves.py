@@ -21,11 +21,11 @@ from callboard.core.records import (
     PoolReport,
     PoolView,
     QueueShare,
+    RerouteAssignment,
     SessionId,
     SessionView,
-    Shelf,
-    ShelfAssignment,
-    Shelves,
+    UnroutableGroup,
+    UnroutableJobs,
 )
 from callboard.core.storage.key_fingerprints import UNSEALED, is_mark, mark
 
@@ -36,11 +36,12 @@ def view(number, *, queue="q", slots=2, capacity=4, held=0, draining=False, isol
 
 
 def shelf(name="new", jobs=3, queue="q", *, paused=False):
-    return Shelf(queue, name, shelf_line(queue, name), jobs, paused)
+    return UnroutableGroup(queue, name, shelf_line(queue, name), jobs, paused)
 
 
 def shelves(*found, **known):
-    return Shelves(found, {SessionId(int(name[1:])): frozenset(map(digest, names)) for name, names in known.items()})
+    return UnroutableJobs(found,
+                          {SessionId(int(name[1:])): frozenset(map(digest, names)) for name, names in known.items()})
 
 
 def give(found, *views, closed=frozenset(), max_batch=100):
@@ -56,7 +57,7 @@ def test_only_who_knows_the_name_gets_it():
     assert give(found, view(1)) == ({}, False)
     assert give(found, view(3)) == ({}, False), "of a session that registered nothing, nothing is known"
     plan, _ = unshelve(found, [view(2)], frozenset(), max_batch=100)
-    assert plan.shelved == (ShelfAssignment(SessionId(2), "q", "q", shelf_line("q", "new"), 3),)
+    assert plan.shelved == (RerouteAssignment(SessionId(2), "q", "q", shelf_line("q", "new"), 3),)
 
 
 def test_only_who_serves_the_queue_and_is_open_gets_it():
@@ -109,7 +110,7 @@ def test_a_shelf_that_nobody_can_empty_is_named():
 def test_what_is_sealed_goes_to_who_knows_it_and_has_its_key():
     """A shelf of jobs that only some nodes can open; a session that knows the name alone gets none."""
     needs = mark(b"new!")
-    found = Shelves((Shelf("q", "new", shelf_line("q", "new", needs), 3),), {
+    found = UnroutableJobs((UnroutableGroup("q", "new", shelf_line("q", "new", needs), 3),), {
         SessionId(1): frozenset({digest("new"), UNSEALED, mark(b"old!")}),
         SessionId(2): frozenset({digest("new"), needs}), SessionId(3): frozenset({needs})})
     assert give(found, view(1), view(3)) == ({}, False)

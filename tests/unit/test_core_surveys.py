@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from callboard.actors.session_cache import Surveys
-from callboard.core.leader.session_cache import KEEP_FROM, Kept, complete, merge
-from callboard.core.records import Look, NodeInfo, SessionId, SessionView, Survey
+from callboard.actors.session_cache import SessionCache
+from callboard.core.leader.session_cache import KEEP_FROM, CachedSessions, complete, merge
+from callboard.core.records import LeaderPoll, NodeInfo, SessionId, SessionView, Survey
 
 SESSIONS = st.integers(1, 4)
 ACTS = st.lists(st.tuples(st.sampled_from(["change", "change", "open", "end", "read"]), SESSIONS),
@@ -56,7 +56,7 @@ class Sessions:
 
 @given(acts=ACTS)
 def test_what_is_kept_is_what_a_full_survey_shows(acts):
-    store, kept = Sessions(2), Kept()
+    store, kept = Sessions(2), CachedSessions()
     for act, at in [*acts, ("read", 0)]:
         if act == "read":
             survey = store.survey(known=kept.number)
@@ -84,13 +84,13 @@ def read(store, surveys, *, counters=False):
 
 def test_a_leader_of_few_nodes_keeps_nothing():
     store = Sessions(KEEP_FROM - 1)
-    surveys = Surveys(store)
+    surveys = SessionCache(store)
     assert read(store, surveys) + read(store, surveys) == [None, None]
 
 
 def test_a_leader_of_many_reads_all_once_and_then_what_changed():
     store = Sessions(KEEP_FROM)
-    surveys = Surveys(store)
+    surveys = SessionCache(store)
     assert [read(store, surveys)[0] for _ in range(2)] == [None, 0]
     number = store.number
     store.change(3)
@@ -99,7 +99,7 @@ def test_a_leader_of_many_reads_all_once_and_then_what_changed():
 
 def test_all_are_read_again_where_an_end_is_noticed_or_counters_are_wanted():
     store = Sessions(KEEP_FROM + 1)
-    surveys = Surveys(store)
+    surveys = SessionCache(store)
     read(store, surveys)
     read(store, surveys)
     store.end(5)
@@ -110,12 +110,12 @@ def test_all_are_read_again_where_an_end_is_noticed_or_counters_are_wanted():
 
 def test_a_look_mends_what_was_not_noted_and_a_term_begins_anew():
     store = Sessions(KEEP_FROM)
-    surveys = Surveys(store)
+    surveys = SessionCache(store)
     read(store, surveys)
     read(store, surveys)
     first = min(store.views)
     store.views[first] = store.views[first]._replace(draining=True)
-    surveys.looked(Look(tuple(store.views.values()), False, 0.0, False, "", store.number))  # noqa: FBT003 - a record
+    surveys.looked(LeaderPoll(tuple(store.views.values()), False, 0.0, False, "", store.number))  # noqa: FBT003 - a record
     assert read(store, surveys) == [store.number]
     surveys.begin()
     assert read(store, surveys) == [None]

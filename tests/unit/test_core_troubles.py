@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from callboard.core.kv.changes import DEPLOY, LEADER, Changed
-from callboard.core.monitoring.anomalies import Sort, Trouble, trouble_at, troubles_in
+from callboard.core.monitoring.anomalies import Anomaly, Sort, trouble_at, troubles_in
 from callboard.core.monitoring.change_ranking import BACK_MS, LIKELY, suspects
 from callboard.core.monitoring.minutes import Waiting
 from callboard.core.monitoring.periods import HOUR, Period
-from callboard.core.monitoring.rollups import NodeRuns, Stretch
+from callboard.core.monitoring.rollups import NodeRuns, Rollup
 from callboard.core.monitoring.runs import Runs, bucket_of
 
 THEN_MS = 10 * 3_600_000
@@ -18,12 +18,12 @@ THEN_MS = 10 * 3_600_000
 def step(completed=100, failed=0, took_s=0.4, ready=0, running=1):
     ended = completed + failed
     runs = Runs(completed, failed, buckets={bucket_of(took_s): ended})
-    return Stretch(1, 1, {("pay", "charge"): runs} if ended else {}, {"pay": Waiting(ready, 0, running, 0.0)})
+    return Rollup(1, 1, {("pay", "charge"): runs} if ended else {}, {"pay": Waiting(ready, 0, running, 0.0)})
 
 
 def hour(at, before=None):
     """The minutes 0 to 59."""
-    return Period(HOUR, 59, tuple(map(at, range(60))), (before or Stretch(),) * 60)
+    return Period(HOUR, 59, tuple(map(at, range(60))), (before or Rollup(),) * 60)
 
 
 def found(at, before=None):
@@ -45,11 +45,11 @@ def test_a_trouble_is_found_at_its_minute(at, expected):
 
 
 @pytest.mark.parametrize("at", [
-    lambda _: step(), lambda _: Stretch(), lambda _: step(70, 30), lambda m: step(3, int(m == 30)),
+    lambda _: step(), lambda _: Rollup(), lambda _: step(70, 30), lambda m: step(3, int(m == 30)),
     lambda m: step(1000, m % 9), lambda m: step(took_s=9.8 if m == 30 else 0.4),
     lambda m: step(took_s=0.1 if m > 30 else 0.01), lambda m: step(0, ready=3) if m > 30 else step(),
     lambda m: step(ready=max(0, 9000 - (m - 30) * 500) if m >= 30 else 0),
-    lambda m: step(0, ready=3, running=0) if m > 30 else Stretch(),
+    lambda m: step(0, ready=3, running=0) if m > 30 else Rollup(),
 ], ids=["calm", "unknown", "as ever", "one job", "a trickle", "one slow minute", "still quick", "long jobs", "a batch",
         "not seen to begin"])
 def test_what_is_no_trouble(at):
@@ -74,7 +74,7 @@ def ago(minutes, what, fields, about="", **more):
 
 
 def likeliest(sort, *changes, nodes=None):
-    trouble = None if sort is None else Trouble(sort, "charge", ("pay",), 600, 610, 9)
+    trouble = None if sort is None else Anomaly(sort, "charge", ("pay",), 600, 610, 9)
     return suspects(sorted(changes, key=lambda one: one.at_ms), THEN_MS, THEN_MS + 60_000, trouble, nodes or {})
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from callboard.core.leader import assignment
-from callboard.core.limits.prefetch_routing import LetIn, Whereabouts
+from callboard.core.limits.prefetch_routing import Admitted, PrefetchRouting
 from callboard.core.records import NodeInfo, PoolReport, PoolView, QueueShare, SessionId, SessionView, Survey
 
 
@@ -14,14 +14,14 @@ def node(number, held=0, slots=10, queue="q", **more):
 
 def planned(where, nodes, jobs, holders=(), successors=(), older=0):
     """The session of each ready job, in their order. Of `jobs`, capitals are successors."""
-    let_in = [LetIn(name, "q", place, "k" if name.isupper() else None) for place, name in enumerate(jobs)]
+    let_in = [Admitted(name, "q", place, "k" if name.isupper() else None) for place, name in enumerate(jobs)]
     plan = where.plan(Survey(tuple(nodes), {"q": older + len(jobs)}), let_in, {"k": where.lacking(holders, successors)},
                       lambda survey: assignment.plan(survey, assignment.Credits(), max_batch=100)[0])
     return [one.session for one in plan.assignments for _ in range(one.jobs)]
 
 
 def held_on_the_first():
-    where = Whereabouts()
+    where = PrefetchRouting()
     assert planned(where, [node(1), node(2, held=5)], "abc") == [1, 1, 1]
     return where
 

@@ -8,7 +8,7 @@ import pytest
 
 from callboard.core.error_record import encode_error
 from callboard.core.leader.unroutable import digest, shelf_line
-from callboard.core.monitoring.why import Surroundings, why
+from callboard.core.monitoring.why import WaitContext, why
 from callboard.core.records import (
     ErrorRecord,
     FenceView,
@@ -23,8 +23,8 @@ from callboard.core.records import (
     RunRecord,
     SessionId,
     SessionView,
-    Shelves,
     Token,
+    UnroutableJobs,
 )
 from callboard.core.storage.key_fingerprints import UNSEALED, mark
 
@@ -43,7 +43,7 @@ def session(node="n1", *, queue="q", slots=4, capacity=4, held=0, draining=False
 
 
 def around(*sessions, counts=COUNTS, fence=FENCE):
-    return Surroundings(NOW, fence, counts, sessions)
+    return WaitContext(NOW, fence, counts, sessions)
 
 
 READY_CASES = [
@@ -89,7 +89,7 @@ SHELVED = JOB._replace(state=JobState.DELAYED, due_ms=0, line=shelf_line("q", "a
     ("known_elsewhere", around(session()), "n1 does: the leader assigns it there", ("app.work",)),
 ])
 def test_a_job_that_a_node_did_not_know_says_who_knows_it(code, where, words, known):
-    shelves = Shelves((), {SessionId(1): frozenset(map(digest, known))})
+    shelves = UnroutableJobs((), {SessionId(1): frozenset(map(digest, known))})
     reason = why(SHELVED, replace(where, shelves=shelves))
     assert reason.code == code
     assert words in reason.sentence
@@ -106,7 +106,7 @@ NEW_KEY = mark(b"new!")
 ])
 def test_a_job_that_a_node_could_not_open_says_who_can(code, needs, known, words):
     job = SHELVED._replace(due_ms=0, line=shelf_line("q", "app.work", needs))
-    reason = why(job, replace(around(session()), shelves=Shelves((), {SessionId(1): frozenset(known)})))
+    reason = why(job, replace(around(session()), shelves=UnroutableJobs((), {SessionId(1): frozenset(known)})))
     assert reason.code == code
     assert words in reason.sentence
 

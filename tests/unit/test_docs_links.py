@@ -74,7 +74,9 @@ def test_each_promise_has_its_tests_in_the_internals():
 
 def test_a_file_that_is_gone_is_found(tmp_path: Path):
     page = tmp_path / "page.md"
-    page.write_text("`core/storage/placement.py` `core/luck.py` `test_docs_links.py` `test_luck.py` `myapp/core/luck.py`\n")
+    page.write_text(
+        "`core/storage/placement.py` `core/luck.py` `test_docs_links.py` `test_luck.py` `myapp/core/luck.py`\n"
+    )
     assert gone(page) == ["core/luck.py", "test_luck.py"]
 
 

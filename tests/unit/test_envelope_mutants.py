@@ -7,7 +7,7 @@ import random
 import pytest
 import test_core_envelope as rules
 
-from callboard.core.cluster.broadcast_filter import Gate, Replays
+from callboard.core.cluster.broadcast_filter import BroadcastFilter, Replays
 from callboard.core.cluster.envelope import ClusterKeys
 
 
@@ -44,7 +44,7 @@ def forgotten_senders_are_new(monkeypatch):
 
 
 def numbers_are_noted_before_the_mac_is_checked(monkeypatch):
-    inner = Gate.refusal
+    inner = BroadcastFilter.refusal
 
     def refusal(self, sealed, known, wall_s):
         fresh = self._replays.accept(sealed.envelope.sender, sealed.envelope.sequence)
@@ -53,22 +53,23 @@ def numbers_are_noted_before_the_mac_is_checked(monkeypatch):
         self._replays = kept
         return reason or ("" if fresh else "replay")
 
-    monkeypatch.setattr(Gate, "refusal", refusal)
+    monkeypatch.setattr(BroadcastFilter, "refusal", refusal)
 
 
 def every_cluster_is_ours(monkeypatch):
-    inner = Gate.refusal
+    inner = BroadcastFilter.refusal
 
     def refusal(self, sealed, known, wall_s):
         self._cluster_id = sealed.envelope.cluster_id
         return inner(self, sealed, known, wall_s)
 
-    monkeypatch.setattr(Gate, "refusal", refusal)
+    monkeypatch.setattr(BroadcastFilter, "refusal", refusal)
 
 
 def everyone_is_known(monkeypatch):
-    inner = Gate.refusal
-    monkeypatch.setattr(Gate, "refusal", lambda self, sealed, _, wall_s: inner(self, sealed, rules.everyone, wall_s))
+    inner = BroadcastFilter.refusal
+    monkeypatch.setattr(BroadcastFilter, "refusal", lambda self, sealed, _,
+                        wall_s: inner(self, sealed, rules.everyone, wall_s))
 
 
 def drawn(test):

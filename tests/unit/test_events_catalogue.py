@@ -25,7 +25,7 @@ def strings_in(code):
 
 
 def emitted_by(code):
-    """First string that is given to a call of something named emit, or ChildNote's event."""
+    """First string that is given to a call of something named emit, or ChildEvent's event."""
     for path, node in code:
         if isinstance(node, ast.Call) and getattr(node.func, "attr", getattr(node.func, "id", "")) == "emit":
             for argument in node.args[:2]:

@@ -8,11 +8,11 @@ from types import SimpleNamespace
 import pytest
 
 from callboard.backends.executors import child, child_io
-from callboard.core.execution.output_limit import LineLimit
+from callboard.core.execution.output_limit import OutputLimit
 
 
 def test_the_middle_of_a_burst_is_dropped_and_counted():
-    limit = LineLimit(2)
+    limit = OutputLimit(2)
     assert (limit.advance(1.0), limit.admit("abc"), limit.admit("defg")) == ((0, []), "ab", "")
     assert (limit.advance(1.9), limit.pending) == ((0, ()), True)
     assert (limit.advance(2.0), limit.pending) == ((3, ["f", "g"]), False)

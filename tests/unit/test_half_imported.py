@@ -24,7 +24,7 @@ def slowly(loader, module):
     load(loader, module)
 
 SourceFileLoader.exec_module = slowly
-around = Surroundings()
+around = ProcessState()
 around.settle()
 importing = threading.Thread(target=__import__, args=(name,), daemon=True)
 importing.start()

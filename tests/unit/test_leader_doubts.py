@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from callboard.actors.failure_detector import Suspicion
+from callboard.actors.failure_detector import FailureDetector
 from callboard.core.leader.sessions import Watch
 from callboard.core.messages import MembersSeen
 from callboard.core.records import NodeInfo, SessionId, SessionView, Survey
@@ -17,7 +17,7 @@ def survey(counter=0):
 
 
 def test_doubts_begin_with_a_term_and_with_news_of_the_members_and_end_with_a_beat():
-    suspicion = Suspicion(SimpleNamespace(
+    suspicion = FailureDetector(SimpleNamespace(
         config=SimpleNamespace(session_ttl_s=4.0), directory=SimpleNamespace(tell=lambda *_: True),
         info=NodeInfo("n1", "b1"), deposed=[""], emit=lambda *_, **__: None))
     suspicion.begin()

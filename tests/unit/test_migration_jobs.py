@@ -11,8 +11,8 @@ from callboard.backends.store.migration.jobs import (
     End,
     LastRun,
     Life,
-    OldGate,
     OldJob,
+    OldKeySpec,
     Scene,
     asked_ms,
     carried,
@@ -23,7 +23,7 @@ from callboard.backends.store.migration.jobs import (
 from callboard.core.error_record import decode_error
 from callboard.core.kv.runs import progress_in
 from callboard.core.records import JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storage.batches import PackOptions
+from callboard.core.storage.batches import BatchOptions
 from callboard.core.storage.placement import Spot
 
 NOW, DUE, PUSHED, RANK = 9_000, 2_000, 1_000, -77
@@ -40,7 +40,7 @@ def made(**fields):
 
 
 def gated(line, place=0, **fields):
-    return made(gated=True, gate=OldGate(line, place, ABOUT), name="~send", **fields)
+    return made(gated=True, gate=OldKeySpec(line, place, ABOUT), name="~send", **fields)
 
 
 def running(run=BEGUN, *, life=None, **fields):
@@ -90,7 +90,7 @@ def test_of_a_forgotten_job_only_its_id_stays(free):
 
 # What nodes held ------------------------------------------------------------------------------------------------------
 
-ONCE, HOOK = PackOptions(at_most_once=True), PackOptions(at_most_once=True, has_failed_hook=True)
+ONCE, HOOK = BatchOptions(at_most_once=True), BatchOptions(at_most_once=True, has_failed_hook=True)
 
 
 @pytest.mark.parametrize(("fields", "state", "counts", "end"), [
@@ -171,7 +171,7 @@ def test_who_was_let_in_holds_its_keys_unless_it_has_ended(fields, holds):
 
 
 def test_a_row_of_limits_that_an_earlier_job_of_the_id_left_says_nothing():
-    job = made(gate=OldGate("", 0, ABOUT))
+    job = made(gate=OldKeySpec("", 0, ABOUT))
     assert (job.pack.gate, job.notes) == (None, [])
 
 

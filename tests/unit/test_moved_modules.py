@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import callboard
-from callboard.moved_modules import new_paths
+from callboard.moved_modules import moves
 
 PROGRAM = """
 from callboard.core.defining.hooks import Push
@@ -17,6 +17,8 @@ from callboard.core.watching import health
 from callboard.jobviews import JobView
 import callboard
 assert (Push, health.QueueStats, JobView) == (callboard.Push, callboard.QueueStats, callboard.JobView)
+from callboard.core.notes.values import KvEntry, Note
+assert Note is KvEntry
 """
 
 
@@ -31,7 +33,7 @@ def test_an_old_path_gives_the_same_classes_and_warns_at_the_import():
 
 
 def test_each_old_path_is_free_and_leads_to_a_module():
-    assert [old for old, new in new_paths().items() if exists(old) or not exists(new)] == []
+    assert [old for old, (new, _) in moves().items() if exists(old) or not exists(new)] == []
 
 
 def test_an_unknown_module_is_still_missing():

@@ -17,7 +17,7 @@ from callboard.backends.result_files import result_files
 from callboard.core.codec import encode
 from callboard.core.errors import CodecError, InvalidArgument, UsageError
 from callboard.core.kv.large_results import LARGE, files_of, kept_in, whole
-from callboard.core.kv.values import Change, Note, Put
+from callboard.core.kv.values import Change, KvEntry, Put
 from callboard.stores import open_store
 
 NAME = "0123456789abcdef" * 2
@@ -63,7 +63,7 @@ def test_no_name_from_the_store_leads_elsewhere(tmp_path, name):
     store = SimpleNamespace(result_files=result_files(str(tmp_path)))
     with pytest.raises(CodecError, match="another program"):
         whole(store, encode([2, name, 5, b"", True]))
-    assert kept_in(Note("id", 1, "", 0, encode(["job", True, 0, [name]]))) is None
+    assert kept_in(KvEntry("id", 1, "", 0, encode(["job", True, 0, [name]]))) is None
     with pytest.raises(InvalidArgument):
         store.result_files.read(name, 10)
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from callboard.config.addresses import place_option
-from callboard.core.cluster.foreign_leader import DOUBT_TTLS, GIVE_WAY_S, Rivalry, looked, remedy, told, unread
+from callboard.core.cluster.foreign_leader import DOUBT_TTLS, GIVE_WAY_S, ForeignLeader, looked, remedy, told, unread
 from callboard.core.records import FenceView, NodeInfo, SessionId, SessionView, Term
 from callboard.web.headline import sentence
 
@@ -21,7 +21,7 @@ def look(state, now_s, *, number=7, owner="theirs", fence=NOBODY, counter=None):
 
 
 def test_a_leader_that_the_store_does_not_know_is_another_ones_after_a_lease():
-    state = look(Rivalry(), 100.0)
+    state = look(ForeignLeader(), 100.0)
     assert not state.rival
     assert not look(state, 100.0 + LEASE_S - 0.1).rival, "it may be about to begin its term in this store"
     state = look(state, 100.0 + LEASE_S)
@@ -29,29 +29,31 @@ def test_a_leader_that_the_store_does_not_know_is_another_ones_after_a_lease():
 
 
 def test_a_leader_whose_term_is_in_the_store_is_ours_without_a_session():
-    state = look(Rivalry(), 100.0, fence=FenceView(3, "theirs", "c", "redis", 7))
+    state = look(ForeignLeader(), 100.0, fence=FenceView(3, "theirs", "c", "redis", 7))
     assert state.ours
     assert state.home
-    assert look(Rivalry(), 0.0, fence=FenceView(3, "theirs", "c", "redis", 6)).ours is False, "that was an earlier term"
+    assert look(ForeignLeader(), 0.0,
+                fence=FenceView(3, "theirs", "c", "redis", 6)).ours is False, "that was an earlier term"
 
 
 def test_in_a_copy_the_leaders_session_stands_still_and_is_given_less_time():
     copied = FenceView(3, "theirs", "c", "redis", 7)  # the store's own row says that it leads here
-    state = look(Rivalry(), 100.0, fence=copied, counter=41)
+    state = look(ForeignLeader(), 100.0, fence=copied, counter=41)
     assert not look(state, 100.0 + SESSION_S - 0.1, fence=copied, counter=41).rival
     state = look(state, 100.0 + SESSION_S, fence=copied, counter=41)
     assert (state.rival, state.stands_from_s) == ("theirs", 100.0 + SESSION_S + DOUBT_TTLS * LEASE_S)
-    assert look(state, 111.0, fence=copied, counter=42) == Rivalry(7, 100.0, 41, ours=True, home=True), "it beats here"
+    assert look(state, 111.0, fence=copied, counter=42) == ForeignLeader(7, 100.0, 41, ours=True,
+                                                                         home=True), "it beats here"
 
 
 def test_who_has_seen_its_own_store_led_there_gives_way_to_nobody():
-    state = look(look(Rivalry(home=True), 100.0), 200.0)
+    state = look(look(ForeignLeader(home=True), 100.0), 200.0)
     assert state.rival == "theirs"
     assert state.stands_from_s < 0
 
 
 def test_each_term_is_watched_anew_and_an_outage_of_the_store_proves_nothing():
-    state = look(Rivalry(), 100.0)
+    state = look(ForeignLeader(), 100.0)
     assert not look(state, 200.0, number=8).rival
     assert not look(unread(state), 200.0).rival
     ours = look(state, 200.0, fence=FenceView(3, "theirs", "c", "redis", 7))

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from callboard.backends.cluster.consul.notifier import Bells
-from callboard.backends.store.sql.postgresql.notify_connection import Line
+from callboard.backends.cluster.consul.notifier import ConsulNotifier
+from callboard.backends.store.sql.postgresql.notify_connection import NotifyConnection
 
 
 class Subscriber:
@@ -34,7 +34,7 @@ def test_a_line_to_postgresql(monkeypatch):
     def connect():
         raise OSError("there is no server")
 
-    line, subscriber = Line(connect), Subscriber()
+    line, subscriber = NotifyConnection(connect), Subscriber()
     with monkeypatch.context() as crowded:
         crowded.setattr(threading.Thread, "start", refuse)
         with pytest.raises(RuntimeError):
@@ -55,7 +55,7 @@ def test_bells_on_consul(monkeypatch):
         def close(self):
             """It has no connection."""
 
-    bells = Bells(Client(), lambda: None)
+    bells = ConsulNotifier(Client(), lambda: None)
     with monkeypatch.context() as crowded:
         crowded.setattr(threading.Thread, "start", refuse)
         with pytest.raises(RuntimeError):

@@ -16,7 +16,7 @@ from callboard.core.records import (
     QueueShare,
     SessionId,
     SessionView,
-    Shelves,
+    UnroutableJobs,
 )
 from callboard.status import RUNNING_MAX, Status, status_of
 
@@ -39,7 +39,7 @@ def seen(rows: list[JobRecord], *answers: NodeStatus, running: tuple[int, int]) 
     counts = [QueueCounts(queue, 0, 5, 1, number, 0, 0, 0, paused=False)
               for queue, number in zip(("emails", "texts"), running, strict=True)]
     return status_of("memory://", FenceView(1, "boot-n1", "c", "b", 1), sessions, counts, rows,
-                     {answer.boot_id: answer for answer in answers}, Shelves())
+                     {answer.boot_id: answer for answer in answers}, UnroutableJobs())
 
 
 def numbers(status: Status) -> list[tuple[int, int]]:
@@ -78,7 +78,7 @@ def test_where_not_all_are_seen_no_more_run_than_there_are_slots():
 def alone(held: int, ready: int) -> Status:
     session = SessionView(SessionId(1), NodeInfo("n1", "boot-n1"), 1, 5.0, (PoolView(POOL, held),), isolating=True)
     counts = [QueueCounts("emails", 0, ready, 0, held, 0, 0, 0, paused=False)]
-    return status_of("memory://", FenceView(1, "boot-n1", "c", "b", 1), [session], counts, [], {}, Shelves())
+    return status_of("memory://", FenceView(1, "boot-n1", "c", "b", 1), [session], counts, [], {}, UnroutableJobs())
 
 
 def test_a_node_that_runs_one_job_alone_says_so_and_who_waits_for_it_is_a_warning():

@@ -9,7 +9,7 @@ import pytest
 from kit import eventually
 
 from callboard.backends.executors import thread_wakeup as module
-from callboard.backends.executors.thread_wakeup import QUICK_JOBS_MIN, QUICK_NS, Crew, silent_bell
+from callboard.backends.executors.thread_wakeup import QUICK_JOBS_MIN, QUICK_NS, ThreadWakeup, silent_bell
 
 
 @pytest.fixture
@@ -26,7 +26,7 @@ def child(monkeypatch):
         made.awake.append(number)
 
     monkeypatch.setattr(module, "boot_ns", now_ns)
-    made.crew = Crew(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
+    made.crew = ThreadWakeup(lambda: made.looks.pop(0) if len(made.looks) > 1 else made.looks[0], lambda: False)
     made.crew.size = 3
     threads = [threading.Thread(target=rests, args=(number,), daemon=True) for number in range(2)]
     for number, thread in enumerate(threads):

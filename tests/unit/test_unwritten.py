@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from callboard.core.ports import JobStore
-from callboard.fakes.read_only_store import READS, _Unwritten
+from callboard.fakes.read_only_store import READS, _ReadOnlyStore
 
 REFUSED = {
     # an operator's
@@ -18,7 +18,7 @@ REFUSED = {
 
 
 def test_each_method_of_a_store_is_read_answered_or_refused() -> None:
-    answered = {name for name in vars(_Unwritten) if not name.startswith("_")}
+    answered = {name for name in vars(_ReadOnlyStore) if not name.startswith("_")}
     known = {name for name in dir(JobStore) if not name.startswith("_")}
     assert known - READS - answered == REFUSED, "a new read goes into READS, and what writes into REFUSED above"
     assert not READS & (answered | REFUSED) - {"job", "records", "await_end"}

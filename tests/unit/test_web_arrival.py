@@ -9,7 +9,7 @@ from starlette.datastructures import Headers
 
 from callboard.core.errors import InvalidArgument
 from callboard.web.proxies import Proxies
-from callboard.web.request_origin import Arrival, hosts_of, inside, path_of, prefix_of, scheme_of
+from callboard.web.request_origin import RequestOrigin, hosts_of, inside, path_of, prefix_of, scheme_of
 
 
 def said(*pairs):
@@ -110,10 +110,10 @@ def test_what_else_a_proxy_says():
 
 
 def test_where_another_application_has_mounted_the_board():
-    assert Arrival.of({"root_path": "/ops/board/"}) == Arrival("/ops/board")
-    assert Arrival.of({}).root == ""
+    assert RequestOrigin.of({"root_path": "/ops/board/"}) == RequestOrigin("/ops/board")
+    assert RequestOrigin.of({}).root == ""
     for raw, path, root in (("/ops/board/jobs", "/jobs/", "/ops/board"), ("/ops/board/", "/", "/ops/board"),
                             ("/b%C3%BCro/jobs?q=a/b", "/jobs", "/b%C3%BCro"), ("/jobs", "/jobs", ""),
                             ("/", "/jobs", ""),
                             ("//elsewhere.example/jobs", "/jobs", "/elsewhere.example"), ("/;a/jobs", "/jobs", "")):
-        assert Arrival.of({"raw_path": raw.encode(), "path": path}).root == root, raw
+        assert RequestOrigin.of({"raw_path": raw.encode(), "path": path}).root == root, raw

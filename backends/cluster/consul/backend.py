@@ -23,13 +23,13 @@ from .client import OK, ConsulClient
 from .keys import HeldKey, Keys, held_of
 from .leases import Lease, Leases
 from .members import Members
-from .notifier import HOLD_S, Bells
-from .standby_lease import Spare
+from .notifier import HOLD_S, ConsulNotifier
+from .standby_lease import StandbyLease
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.ports import Bell, Clock
+    from callboard.core.ports import Clock, Subscription
 
     from .address import ConsulAddress
 
@@ -63,11 +63,11 @@ class ConsulCluster(ClusterBase):
         self._keys = Keys(client)
         self._cluster_id = self._keys.cluster_id
         self._leases = Leases(client, renewals)
-        self._spare = Spare(self._leases, clock)
+        self._spare = StandbyLease(self._leases, clock)
         self._members = Members(client)
         self._bus = Bus(self._keys)
         self._follower = Follower(self, "callboard-consul-cluster", poll_s=POLL_S)
-        self._bells = Bells(bells, self._follower.ring)
+        self._bells = ConsulNotifier(bells, self._follower.ring)
         self._own: dict[str, _Own] = {}
         self._lock = threading.Lock()
 
@@ -198,7 +198,7 @@ class ConsulCluster(ClusterBase):
         held = self._keys.state().term
         return Term(held.number, held.holder, held.ttl_s, held.handle) if held is not None else None
 
-    def watch(self, callback: Callable[[], None]) -> Bell:
+    def watch(self, callback: Callable[[], None]) -> Subscription:
         """Call back when leadership or membership may have changed, and once soon."""
         self._bells.listen(f"health/service/{self._members.service}", ("filter", 'Service.ID == "-"'))
         return super().watch(callback)

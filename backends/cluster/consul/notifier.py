@@ -26,7 +26,7 @@ _JOIN_S: Final = 5.0
 _LOG: Final = logging.getLogger(__name__)
 
 
-class Bells:
+class ConsulNotifier:
     """A notifier with a dedicated client. It watches nothing until `listen` is called."""
 
     def __init__(self, client: ConsulClient, ring: Callable[[], None]) -> None:

@@ -21,7 +21,7 @@ class _Ready(NamedTuple):
     sure_s: float
 
 
-class Spare:
+class StandbyLease:
     """One standby lease. Each campaign renews it, as long as campaigns come more often than its TTL."""
 
     def __init__(self, leases: Leases, clock: Clock) -> None:

@@ -22,7 +22,7 @@ from callboard.core.records import Characteristics, LockToken
 
 from . import requests as ask
 from .client import AnswerTooLarge, EtcdClient, LeaseGone, Login
-from .notifier import EtcdBells
+from .notifier import EtcdNotifier
 from .operations import ROUNDS, sent_before, whole_s
 from .terms import EtcdTerms
 
@@ -58,7 +58,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
         self._follower = Follower(self, "callboard-etcd-cluster", POLL_S)
         watched = [ask.watch(self._term_key, prefix=False), ask.watch(self._nodes, prefix=True),
                    ask.watch(self._sent, prefix=False)]
-        self._bells = EtcdBells(hearing, watched, self._follower.ring)
+        self._bells = EtcdNotifier(hearing, watched, self._follower.ring)
 
     @property
     def characteristics(self) -> Characteristics:

@@ -25,7 +25,7 @@ _JOIN_S: Final = 5.0
 _LOG: Final = logging.getLogger(__name__)
 
 
-class EtcdBells:
+class EtcdNotifier:
     """A notifier that fires when a watched key changes, and when a watch begins so that no change is missed.
 
     Watches are never resumed. The receiver reads the current state by revision, so compaction loses nothing.

@@ -46,7 +46,7 @@ class Done(NamedTuple):
         return keys[0] if keys else None
 
 
-class EtcdActs:
+class EtcdOperations:
     """Transactions on one installation's keys."""
 
     def __init__(self, client: EtcdClient, renewals: EtcdClient) -> None:

@@ -13,7 +13,7 @@ from callboard.core.kv.leases import LEASE_TTL_MAX_S
 from callboard.core.records import Term
 
 from . import requests as ask
-from .operations import ROUNDS, EtcdActs, sent_before, whole_s
+from .operations import ROUNDS, EtcdOperations, sent_before, whole_s
 
 if TYPE_CHECKING:
     from .client import EtcdClient
@@ -30,11 +30,11 @@ class _Held(NamedTuple):
     raft_term: int
 
 
-class EtcdTerms(EtcdActs):
+class EtcdTerms(EtcdOperations):
     """The election's part of `callboard.core.ports.ClusterBackend`."""
 
     def __init__(self, client: EtcdClient, renewals: EtcdClient) -> None:
-        """See `EtcdActs`."""
+        """See `EtcdOperations`."""
         super().__init__(client, renewals)
         self._term_key = self._at + b"term"
         self._doubtful: set[int] = set()

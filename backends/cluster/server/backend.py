@@ -8,9 +8,9 @@ from __future__ import annotations
 from copy import copy
 from typing import TYPE_CHECKING, Any, Protocol, Self, cast
 
-from callboard.backends.cluster.kv import BOUNDS, NotesCluster
+from callboard.backends.cluster.kv import BOUNDS, KvCluster
 from callboard.backends.cluster.subscriptions import Follower
-from callboard.backends.store.sql.direct_dispatch import StandingStore
+from callboard.backends.store.sql.direct_dispatch import DirectDispatchStore
 from callboard.core.records import Characteristics
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ class _Pooled(Protocol):
     pool: Pool[Any]
 
 
-class Link(StandingStore):
+class Link(DirectDispatchStore):
     """A server's key-value entries, on one connection that is opened on demand."""
 
     @property
@@ -39,7 +39,7 @@ class Link(StandingStore):
         return other
 
 
-class ServerCluster(NotesCluster):
+class ServerCluster(KvCluster):
     """`callboard.core.ports.ClusterBackend` in a server's database, for all who can reach it."""
 
     _keeps_member = True

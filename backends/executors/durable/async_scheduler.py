@@ -1,4 +1,4 @@
-"""The scheduler of an async job's steps and waits. `docs/internals/days.md` has its rules.
+"""The scheduler of an async job's steps and waits. `docs/internals/durable.md` has its rules.
 
 Each stays pending until its turn. Outcomes are handed to the job one at a time, and their order is stored, so a replay
 decides each race as the first run did. The job sleeps when nothing of it can go on.
@@ -23,7 +23,7 @@ from callboard.core.errors import Asleep, StaleToken, StoreUnavailable
 from callboard.core.execution import memory
 from callboard.core.execution.error_groups import causes_of, parts_of
 from callboard.core.execution.memory import pack_numbers
-from callboard.core.kv.events import Awaited, For
+from callboard.core.kv.events import Awaited, WaitKind
 from callboard.core.kv.values import NUMBER_MAX
 
 if TYPE_CHECKING:
@@ -400,6 +400,6 @@ class Scheduler:
         for timeout in self._named_timeouts():
             timeout.until_ms = self._deadline_ms(timeout, now_ms)
             self._memory.add(memory.DEADLINE + timeout.key, pack_numbers(timeout.until_ms))
-            deadlines.append(Awaited(For.TIME, f"timeout of {min(timeout.names)}", now_ms, timeout.until_ms,
+            deadlines.append(Awaited(WaitKind.TIME, f"timeout of {min(timeout.names)}", now_ms, timeout.until_ms,
                                      self._state.context.job_id))
         return deadlines

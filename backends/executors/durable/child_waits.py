@@ -18,7 +18,7 @@ from callboard.core.execution.result import decode_result, encode_returned
 from callboard.core.execution.result_types import child_result, winner_in
 from callboard.core.execution.steps import step_name
 from callboard.core.kv.children import Link, put_link
-from callboard.core.kv.events import Awaited, For
+from callboard.core.kv.events import Awaited, WaitKind
 from callboard.core.kv.sagas import COMPENSATIONS_MAX, put_undo
 from callboard.core.kv.values import Change, Move
 from callboard.core.lifecycle import Event
@@ -113,7 +113,7 @@ class Child(Checkpoint):
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""
-        return [Awaited(For.JOB, self.name, self.begun.since_ms, None, self.begun.child)]
+        return [Awaited(WaitKind.JOB, self.name, self.begun.since_ms, None, self.begun.child)]
 
     def returned(self, seen: Seen) -> Any:
         """Return the child's result as plain data. Raises JobFailed and ResultLost."""

@@ -8,7 +8,7 @@ from callboard.backends.executors.durable.step_memory import store_of_jobs
 from callboard.backends.executors.durable.waits import Wait, stale, timeout_at_ms
 from callboard.core.execution import memory
 from callboard.core.kv import events
-from callboard.core.kv.events import Awaited, For, answer_in, event_id
+from callboard.core.kv.events import Awaited, WaitKind, answer_in, event_id
 from callboard.core.kv.runs import EVENT, TOPIC
 from callboard.core.kv.values import Change, Drop, Expect
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from callboard.backends.executors.durable.run_state import Call
     from callboard.backends.executors.durable.waits import Rank, Seen
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
 
 
 class Receive(Wait):
@@ -50,11 +50,11 @@ class Receive(Wait):
                                              run=self.memory.run)])
                 seen.read([note.id])
 
-    def _own(self, seen: Seen) -> Note | None:
+    def _own(self, seen: Seen) -> KvEntry | None:
         note = seen.events.get(self.event_ids()[0])
         return None if note is None or answer_in(note).of_child else note
 
-    def sent(self, seen: Seen) -> Note | None:
+    def sent(self, seen: Seen) -> KvEntry | None:
         """Return the first event that was sent in time."""
         if (own := self._own(seen)) is not None:
             return None if answer_in(own).result is None else own
@@ -72,7 +72,7 @@ class Receive(Wait):
 
     def awaited(self) -> list[Awaited]:
         """See `Wait`."""
-        return [Awaited(For.EVENT, self.name, self.begun.since_ms, self.begun.until_ms, box)
+        return [Awaited(WaitKind.EVENT, self.name, self.begun.since_ms, self.begun.until_ms, box)
                 for box in self.memory.boxes]
 
     def take(self, seen: Seen) -> None:

@@ -16,9 +16,9 @@ from callboard.core.execution import memory
 from callboard.core.execution.memory import pack_numbers
 from callboard.core.kv import events
 from callboard.core.kv.attempts import put_forgiven
-from callboard.core.kv.events import For
+from callboard.core.kv.events import WaitKind
 from callboard.core.kv.runs import AWAITS
-from callboard.core.kv.values import ABSENT, Change, Drop, Expect, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Drop, Expect
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -27,7 +27,8 @@ if TYPE_CHECKING:
     from callboard.backends.executors.durable.waits import Rank, Wait
     from callboard.core.kv.events import Awaited
 
-_WHY: Final = {For.TIME: "it sleeps", For.EVENT: "it waits for the event", For.JOB: "it waits for its run"}
+_WHY: Final = {WaitKind.TIME: "it sleeps", WaitKind.EVENT: "it waits for the event",
+               WaitKind.JOB: "it waits for its run"}
 _PREFETCH_MAX: Final = 500
 
 
@@ -136,8 +137,8 @@ class JobWaits:
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
         """Tell the store what the job waits for, and look once more: what came before that has woken nobody."""
         awaited = [*(one for wait in waits for one in wait.awaited()), *more]
-        timers = sorted((one for one in awaited if one.what is For.TIME), key=lambda one: one.until_ms or 0)
-        awaited = [*(one for one in awaited if one.what is not For.TIME), *timers[:1]]
+        timers = sorted((one for one in awaited if one.what is WaitKind.TIME), key=lambda one: one.until_ms or 0)
+        awaited = [*(one for one in awaited if one.what is not WaitKind.TIME), *timers[:1]]
         if len(awaited) > events.AWAITED_MAX:
             self._state.refuse(f"the job waits for more than {events.AWAITED_MAX:,} things at once: run its children "
                                "as one workflow, job.run(name, callboard.group(jobs))")
@@ -188,7 +189,7 @@ class JobWaits:
                 self._memory.awaits_version = noted.version if any(noted.done[1:2]) else ABSENT
                 return all(done or one.box != self._memory.boxes[0]
                            for one, done in zip(awaited, noted.done[1:], strict=True))
-            (said,) = store.notes([These(AWAITS, [job_id])]).notes
+            (said,) = store.notes([ByIds(AWAITS, [job_id])]).notes
             self._memory.awaits_version = said[0].version if said else ABSENT
             if self._memory.awaits_version == same[0].version:
                 return False

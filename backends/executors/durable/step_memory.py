@@ -29,13 +29,13 @@ from callboard.core.kv.runs import (
     undone_id,
     watched_id,
 )
-from callboard.core.kv.values import ABSENT, Change, Expect, InLine, Move, Put, These
+from callboard.core.kv.values import ABSENT, ByIds, Change, Expect, InList, Move, Put
 from callboard.core.storage.ids import flow_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Sequence
 
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.ports import JobStore
     from callboard.core.records import Token
 
@@ -91,7 +91,7 @@ class StepMemory:
         self.boxes = [flow_of(job_id)]
         self.is_read = self.is_saga = self._saw_old_node = False
         self.refusal = ""
-        self.stream_head: Sequence[Note] = ()
+        self.stream_head: Sequence[KvEntry] = ()
         self.before_write: Callable[[], None] | None = None
 
     def read(self, store: JobStore | None = None) -> None:
@@ -103,8 +103,8 @@ class StepMemory:
         with self._read_lock:
             job_id, store, refused = self._job_id, store or store_of_jobs(), ABSENT
             while not self.is_read:
-                found = store.notes([InLine(STEP, job_id), These(AWAITS, [job_id]), These(SAGA, [job_id]),
-                                     These(DATA, [undone_id(job_id), stream_id(job_id)])])
+                found = store.notes([InList(STEP, job_id), ByIds(AWAITS, [job_id]), ByIds(SAGA, [job_id]),
+                                     ByIds(DATA, [undone_id(job_id), stream_id(job_id)])])
                 self.read_ms, self._read_ns = found.now_ms, boot_ns()
                 pages, awaits, saga, data = found.notes
                 self.stream_head = [note for note in data if note.id == stream_id(job_id)]
@@ -124,7 +124,7 @@ class StepMemory:
                     self.is_saga = store.note([change]).done[0]
                 self.is_read = self.is_saga or not saga
 
-    def _take_pages(self, notes: Sequence[Note]) -> None:
+    def _take_pages(self, notes: Sequence[KvEntry]) -> None:
         self._pages = memory_in(self._job_id, notes)
         last = page_id(self._job_id, len(self._pages) - 1)
         self._version = next((note.version for note in notes if note.id == last), ABSENT)
@@ -203,7 +203,7 @@ class StepMemory:
             while not self._write_pages(new, also):
                 # An earlier write of this run may have arrived, and its answer not.
                 before = len(self._pages), self._version
-                self._take_pages(store_of_jobs().notes([InLine(STEP, self._job_id)]).notes[0])
+                self._take_pages(store_of_jobs().notes([InList(STEP, self._job_id)]).notes[0])
                 if before == (len(self._pages), self._version):
                     steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["what it did here"]
                     raise StaleToken(f"job {self._job_id} runs elsewhere by now: {steps[-1]} is not kept")

@@ -1,4 +1,4 @@
-"""Steps whose result commits in the application's own transaction. `docs/internals/days.md` has the rules."""
+"""Steps whose result commits in the application's own transaction. `docs/internals/durable.md` has the rules."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from callboard.core.errors import Conflict, InvalidArgument, PermanentError, Sta
 from callboard.core.execution.result import RESULT_MAX_BYTES
 from callboard.core.execution.steps import pack_steps, steps_of
 from callboard.core.kv.runs import STEP
-from callboard.core.kv.values import Change, Drop, Put, These
+from callboard.core.kv.values import ByIds, Change, Drop, Put
 from callboard.core.records import JobState
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class Transaction:
         self._has_begun = True
 
     def _is_lock_committed(self) -> bool:
-        return bool(self._store.notes([These(STEP, [self._lock.id])]).notes[0])
+        return bool(self._store.notes([ByIds(STEP, [self._lock.id])]).notes[0])
 
     def add_result(self, value: object, connection: object) -> None:
         """Write the result within the transaction. Raises PermanentError if it can't be stored."""
@@ -134,7 +134,7 @@ class Transaction:
                            "of engine.begin does), be within no other one, and be in the store's database")
 
     def _read(self) -> None:
-        (notes,) = self._store.notes([These(STEP, [self._result_id])]).notes
+        (notes,) = self._store.notes([ByIds(STEP, [self._result_id])]).notes
         self.committed = steps_of(notes[0].data).get(self._call.name) if notes else None
 
     def _stale(self) -> StaleToken:

@@ -15,13 +15,13 @@ from callboard.backends.threads import started
 from callboard.core.errors import StaleToken, StoreUnavailable
 from callboard.core.kv.runs import DATA, stream_id
 from callboard.core.kv.streams import Chunk, Entry, Head, append, entry_of, head_in, put_chunks
-from callboard.core.kv.values import ABSENT, These
+from callboard.core.kv.values import ABSENT, ByIds
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
 
     from callboard.backends.executors.durable.step_memory import StepMemory
-    from callboard.core.kv.values import Change, Note
+    from callboard.core.kv.values import Change, KvEntry
     from callboard.core.ports import JobStore
 
 BUFFER_BYTES: Final = 1 << 20
@@ -135,7 +135,7 @@ class StreamWriter:
             self._chunks += new
             self._count_buffer()
 
-    def _take_head(self, notes: Sequence[Note]) -> Head:
+    def _take_head(self, notes: Sequence[KvEntry]) -> Head:
         self._version = notes[0].version if notes else ABSENT
         return head_in(notes[0].data if notes else None)
 
@@ -160,7 +160,7 @@ class StreamWriter:
         """Take the answer to that write; None if it was refused. Raises as the store, and StaleToken."""
         if version is None:  # an answer was lost, or a write, or the run is over
             job_id, heads = self._memory.run[0], [self._first, *(chunk.head for chunk in self._chunks)]
-            (notes,) = self.store.notes([These(DATA, [stream_id(job_id)])]).notes
+            (notes,) = self.store.notes([ByIds(DATA, [stream_id(job_id)])]).notes
             head, version = head_in(notes[0].data if notes else None), notes[0].version if notes else ABSENT
             if version == self._version or head not in heads:
                 self.error = StaleToken(f"job {job_id} has ended or runs elsewhere: what it emits here is not stored")

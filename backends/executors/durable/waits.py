@@ -12,17 +12,17 @@ from callboard.core.errors import InvalidArgument, StaleToken
 from callboard.core.execution import memory
 from callboard.core.execution.memory import Begun, begun_of
 from callboard.core.execution.result import reference_in
-from callboard.core.kv.events import Awaited, For
+from callboard.core.kv.events import Awaited, WaitKind
 from callboard.core.kv.job_states import in_parts, states_of
 from callboard.core.kv.runs import EVENT
-from callboard.core.kv.values import NUMBER_MAX, These
+from callboard.core.kv.values import NUMBER_MAX, ByIds
 from callboard.core.lifecycle import LIVE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.backends.executors.durable.run_state import Call
-    from callboard.core.kv.values import Note
+    from callboard.core.kv.values import KvEntry
     from callboard.core.records import JobRecord
 
 Rank = tuple[int, int]
@@ -39,13 +39,13 @@ class Seen:
     """
 
     now_ms: int = 0
-    events: dict[str, Note] = field(default_factory=dict[str, "Note"])
+    events: dict[str, KvEntry] = field(default_factory=dict[str, "KvEntry"])
     ended: dict[str, JobRecord | None] = field(default_factory=dict[str, "JobRecord | None"])
 
     def read(self, event_ids: Sequence[str], children: Sequence[str] = ()) -> None:
         """Read the store's time, these events, and the states of these children."""
         store = store_of_jobs()
-        found = store.notes([These(EVENT, event_ids)] if event_ids else [])
+        found = store.notes([ByIds(EVENT, event_ids)] if event_ids else [])
         states = states_of(store, children)
         for part in in_parts([child for child in children if states.get(child) not in LIVE]):
             records = {record.id: record for record in store.records(part)}
@@ -114,7 +114,7 @@ class Wait:
 
     def awaited(self) -> list[Awaited]:
         """Return what the store is told while the job sleeps."""
-        return [Awaited(For.TIME, self.name, self.begun.since_ms, self.begun.until_ms, self.job_id)]
+        return [Awaited(WaitKind.TIME, self.name, self.begun.since_ms, self.begun.until_ms, self.job_id)]
 
     def take(self, seen: Seen) -> None:
         """Make its outcome final."""

@@ -6,7 +6,7 @@ import threading
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from callboard.backends.notifier import Bells
+from callboard.backends.notifier import Notifier
 from callboard.backends.store.refusals import StoreClosed
 from callboard.core.errors import QueueFull
 from callboard.core.leader.direct_dispatch import may_be_given
@@ -36,7 +36,7 @@ class MemoryBase:
         self._clock = clock
         self._anchor = drop_anchor("", clock.boot_s(), clock.wall_s())
         self._max_jobs = max_jobs
-        self._bells = Bells("callboard-memory-bells")
+        self._bells = Notifier("callboard-memory-bells")
         self._table = Table(aging_s, retention, lambda topic: self._bells.ring(topic))  # noqa: PLW0108 - a simulation has other bells
         self._closed = False
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
-from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
+from callboard.core.records import JobsInOrder, JobState, PageMark, Waiter, WaitingCount, WaitLists
 from callboard.core.storage.ids import FLOW_NAME
 from callboard.core.storage.wait_lists import FOR_GATE, SPANS
 
@@ -14,14 +14,14 @@ from .base import MemoryBase
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from callboard.core.records import Front, NewJob
+    from callboard.core.records import ListHead, NewJob
 
     from .rows import JobRow
     from .table import Table
 
 
 class BoardReads(MemoryBase):
-    """`callboard.core.ports.BoardStore`, and `LineStore`."""
+    """`callboard.core.ports.BoardStore`, and `WaitListStore`."""
 
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
@@ -57,11 +57,11 @@ class BoardReads(MemoryBase):
             return tuple(WaitingCount(queue, found.count((queue, False)), found.count((queue, True)))
                          for queue in sorted({queue for queue, _ in found}))
 
-    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
+    def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """The first jobs of lines, and the lengths of those of a kind."""
         with self._lock:
             table = self._open()
-            return Lines(
+            return WaitLists(
                 tuple(tuple(Waiter(row.job.id, row.job.queue, row.place, row.due_ms, row.job.gate)
                             for row in table.first_of(*front)) for front in fronts),
                 {line: len(rows) for line, rows in table.lines.items() if lengths_of and line.startswith(lengths_of)})

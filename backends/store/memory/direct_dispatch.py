@@ -9,7 +9,7 @@ from callboard.core.leader.direct_dispatch import beats, given_topic
 if TYPE_CHECKING:
     from collections.abc import Collection, Sequence
 
-    from callboard.core.records import Epoch, StandingOrder
+    from callboard.core.records import DirectDispatch, Epoch
 
     from .rows import JobRow, SessionRow
     from .table import Table
@@ -23,7 +23,7 @@ class Taker(NamedTuple):
     epoch: Epoch
 
 
-def leave_orders(table: Table, epoch: Epoch, orders: Sequence[StandingOrder]) -> None:
+def leave_orders(table: Table, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
     """In place of those before; none where a job waits to run alone, for a node that holds nothing."""
     alone = any(queue.isolated and not queue.paused for queue in table.queues.values())
     table.standing = epoch, {order.queue: order for order in orders if not alone}

@@ -17,7 +17,7 @@ from callboard.core.kv.rules import (
     shows_data,
     writes_of,
 )
-from callboard.core.kv.values import Found, Heard, Note, Noted
+from callboard.core.kv.values import AckChanges, Found, KvEntry, WriteResult
 from callboard.core.records import JobState
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.placement import Spot
@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from .table import Table
 
 
-class NoteActs(MemoryBase):
-    """`callboard.core.ports.NoteStore`."""
+class KvOperations(MemoryBase):
+    """`callboard.core.ports.KvStore`."""
 
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
@@ -50,7 +50,7 @@ class NoteActs(MemoryBase):
             return Found(now_ms, tuple(table.notes.find(ask, now_ms) for ask in asks), news,
                          table.notes.lengths(lengths_of))
 
-    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         """Carry out the changes whose conditions hold."""
         del durable  # nothing is
         check(changes)
@@ -74,7 +74,7 @@ class NoteActs(MemoryBase):
             if epoch is None:
                 self._wake_leader(table)
             table.made_ready.clear()  # a leader knows what it has moved
-            return Noted(done, version, now_ms, ready)
+            return WriteResult(done, version, now_ms, ready)
 
     def _push(self, table: Table, changes: Sequence[Change], now_ms: int) -> None:
         if jobs := [job for change in changes for job in change.jobs]:
@@ -116,8 +116,8 @@ def _write(table: Table, writes: Writes) -> int:
         book.drop(*drop)
     for put in writes.puts:
         if put.data is not None:
-            data = table.news[put.data.n].data or b"" if isinstance(put.data, Heard) else put.data
-            book.put(put.kind, Note(put.id, version, put.line, put.place, data))
+            data = table.news[put.data.n].data or b"" if isinstance(put.data, AckChanges) else put.data
+            book.put(put.kind, KvEntry(put.id, version, put.line, put.place, data))
         elif (note := book.of_kind(put.kind).get(put.id)) is not None:
-            book.put(put.kind, Note(put.id, version, put.line, put.place, note.data))
+            book.put(put.kind, KvEntry(put.id, version, put.line, put.place, note.data))
     return version

@@ -5,7 +5,7 @@ from __future__ import annotations
 from heapq import nsmallest
 from typing import TYPE_CHECKING
 
-from callboard.core.kv.values import Note, These
+from callboard.core.kv.values import ByIds, KvEntry
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Ask, Put, Sweep
 
 
-class Notebook:
+class KvTable:
     """Nothing here locks."""
 
     def __init__(self) -> None:
         """No notes."""
-        self._by_id: dict[str, dict[str, Note]] = {}
-        self._by_line: dict[str, dict[str, dict[str, Note]]] = {}
+        self._by_id: dict[str, dict[str, KvEntry]] = {}
+        self._by_line: dict[str, dict[str, dict[str, KvEntry]]] = {}
         self._last_version = 0
 
     def next_version(self) -> int:
@@ -27,7 +27,7 @@ class Notebook:
         self._last_version += 1
         return self._last_version
 
-    def of_kind(self, kind: str) -> Mapping[str, Note]:
+    def of_kind(self, kind: str) -> Mapping[str, KvEntry]:
         """All notes of a kind, by id."""
         return self._by_id.get(kind, {})
 
@@ -35,16 +35,16 @@ class Notebook:
         """How many notes each line of a kind has."""
         return {line: len(notes) for line, notes in self._by_line.get(kind, {}).items()}
 
-    def find(self, ask: Ask, now_ms: int) -> tuple[Note, ...]:
+    def find(self, ask: Ask, now_ms: int) -> tuple[KvEntry, ...]:
         """What is asked for."""
-        if isinstance(ask, These):
+        if isinstance(ask, ByIds):
             notes = self.of_kind(ask.kind)
             return tuple(notes[one] for one in dict.fromkeys(ask.ids) if one in notes)
         last = now_ms if ask.last is None else ask.last
         line = self._by_line.get(ask.kind, {}).get(ask.line, {}).values()
         return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last], key=_order))
 
-    def put(self, kind: str, note: Note) -> None:
+    def put(self, kind: str, note: KvEntry) -> None:
         """Add a note, or replace it."""
         self.drop(kind, note.id)
         self._by_id.setdefault(kind, {})[note.id] = note
@@ -62,7 +62,8 @@ class Notebook:
     def write(self, put: Put, now_ms: int) -> None:
         """Put a note that a store's own act writes."""
         if isinstance(put.data, bytes):
-            self.put(put.kind, Note(put.id, self.next_version(), put.line, put.place + put.from_now * now_ms, put.data))
+            self.put(put.kind,
+                     KvEntry(put.id, self.next_version(), put.line, put.place + put.from_now * now_ms, put.data))
 
     def sweep(self, sweep: Sweep) -> None:
         """Remove the notes that it names."""
@@ -72,5 +73,5 @@ class Notebook:
             self.drop(sweep.kind, note.id)
 
 
-def _order(note: Note) -> tuple[int, str]:
+def _order(note: KvEntry) -> tuple[int, str]:
     return note.place, note.id

@@ -8,7 +8,7 @@ from callboard.backends.store import refusals
 from callboard.core.execution.prefetch import Handful
 from callboard.core.kv.runs import PROGRESS, put_progress
 from callboard.core.kv.slots import DESIRED, EVERY_NODE, orders_of
-from callboard.core.kv.values import These
+from callboard.core.kv.values import ByIds
 from callboard.core.leader.direct_dispatch import given_topic
 from callboard.core.leader.unroutable import pack_known
 from callboard.core.lifecycle import HELD, Event, event_of
@@ -36,14 +36,14 @@ from .rows import SessionRow
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
     from callboard.core.records import Completed, NodeInfo, Outcome, PoolReport, TakenJob
 
     from .rows import JobRow
     from .table import Table
 
 
-class NodeActs(MemoryBase):
+class NodeOperations(MemoryBase):
     """`callboard.core.ports.NodeStore`."""
 
     def open_session(
@@ -79,7 +79,7 @@ class NodeActs(MemoryBase):
             self._replace_pools(table, row, pools)
             node = row.info.node
             queues = {share.queue for pool in row.pools.values() for share in pool.queues}
-            notes = table.notes.find(These(DESIRED, (EVERY_NODE, node)), row.heard_ms)
+            notes = table.notes.find(ByIds(DESIRED, (EVERY_NODE, node)), row.heard_ms)
             desired, unreadable = orders_of([(note.id, note.data) for note in notes], queues)
             cancels = [CancelRequest(job.job.id, job.token) for job in row.held.values()
                        if job.cancel_asked and job.token is not None]
@@ -114,7 +114,7 @@ class NodeActs(MemoryBase):
                 found.append(job)
             return TakenJobs(hands_of(job.taken(job.token) for job in found if job.token is not None))
 
-    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         """Call back with each job that a push gave to this pool."""
         def tell() -> None:
             with self._lock:

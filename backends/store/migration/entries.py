@@ -13,7 +13,7 @@ from callboard.core.kv.cron import entry_put
 from callboard.core.kv.minutes import minute_put
 from callboard.core.kv.slots import desired_puts, draining_put
 from callboard.core.kv.workflows import put_plan, put_result
-from callboard.core.records import Backoff, Desired, KeyLimit, MinuteNote, NewJob, ScheduleRow, UniqueUntil
+from callboard.core.records import Backoff, Desired, KeyLimit, MinuteEntry, NewJob, ScheduleRow, UniqueUntil
 from callboard.core.storage.ids import id_in_step
 
 from .ledger import Entry
@@ -105,7 +105,7 @@ def draining(node: str) -> Sequence[Put]:
 
 def minute(number: int, part: str, data: bytes) -> Sequence[Put]:
     """What a part of the cluster said of a minute."""
-    return [minute_put(MinuteNote(number, part, data))]
+    return [minute_put(MinuteEntry(number, part, data))]
 
 
 def limit(key: str, running: int | None, rate: int | None, per_s: float | None, spent: bytes | None) -> Sequence[Put]:

@@ -29,7 +29,7 @@ from callboard.core.lifecycle import (
 )
 from callboard.core.limits.wait_lists import KEY, RESTS, TENANT
 from callboard.core.records import ErrorRecord, JobState, RunRecord, Step, Token, UniqueUntil
-from callboard.core.storage.batches import PackOptions
+from callboard.core.storage.batches import BatchOptions
 from callboard.core.storage.change_feed import GATE, tells
 from callboard.core.storage.end_errors import node_lost, node_stopped
 from callboard.core.storage.ids import FLOW_NAME, is_member
@@ -63,7 +63,7 @@ _COUNTERS: Final = {
 }
 
 
-class OldGate(NamedTuple):
+class OldKeySpec(NamedTuple):
     """The row beside a job with limits.
 
     Attributes:
@@ -125,7 +125,7 @@ class OldJob(NamedTuple):
     finished_ms: int | None = None
     expires_ms: int | None = None
     unique: str | None = None
-    options: PackOptions = PackOptions()
+    options: BatchOptions = BatchOptions()
     body: bytes = b""
     life: Life = Life()
     session: int | None = None
@@ -135,7 +135,7 @@ class OldJob(NamedTuple):
     progress: ProgressView | None = None
     remembered: bytes | None = None
     gated: bool = False
-    gate: OldGate | None = None
+    gate: OldKeySpec | None = None
     damage: str = ""
 
     @property
@@ -159,7 +159,7 @@ class Scene(NamedTuple):
     asked_ms: Mapping[str, int]
 
 
-class Pack(NamedTuple):
+class Batch(NamedTuple):
     """A pack of one; its number is the job's old ref."""
 
     number: int
@@ -172,7 +172,7 @@ class Pack(NamedTuple):
     expires_ms: int | None
     unique: str | None
     gate: bytes | None
-    options: PackOptions
+    options: BatchOptions
     body: bytes
 
 
@@ -202,7 +202,7 @@ class Carried(NamedTuple):
     """
 
     was: OldJob
-    pack: Pack
+    pack: Batch
     where: Spot | End
     life: Life
     told: RunRecord | None
@@ -249,7 +249,7 @@ def carried(was: OldJob, scene: Scene) -> Carried:
     name = job.name if job.name == FLOW_NAME else job.name.removeprefix(_NEWER)
     where = _spot(job, scene) if job.state in LIVE else _end(job, scene)
     ends_now = was.state in LIVE and job.state not in LIVE
-    pack = Pack(job.ref, job.id, job.queue, name, job.priority, job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
+    pack = Batch(job.ref, job.id, job.queue, name, job.priority, job.due_ms if job.due_ms < WAITS_FROM_MS else 0,
                 job.pushed_ms, job.expires_ms, job.unique, job.gate.about if job.gated and job.gate else None,
                 job.options if name == job.name else job.options._replace(sealed_name=job.name), job.body)
     keeps_key = job.options.unique_until is UniqueUntil.PERIOD and job.state not in CALLED_OFF
@@ -356,7 +356,7 @@ def _spot(job: OldJob, scene: Scene) -> Spot:
     return spot._replace(place=max(-NUMBER_MAX, min(spot.place, NUMBER_MAX)))
 
 
-def _gate_spot(job: OldJob, gate: OldGate, scene: Scene) -> Spot:
+def _gate_spot(job: OldJob, gate: OldKeySpec, scene: Scene) -> Spot:
     """Where a job with limits waits. Only its line, or news, say that its step had begun: its row does not."""
     if gate.line == "later":
         return Spot(GATE_LATER, gate.place)
@@ -376,7 +376,7 @@ def _end(job: OldJob, scene: Scene) -> End:
     return End(job.state, finished_ms, free=job.state is JobState.FORGOTTEN and job.cancel)
 
 
-def _notes(was: OldJob, pack: Pack, where: Spot | End, scene: Scene) -> list[Put]:
+def _notes(was: OldJob, pack: Batch, where: Spot | End, scene: Scene) -> list[Put]:
     """Who is ready or delayed was let in, whatever its row said: it runs without asking again."""
     notes: list[Put] = []
     if pack.gate is not None and isinstance(where, Spot) and state_in(where.line) is not JobState.WAITING:

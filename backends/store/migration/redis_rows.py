@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from callboard.core.codec import decode
 from callboard.core.errors import CodecError
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
-from callboard.core.storage.batches import PackOptions
+from callboard.core.storage.batches import BatchOptions
 
-from .jobs import PROGRESS_MAX, LastRun, Life, OldGate, OldJob, mended, with_sound_texts
+from .jobs import PROGRESS_MAX, LastRun, Life, OldJob, OldKeySpec, mended, with_sound_texts
 from .redis_keys import of_lua, text
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ def old_job(ref: str, row: Row | None, beside: Sequence[bytes | None], nodes: Ma
         name, options = _header((job or b"")[_LENGTH.size : body_at])
         options, damage = options._replace(unique_until=UniqueUntil(row.unique_until)), ""
     except _NOT_OURS:
-        body_at, name, options, damage = 0, "", PackOptions(), "its name and options can't be read"
+        body_at, name, options, damage = 0, "", BatchOptions(), "its name and options can't be read"
     options = options._replace(has_failed_hook=bool(row.flags & _HOOK), at_most_once=bool(row.flags & _ONCE),
                                result_ttl_ms=row.result_ttl_ms)
     run = LastRun(Token(row.epoch, row.seq), mended(text(nodes.get(str(row.session)) or b"")), row.assigned_ms or None,
@@ -119,10 +119,10 @@ def old_job(ref: str, row: Row | None, beside: Sequence[bytes | None], nodes: Ma
 
 
 @lru_cache(maxsize=1024)
-def _header(data: bytes) -> tuple[str, PackOptions]:
+def _header(data: bytes) -> tuple[str, BatchOptions]:
     match decode(data, max_bytes=_HEADER_MAX_BYTES):
         case [str(name), int() | None as attempts, float() | int() | None as timeout_s, backoff, *_]:
-            return name, PackOptions(attempts, timeout_s, None if backoff is None else Backoff(*map(float, backoff)))
+            return name, BatchOptions(attempts, timeout_s, None if backoff is None else Backoff(*map(float, backoff)))
         case _:
             raise CodecError("not the options of a job")
 
@@ -139,12 +139,12 @@ def _progress(data: bytes | None) -> ProgressView | None:
     return None
 
 
-def _gate(data: bytes | None) -> OldGate | None:
+def _gate(data: bytes | None) -> OldKeySpec | None:
     """None also where it can't be read: the job is damaged then."""
     with suppress(*_NOT_OURS):
         match data and of_lua(data):
             case [_, bytes(line), int(place), bytes(about)]:
-                return OldGate(text(line), place, about)
+                return OldKeySpec(text(line), place, about)
             case _:
                 pass
     return None

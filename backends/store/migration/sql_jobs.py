@@ -12,7 +12,7 @@ from callboard.core.kv.values import Put
 from callboard.core.lifecycle import stops
 from callboard.core.records import Backoff, JobState, ProgressView, Step, Token, UniqueUntil
 from callboard.core.storage.assignments import parts_of
-from callboard.core.storage.batches import PackOptions, pack_options, ref_of
+from callboard.core.storage.batches import BatchOptions, pack_options, ref_of
 from callboard.core.storage.change_feed import GATE
 from callboard.core.storage.history import add_run
 from callboard.core.storage.placement import Spot
@@ -25,8 +25,8 @@ from .jobs import (
     End,
     LastRun,
     Life,
-    OldGate,
     OldJob,
+    OldKeySpec,
     Scene,
     asked_ms,
     counts_of,
@@ -178,7 +178,7 @@ def _old_job(*row: Any) -> OldJob:
      attempts, losses, doubts, step, error, history, epoch, seq, node, assigned_ms, taken_ms, started_ms, fraction,
      message, progress_ms, remembered, *gate) = row
     sound = 0 <= until < len(UniqueUntil)
-    options = PackOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
+    options = BatchOptions(max_attempts, timeout_s, None if backoff is None else Backoff(*_BACKOFF.unpack(backoff)),
                           bool(hook), bool(once), result_ttl_ms, UniqueUntil(until) if sound else UniqueUntil.DONE)
     run = None if epoch is None or seq is None else LastRun(
         Token(epoch, seq), mended(node or ""), assigned_ms, taken_ms, started_ms)
@@ -187,7 +187,7 @@ def _old_job(*row: Any) -> OldJob:
         ref, job_id, JobState(state), queue, name, priority, rank, due_ms, pushed_ms, finished_ms, expires_ms, unique,
         options, body, Life(attempts, losses, doubts, Step(step), error, history, run), session, bool(cancel), result,
         result_until_ms, said, remembered, bool(awaited & _GATED),
-        OldGate(*gate) if gate and gate[0] is not None else None, "" if sound else "its options can't be read"))
+        OldKeySpec(*gate) if gate and gate[0] is not None else None, "" if sound else "its options can't be read"))
 
 
 def _run(run: LastRun | None) -> tuple[object, ...]:

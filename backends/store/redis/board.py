@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import JobsInOrder, Lines, PageMark, Waiter, WaitingCount
+from callboard.core.records import JobsInOrder, PageMark, Waiter, WaitingCount, WaitLists
 
 from .part import Part
 from .reads import readable
@@ -15,11 +15,11 @@ from .values import shown_text
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from callboard.core.records import Front, JobRecord, JobState
+    from callboard.core.records import JobRecord, JobState, ListHead
 
 
 class BoardPart(Part):
-    """`callboard.core.ports.BoardStore`, and `LineStore`."""
+    """`callboard.core.ports.BoardStore`, and `WaitListStore`."""
 
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
@@ -49,10 +49,10 @@ class BoardPart(Part):
         return tuple(sorted(WaitingCount(shown_text(queue), min(int(others), WAITING_MAX), min(int(lines), WAITING_MAX))
                             for queue, others, lines in found))
 
-    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
+    def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """The first jobs of lines, and the lengths of those of a kind."""
         found, lengths = self._call("fronts", list(fronts), lengths_of)
-        return Lines(
+        return WaitLists(
             tuple(tuple(Waiter(shown_text(job_id), shown_text(queue), int(place), int(due_ms),
                                None if gate is False else gate) for job_id, queue, place, due_ms, gate in front)
                   for front in found),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.core.error_record import encode_error
 from callboard.core.errors import CodecError
-from callboard.core.records import ErrorRecord, Hand, OutcomeKind, TakenJobs
+from callboard.core.records import AssignedRange, ErrorRecord, OutcomeKind, TakenJobs
 
 from .part import Part
 from .rows import id_in, taken_hand, taken_job, taken_parts
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger(__name__)
 
 
-class TakingPart(Part):
+class FetchPart(Part):
     """Reading what `take` and `assign` return."""
 
     def _read_taken(self, session: SessionId, found: Sequence[Any], beside: Sequence[object]) -> TakenJobs:
-        hands: list[Hand] = []
+        hands: list[AssignedRange] = []
         damaged: list[tuple[bytes, int, int, str]] = []
         parts = iter(found)
         for run, epoch, hand, pack, more in zip(parts, parts, parts, parts, parts, strict=True):
@@ -36,7 +36,7 @@ class TakingPart(Part):
                     more[2] = beside[more[2] - 1]
                 try:
                     job = taken_job(run, epoch, hand, pack, more)
-                    hands.append(tuple.__new__(Hand, (job, (job.body,))))
+                    hands.append(tuple.__new__(AssignedRange, (job, (job.body,))))
                 except CodecError as error:
                     damaged.append((run, epoch, hand, error.message))
                 continue

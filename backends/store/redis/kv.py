@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from callboard.backends.store import refusals
 from callboard.core.kv.rules import check, noted_jobs
-from callboard.core.kv.values import Drop, Found, Heard, Note, Noted, Sweep, These
-from callboard.core.records import JobState, News
+from callboard.core.kv.values import AckChanges, ByIds, Drop, Found, KvEntry, Sweep, WriteResult
+from callboard.core.records import JobChange, JobState
 from callboard.core.storage.assignments import parts_of
 
 from .part import Part, Refusal
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch
 
 
-class NotePart(Part):
-    """`callboard.core.ports.NoteStore`."""
+class KvPart(Part):
+    """`callboard.core.ports.KvStore`."""
 
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
@@ -32,10 +32,11 @@ class NotePart(Part):
             "notes", epoch is not None and self._fence(epoch), [_ask(ask) for ask in asks], news_max, lengths_of)
         return Found(
             int(now_ms), tuple(tuple(_note(*one) for one in some) for some in found),
-            tuple(News(int(n), shown_text(job_id), JobState(state), data or None) for n, job_id, state, data in news),
+            tuple(JobChange(int(n), shown_text(job_id), JobState(state), data or None) for n, job_id, state,
+                  data in news),
             {shown_text(line): length for line, length in lengths if length})
 
-    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         """Carry out the changes whose conditions hold."""
         del durable  # the server's appendfsync decides
         check(changes)
@@ -46,17 +47,17 @@ class NotePart(Part):
                 self._options.queue_max_jobs)
         except Refusal as refusal:
             raise refusals.not_fresh() from refusal
-        return Noted(tuple(map(bool, done)), int(version), int(now_ms), ready)
+        return WriteResult(tuple(map(bool, done)), int(version), int(now_ms), ready)
 
 
 def _ask(ask: Ask) -> tuple[object, ...]:
-    if isinstance(ask, These):
+    if isinstance(ask, ByIds):
         return ask.kind, list(dict.fromkeys(ask.ids))
     return ask.kind, ask.line, ask.limit, ask.first, False if ask.last is None else ask.last
 
 
-def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes) -> Note:
-    return Note(shown_text(note_id), int(version), shown_text(line), int(place), data)
+def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes) -> KvEntry:
+    return KvEntry(shown_text(note_id), int(version), shown_text(line), int(place), data)
 
 
 def pack_change(change: Change) -> tuple[object, ...]:
@@ -76,5 +77,5 @@ def _write(write: Put | Drop | Sweep) -> tuple[object, ...]:
         return write.kind, write.id
     if isinstance(write, Sweep):
         return write.kind, False, write.line, write.last, write.prefix
-    data = write.data.n if isinstance(write.data, Heard) else False if write.data is None else write.data
+    data = write.data.n if isinstance(write.data, AckChanges) else False if write.data is None else write.data
     return write.kind, write.id, write.line, write.place, write.from_now, data

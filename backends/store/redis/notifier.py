@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from callboard.backends.notifier import BellHandle
+    from callboard.backends.notifier import SubscriptionHandle
 
     from .client import RedisClient, Wire
 
@@ -40,7 +40,7 @@ _PAUSE_MIN_S: Final = 0.05
 _PAUSE_MAX_S: Final = 2.0
 
 
-class RedisBells:
+class RedisNotifier:
     """Topics of one store; threads start with the first listener and the first ring."""
 
     def __init__(self, client: RedisClient, prefix: bytes) -> None:
@@ -61,7 +61,7 @@ class RedisBells:
         self._begin()
         renew_in_children(self)
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> BellHandle:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call back, from the bells' thread, when topic is rung; the callback must not block."""
         handle = self._listeners.listen(topic, callback)
         with self._wake:

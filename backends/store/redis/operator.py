@@ -10,7 +10,7 @@ from callboard.core.kv.values import Change, Drop
 from callboard.core.records import CancelResult, Retried
 from callboard.core.storage.assignments import parts_of, token_of
 
-from .kv import NotePart, pack_change
+from .kv import KvPart, pack_change
 from .part import Refusal
 from .values import shown_text, stored_id
 
@@ -24,7 +24,7 @@ _AT_ONCE: Final = 2_000
 """Runs that one script forgets: more go in several, so that none keeps the server for long."""
 
 
-class OperatorPart(NotePart):
+class OperatorPart(KvPart):
     """Orders of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import Completed, Held
-    from callboard.core.storage.ranges import EndedRun
+    from callboard.core.storage.ranges import EndedRange
 
 
 class Outcomes:
@@ -25,7 +25,7 @@ class Outcomes:
     def __init__(self, ends: Sequence[Outcome | Completed]) -> None:
         """Of these."""
         self._ends = ends
-        self._runs: list[EndedRun] = []
+        self._runs: list[EndedRange] = []
         singles = [end for end in ends if isinstance(end, Outcome) and end.held.id[12:13] != COUNTS]
         runs, self._singles = ([], singles) if len(singles) == len(ends) else gather(ends)
         self._reordered = bool(runs)

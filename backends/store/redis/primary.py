@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 KNOWN_MAX: Final = 64
 
 
-class Places:
+class PrimaryFinder:
     """Where the primary may be. With a Sentinel it says so, in a cluster any server does, else each is tried."""
 
     def __init__(self, address: RedisAddress, ask: Ask) -> None:

@@ -10,7 +10,7 @@ from callboard.backends.store import refusals
 from callboard.core.checks import check_page
 from callboard.core.errors import StoreError
 from callboard.core.leader.unroutable import SHELF_COUNT_MAX, SHELVES_MAX, unpack_known
-from callboard.core.records import JobState, QueueCounts, SessionId, Shelf, Shelves
+from callboard.core.records import JobState, QueueCounts, SessionId, UnroutableGroup, UnroutableJobs
 
 from .part import Part
 from .rows import job_record
@@ -41,11 +41,11 @@ class ReadPart(Part):
         (found,) = self._call("sessions")
         return tuple(map(view, found))
 
-    def shelves(self) -> Shelves:
+    def shelves(self) -> UnroutableJobs:
         found, known = self._call("shelves", SHELVES_MAX, SHELF_COUNT_MAX)
-        shelves = tuple(Shelf(shown_text(queue), shown_text(name), shown_text(line), jobs, bool(paused))
+        shelves = tuple(UnroutableGroup(shown_text(queue), shown_text(name), shown_text(line), jobs, bool(paused))
                         for queue, name, line, jobs, paused in found)
-        return Shelves(shelves, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
+        return UnroutableJobs(shelves, {SessionId(session): unpack_known(text.decode("ascii", "replace"))
                                  for session, text in known})
 
     def job(self, job_id: str) -> JobRecord | None:

@@ -10,9 +10,9 @@ import msgpack
 from callboard.core.errors import CodecError, StoreError
 from callboard.core.kv.runs import progress_in
 from callboard.core.lifecycle import attempt_number
-from callboard.core.records import Hand, JobRecord, JobState, RunRecord, Step, TakenJob, Token
+from callboard.core.records import AssignedRange, JobRecord, JobState, RunRecord, Step, TakenJob, Token
 from callboard.core.storage.assignments import HAND_PLACES, token_of
-from callboard.core.storage.batches import PackOptions, ref_of, split_pieces, unpack_options
+from callboard.core.storage.batches import BatchOptions, ref_of, split_pieces, unpack_options
 from callboard.core.storage.history import HISTORY_MAX, HISTORY_MAX_BYTES
 from callboard.core.storage.ids import split_id
 from callboard.core.storage.placement import known_expiry_ms
@@ -79,7 +79,8 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
     return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
 
 
-def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, bodies: tuple[bytes, ...] | None) -> Hand:
+def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
+               bodies: tuple[bytes, ...] | None) -> AssignedRange:
     """One of these parts.
 
     Raises:
@@ -90,7 +91,7 @@ def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, bodies
         raise CodecError("its arguments are missing, or cut")
     if split_id(job.id) is None:
         raise CodecError("its pack's id is none that counts")
-    return Hand(job._replace(body=bodies[0]), bodies)
+    return AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
 def _life(data: bytes) -> tuple[int, int, int, Step, int]:
@@ -116,7 +117,7 @@ def given_job(said: bytes) -> TakenJob | None:
 
 
 @lru_cache(maxsize=4096)
-def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, PackOptions]:
+def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOptions]:
     """What many packs have in common; few occur."""
     options = unpack_options(packed)
     if options is None:
@@ -141,7 +142,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
         number, _, _, queue, name, priority, _, pushed_ms, _, unique, gate, packed, _, body, *_ = _unpack(pack)
         (state, attempts, losses, doubts, due_ms, expires_ms, finished_ms, kept_ms, epoch, hand, place_in_hand,
          assigned_ms, taken_ms, started_ms, place, place_in_pack) = map(int, numbers)
-        options, named = unpack_options(packed) or PackOptions(), shown_text(name)
+        options, named = unpack_options(packed) or BatchOptions(), shown_text(name)
         token = token_of(epoch, hand, place_in_hand) if epoch else None
         runs = _history(history)
         return JobRecord(

@@ -6,7 +6,7 @@ import re
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final
 
-from callboard.core.records import NewPack, UniqueUntil
+from callboard.core.records import NewBatch, UniqueUntil
 from callboard.core.storage.assignments import HAND_PLACES
 from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import COUNTS, HEAD, MEMBER, split_id
@@ -34,13 +34,13 @@ _OF_MANY: Final = re.compile(rb"\d{14}([0-9a-f]{4})([0-9a-f]{4}).{28}\*", re.DOT
 _ESCAPED: Final = re.compile(rb"\\x([0-9a-f]{2})")
 
 
-def pack_jobs(parts: Iterable[NewJob | NewPack]) -> list[list[object]]:
+def pack_jobs(parts: Iterable[NewJob | NewBatch]) -> list[list[object]]:
     """New jobs as insert.lua takes them: in groups of those that follow each other and are alike, and packs of many."""
     groups: list[list[object]] = []
     for _, alike in groupby(parts, _likeness):
         found = list(alike)
-        jobs = [part for part in found if not isinstance(part, NewPack)]
-        groups += [_group(jobs)] if jobs else [_pack_group(part) for part in found if isinstance(part, NewPack)]
+        jobs = [part for part in found if not isinstance(part, NewBatch)]
+        groups += [_group(jobs)] if jobs else [_pack_group(part) for part in found if isinstance(part, NewBatch)]
     return groups
 
 
@@ -57,16 +57,16 @@ def set_beside(groups: list[list[Any]]) -> list[bytes]:
     return beside
 
 
-def _likeness(job: NewJob | NewPack) -> tuple[object, ...]:
-    return () if isinstance(job, NewPack) else (shared_of(job), job.unique is None, MEMBER in job.id)
+def _likeness(job: NewJob | NewBatch) -> tuple[object, ...]:
+    return () if isinstance(job, NewBatch) else (shared_of(job), job.unique is None, MEMBER in job.id)
 
 
-def pack_id_of(pack: NewPack) -> str:
+def pack_id_of(pack: NewBatch) -> str:
     """What a pack of many is stored under."""
     return pack.job.id[:-4] + HEAD
 
 
-def _pack_group(pack: NewPack) -> list[object]:
+def _pack_group(pack: NewBatch) -> list[object]:
     group, bodies = _group([pack.job]), pack.bodies
     per = min(SLICE_MAX_JOBS, max(1, SLICE_BYTES * len(bodies) // (sum(map(len, bodies)) + 2 * len(bodies))))
     group[6:8] = [pack_id_of(pack)], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]

@@ -30,7 +30,7 @@ Place = tuple[int, int, int]
 START: Final[Place] = -1, 0, 0
 
 
-class Bared(NamedTuple):
+class Trimmed(NamedTuple):
     """Jobs that were passed, most of which lost their arguments; and the place after them."""
 
     jobs: int
@@ -55,7 +55,7 @@ def carried(finished: int, jobs: int, size: int) -> int:
     return finished * size // jobs if jobs >= min(finished, FEWEST) > 0 else 0
 
 
-def bare(tx: Tx, excess: int, since: Place, limit: int, hurry: Hurry) -> Bared:
+def bare(tx: Tx, excess: int, since: Place, limit: int, hurry: Hurry) -> Trimmed:
     """Take arguments from runs that are over, the oldest first, until `excess` bytes are gone.
 
     Args:
@@ -66,11 +66,11 @@ def bare(tx: Tx, excess: int, since: Place, limit: int, hurry: Hurry) -> Bared:
         hurry: for `drop_bodies`.
     """
     if excess <= 0:
-        return Bared(0, since)
+        return Trimmed(0, since)
     over = sorted(row for state in (JobState.COMPLETED, JobState.CANCELLED)
                   for row in tx.run("prune.carrying", int(state), *since, limit).fetchall())
     if not over:
-        return Bared(0, START)  # some were passed while others had them locked, or ended by an earlier clock
+        return Trimmed(0, START)  # some were passed while others had them locked, or ended by an earlier clock
     passed = 0
     runs: list[tuple[int, int, int, int]] = []
     for finished_ms, pack, till, first, jobs, size in over[:limit]:
@@ -82,4 +82,4 @@ def bare(tx: Tx, excess: int, since: Place, limit: int, hurry: Hurry) -> Bared:
         passed += till - first
         since = finished_ms, pack, till
     drop_bodies(tx, runs, hurry)
-    return Bared(passed, since)
+    return Trimmed(passed, since)

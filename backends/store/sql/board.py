@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from callboard.backends.store import refusals
 from callboard.core.ports.board import WAITING_MAX
-from callboard.core.records import JobsInOrder, JobState, Lines, PageMark, Waiter, WaitingCount
+from callboard.core.records import JobsInOrder, JobState, PageMark, Waiter, WaitingCount, WaitLists
 from callboard.core.storage.batches import place_of, ref_of
 from callboard.core.storage.ids import FLOW_NAME, PACK_PLACES
 from callboard.core.storage.wait_lists import ALONE, FLOW, FOR_GATE, FOR_JOBS, SPANS, span_of
@@ -19,7 +19,7 @@ from .tx import Call, Part, Tx
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from callboard.core.records import Front
+    from callboard.core.records import ListHead
 
 _FIRST: Final = PageMark(-(1 << 63), 0)
 _LAST: Final = PageMark((1 << 63) - 1, 0)
@@ -28,7 +28,7 @@ _QUEUE, _NAME = 5, 6
 
 
 class BoardPart(Part):
-    """`callboard.core.ports.BoardStore`, and `LineStore`."""
+    """`callboard.core.ports.BoardStore`, and `WaitListStore`."""
 
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
@@ -65,19 +65,19 @@ class BoardPart(Part):
         return tuple(WaitingCount(queue, others.get(queue, 0), lines.get(queue, 0))
                      for queue in sorted({*others, *lines}))
 
-    def lines(self, fronts: Sequence[Front], *, lengths_of: str = "") -> Lines:
+    def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """The first jobs of lines, and the lengths of those of a kind."""
         if len(fronts) > 1 and not lengths_of and "board.fronts" in self._dialect.statements:
-            return Lines(self._fronts_at_once(fronts), {})
+            return WaitLists(self._fronts_at_once(fronts), {})
         calls: list[Call] = [("board.front", *front) for front in fronts]
         lengths: list[Call] = [("board.lengths", *span_of(lengths_of))] if lengths_of else []
         reads = list(dict.fromkeys([*calls, *lengths]))
         with self._look(*reads) as tx:
             rows = {call: tx.run(*call).fetchall() for call in reads}
-        return Lines(tuple(tuple(islice(_waiters(rows[call]), call[-1])) for call in calls),
+        return WaitLists(tuple(tuple(islice(_waiters(rows[call]), call[-1])) for call in calls),
                      {line: jobs for call in lengths for line, jobs in rows[call]})
 
-    def _fronts_at_once(self, fronts: Sequence[Front]) -> tuple[tuple[Waiter, ...], ...]:
+    def _fronts_at_once(self, fronts: Sequence[ListHead]) -> tuple[tuple[Waiter, ...], ...]:
         """Read the first jobs of lines by one statement, where the dialect has it."""
         array = self._dialect.array
         call = "board.fronts", array([line for line, _ in fronts]), array([jobs for _, jobs in fronts])

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from callboard.core.execution.prefetch import Handful
 
     from .columns import TakenColumns
-    from .lock_sizing import Fronts
+    from .lock_sizing import LockSizing
     from .range_cuts import Key
     from .tx import Call, Tx
 
@@ -34,7 +34,7 @@ _LONG_ROWS: Final = 32
 """Among so many first runs of a line, one of several jobs is waited for."""
 
 
-class Wish(NamedTuple):
+class ClaimRequest(NamedTuple):
     """So many jobs of a line, for which so many rows are locked first."""
 
     line: str
@@ -58,7 +58,7 @@ class Choice:
         ran_dry: an order got fewer than it might have.
     """
 
-    def __init__(self, tx: Tx, fronts: Fronts, wish: Wish, alive_ms: int) -> None:
+    def __init__(self, tx: Tx, fronts: LockSizing, wish: ClaimRequest, alive_ms: int) -> None:
         """Nothing is chosen yet."""
         self._tx = tx
         self._fronts = fronts
@@ -118,7 +118,7 @@ def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
     drop_expiries(tx, [(run[0], run[2]) for run in runs if run[8]])
 
 
-class Hands(NamedTuple):
+class Assignments(NamedTuple):
     """What the hands of one order have in common, as columns; taken_ms: they run at once."""
 
     session: int

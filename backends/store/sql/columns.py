@@ -12,7 +12,7 @@ from callboard.core.kv.values import NUMBER_MAX
 from callboard.core.lifecycle import attempt_number
 from callboard.core.records import PoolReport, QueueShare, Step, TakenJob, Token, UniqueUntil
 from callboard.core.storage.assignments import HAND_PLACES
-from callboard.core.storage.batches import PackOptions, unpack_options
+from callboard.core.storage.batches import BatchOptions, unpack_options
 from callboard.core.storage.ids import PACK_PLACES, id_at
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _STORED_MAX: Final = 1 << 62
 _STEPS: Final = (Step.HANDLE, Step.FAILED_HOOK)
-_UNREADABLE: Final = PackOptions(at_most_once=True)
+_UNREADABLE: Final = BatchOptions(at_most_once=True)
 
 TakenColumns = tuple[
     int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int, int, int, int,
@@ -39,7 +39,7 @@ def id_in(pack_id: str, jobs: int, place: int) -> str:
     return id_at(pack_id, place) if jobs > 1 else pack_id
 
 
-def options_in(column: bytes) -> PackOptions:
+def options_in(column: bytes) -> BatchOptions:
     """A pack's options. One whose can't be read is never run, see `damaged.py`; it can be shown and moved."""
     return unpack_options(column) or _UNREADABLE
 

@@ -9,7 +9,7 @@ from callboard.core.records import JobState, OutcomeKind
 from callboard.core.storage.assignments import HAND_PLACES
 from callboard.core.storage.batches import join_pieces, place_of
 from callboard.core.storage.ids import MEMBER, PACK_PLACES
-from callboard.core.storage.ranges import EndedRun, rest_of
+from callboard.core.storage.ranges import EndedRange, rest_of
 
 from .columns import id_in, options_in, storable
 from .range_cuts import Cuts, Locked, Table, do_at
@@ -84,7 +84,7 @@ class Completing:
         self._ends: list[tuple[object, ...]] = []
         self._jobs: Counter[str] = Counter()
 
-    def runs(self, runs: Sequence[EndedRun]) -> list[Outcome]:
+    def runs(self, runs: Sequence[EndedRange]) -> list[Outcome]:
         """Complete what can be of these; the outcomes of the other jobs."""
         others: list[Outcome] = []
         for run in runs:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from callboard.core.error_record import encode_error
-from callboard.core.records import ErrorRecord, Hand, Held, Outcome, OutcomeKind, TakenJobs
+from callboard.core.records import AssignedRange, ErrorRecord, Held, Outcome, OutcomeKind, TakenJobs
 from callboard.core.storage.batches import pack_options, split_pieces, unpack_options
 from callboard.core.storage.ids import split_id
 
@@ -42,15 +42,15 @@ def ask_bodies(tx: Tx, packs: Collection[int]) -> list[tuple[int, bytes]]:
     return tx.ask("finding.bodies", tx.array(list(packs))) if packs else []
 
 
-def _hand(row: TakenColumns, shared: Mapping[int, bytes]) -> Hand | None:
+def _hand(row: TakenColumns, shared: Mapping[int, bytes]) -> AssignedRange | None:
     """The run for its node; None: its ids, name, options or bodies can't be read."""
     if type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None:
         return None
     job = taken(row)
     if row[JOBS] == 1:
-        return Hand(job, (row[4],))
+        return AssignedRange(job, (row[4],))
     bodies = split_pieces(shared.get(row[0], b""), row[JOBS], *row[-2:])
-    return None if bodies is None or split_id(job.id) is None else Hand(job._replace(body=bodies[0]), bodies)
+    return None if bodies is None or split_id(job.id) is None else AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
 _CAUSE: Final = "another program wrote it, or the disk is failing"
@@ -64,7 +64,7 @@ class DamagedPart(Part):
 
     def _sound(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
         """The jobs without damaged ones, which go to the failed list: there each has an id that can be named."""
-        hands: list[Hand] = []
+        hands: list[AssignedRange] = []
         damaged: list[TakenColumns] = []
         for row in rows:
             if (hand := _hand(row, shared)) is None:

@@ -19,7 +19,7 @@ from .store import SqlStore
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from callboard.core.records import Epoch, StandingOrder
+    from callboard.core.records import DirectDispatch, Epoch
 
     from .new_jobs import Alike
     from .tx import Tx
@@ -27,10 +27,10 @@ if TYPE_CHECKING:
 _SEPARATOR: Final = " "
 
 
-class Giving:
+class DirectDispatcher:
     """The push of a lone job, whose queue has an order."""
 
-    def __init__(self, tx: Tx, order: str, row: Alike, tell: Callable[[Tx, Giving], None]) -> None:
+    def __init__(self, tx: Tx, order: str, row: Alike, tell: Callable[[Tx, DirectDispatcher], None]) -> None:
         """Ask whether the order holds; the answers come with the next statement that is run.
 
         Args:
@@ -74,7 +74,7 @@ class Giving:
         return self._queue in served and sum(rows.get(queue, 0) for queue in served) < min(capacity, self._most)
 
 
-class StandingStore(SqlStore):
+class DirectDispatchStore(SqlStore):
     """A store that carries orders out."""
 
     _hearing: frozenset[SessionId] = frozenset()
@@ -97,7 +97,7 @@ class StandingStore(SqlStore):
         if session in self._hearing and self._hears():
             tx.do("standing.heard", tx.now_ms, session)
 
-    def _leave_orders(self, tx: Tx, epoch: Epoch, orders: Sequence[StandingOrder]) -> None:
+    def _leave_orders(self, tx: Tx, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
         tx.do("standing.clear", tx.array([order.queue for order in orders]))
         tx.many("standing.leave", [
             (_SEPARATOR.join(map(str, (epoch.number, order.session, order.most, order.pool))), order.queue)

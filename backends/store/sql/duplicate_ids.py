@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.records import JobState, NewPack
+from callboard.core.records import JobState, NewBatch
 from callboard.core.storage.ids import COUNTS, PACK_PLACES, id_at, split_id
 from callboard.core.storage.placement import Spot
 
@@ -34,15 +34,15 @@ def heads_of(ids: Iterable[str]) -> dict[str, str]:
     return {job_id: found[0] for job_id in ids if job_id[12:13] == COUNTS and (found := split_id(job_id))}
 
 
-def apart(parts: Sequence[NewJob | NewPack], there: Collection[str] = ()) -> Sequence[NewJob | NewPack]:
+def apart(parts: Sequence[NewJob | NewBatch], there: Collection[str] = ()) -> Sequence[NewJob | NewBatch]:
     """With the single jobs of each pack whose head is `there`, or is another part's, too."""
-    if not any(isinstance(part, NewPack) for part in parts):
+    if not any(isinstance(part, NewBatch) for part in parts):
         return parts
-    ids = [(part.job if isinstance(part, NewPack) else part).id for part in parts]
+    ids = [(part.job if isinstance(part, NewBatch) else part).id for part in parts]
     heads = heads_of(ids)
     seen = Counter([*(heads[job_id] for job_id in ids if job_id in heads), *there])
     return [one for part, job_id in zip(parts, ids, strict=True)
-            for one in (part.each() if isinstance(part, NewPack) and seen[heads[job_id]] > 1 else (part,))]
+            for one in (part.each() if isinstance(part, NewBatch) and seen[heads[job_id]] > 1 else (part,))]
 
 
 def claim_heads(tx: Tx, insert: Insert, heads: Collection[str]) -> None:

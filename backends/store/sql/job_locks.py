@@ -97,7 +97,7 @@ def states_of(tx: Tx, ids: Iterable[str]) -> list[Found]:
     return states_in(tx, ask_states(tx.array, ids))
 
 
-class Finding(NamedTuple):
+class JobLocks(NamedTuple):
     """Statements that lock jobs in some tables, and the one that reads them wherever they are."""
 
     tables: Sequence[Table]
@@ -137,32 +137,32 @@ class Finding(NamedTuple):
                       if (table := table_of(row)) in self.tables and (table, row.pack, row.till) not in own]
 
 
-def by_ref(refs: object, *tables: Table) -> Finding:
+def by_ref(refs: object, *tables: Table) -> JobLocks:
     """Jobs by an array of their refs, none of which is there twice."""
-    return Finding(tables, [(f"finding.lock_{table.value}", refs) for table in tables], ("finding.rows", refs))
+    return JobLocks(tables, [(f"finding.lock_{table.value}", refs) for table in tables], ("finding.rows", refs))
 
 
-def as_held(array: Callable[[Sequence[object]], object], jobs: Sequence[Held]) -> Finding:
+def as_held(array: Callable[[Sequence[object]], object], jobs: Sequence[Held]) -> JobLocks:
     """Jobs that a node says it holds."""
     refs = {one.ref for one in jobs}
     if any(one.ref % PACK_PLACES or split_id(one.id) for one in jobs):
         return by_ref(array(list(refs)), Table.HANDS)
     packs = array([ref // PACK_PLACES for ref in refs])
-    return Finding((Table.HANDS,), [("finding.lock_lone", packs)], ("finding.rows_lone", packs))
+    return JobLocks((Table.HANDS,), [("finding.lock_lone", packs)], ("finding.rows_lone", packs))
 
 
-def by_id(array: Callable[[Sequence[object]], object], ids: Iterable[str], *tables: Table) -> Finding:
+def by_id(array: Callable[[Sequence[object]], object], ids: Iterable[str], *tables: Table) -> JobLocks:
     """Jobs by their ids."""
     names = array(names_of(ids))
     locks = [(f"finding.lock_{table.value}_by_id", names) for table in tables]
-    return Finding(tables, locks, ("finding.rows_by_id", names), named)
+    return JobLocks(tables, locks, ("finding.rows_by_id", names), named)
 
 
-def if_free(refs: object, table: Table) -> Finding:
+def if_free(refs: object, table: Table) -> JobLocks:
     """The same as `by_ref`, for an `attempt` that waits for nobody."""
-    return Finding((table,), [(f"finding.try_{table.value}", refs)], ("finding.rows", refs))
+    return JobLocks((table,), [(f"finding.try_{table.value}", refs)], ("finding.rows", refs))
 
 
-def held_by(session: int) -> Finding:
+def held_by(session: int) -> JobLocks:
     """The first job of each run of a session that is locked, so that it gets no more."""
-    return Finding((Table.HANDS,), [("finding.lock_hands_of", session)], ("finding.rows_of", session))
+    return JobLocks((Table.HANDS,), [("finding.lock_hands_of", session)], ("finding.rows_of", session))

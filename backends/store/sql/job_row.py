@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from callboard.core.records import Token
-    from callboard.core.storage.batches import PackOptions
+    from callboard.core.storage.batches import BatchOptions
 
 STOP: Final = 1
 """Of the flags in `lives`: its run is asked to stop."""
@@ -105,7 +105,7 @@ class JobRow(NamedTuple):
         return state_of(self.line, self.stored)
 
     @property
-    def options(self) -> PackOptions:
+    def options(self) -> BatchOptions:
         """Its pack's."""
         return options_in(self.packed)
 

@@ -18,9 +18,9 @@ from callboard.core.kv.rules import (
     noted_jobs,
     writes_of,
 )
-from callboard.core.kv.values import ABSENT, NUMBER_MAX, Found, Heard, Note, Noted, These
+from callboard.core.kv.values import ABSENT, NUMBER_MAX, AckChanges, ByIds, Found, KvEntry, WriteResult
 from callboard.core.lifecycle import RETRIES
-from callboard.core.records import JobState, News, Step
+from callboard.core.records import JobChange, JobState, Step
 from callboard.core.storage.ids import flow_of
 from callboard.core.storage.placement import Spot
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Ask, Change, Put
     from callboard.core.records import Epoch
 
-    from .job_locks import Finding
+    from .job_locks import JobLocks
     from .job_row import JobRow
     from .tx import Call, Tx
 
@@ -47,8 +47,8 @@ _LAST_CHARACTER: Final = "\U0010ffff"
 """Behind a prefix, it sorts after all that begin so."""
 
 
-class NotePart(Part):
-    """`callboard.core.ports.NoteStore`."""
+class KvPart(Part):
+    """`callboard.core.ports.KvStore`."""
 
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
@@ -64,16 +64,16 @@ class NotePart(Part):
             rows = {call: tx.run(*call).fetchall() for call in reads}
         return Found(
             tx.now_ms, tuple(_notes(ask, rows[call], tx.now_ms) for ask, call in zip(asks, calls, strict=True)),
-            tuple(News(n, job_id, JobState(state), data) for n, job_id, state, data in rows.get(news, ())),
+            tuple(JobChange(n, job_id, JobState(state), data) for n, job_id, state, data in rows.get(news, ())),
             dict(rows.get(lengths, ())))
 
     def _call_for(self, ask: Ask) -> Call:
-        if isinstance(ask, These):
+        if isinstance(ask, ByIds):
             return "notes.these", ask.kind, self._dialect.array(list(dict.fromkeys(ask.ids)))
         return "notes.in_line", ask.kind, ask.line, ask.first, NUMBER_MAX if ask.last is None else ask.last, ask.limit
 
     @again
-    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> Noted:
+    def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         """Carry out the changes whose conditions hold."""
         check(changes)
         reads, jobs = _reads(changes, self._dialect.array), _jobs(changes, self._dialect.array)
@@ -90,7 +90,7 @@ class NotePart(Part):
             tx.news += [(job_id, int(state), data) for change in held for job_id, state, data in change.tells]
             tx.rings.update(topic for change in held for topic in change.rings)
             self._push_for(tx, held)
-            return Noted(done, version, tx.now_ms, _move(tx, held, facts, rows) if rows else 0)
+            return WriteResult(done, version, tx.now_ms, _move(tx, held, facts, rows) if rows else 0)
 
     def claim_within(self, puts: Sequence[Put], connection: object, *, rings: str) -> bool:
         """See `callboard.core.kv.events.Joining`."""
@@ -117,10 +117,10 @@ class NotePart(Part):
                 raise refusals.not_fresh()
 
 
-def _notes(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[Note, ...]:
+def _notes(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[KvEntry, ...]:
     """The store's time comes with the same answer: so what is not due is left out here."""
-    last = now_ms if not isinstance(ask, These) and ask.last is None else NUMBER_MAX
-    return tuple(Note(note_id, version, line, place, bytes(data)) for note_id, version, line, place, data in rows
+    last = now_ms if not isinstance(ask, ByIds) and ask.last is None else NUMBER_MAX
+    return tuple(KvEntry(note_id, version, line, place, bytes(data)) for note_id, version, line, place, data in rows
                  if place <= last)
 
 
@@ -141,7 +141,7 @@ def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object
     return reads
 
 
-def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> Finding | None:
+def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> JobLocks | None:
     """Those that the changes name. Where they only ask whether jobs run, no others need be locked."""
     ids = named_jobs(changes)
     tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.HANDS,)
@@ -149,7 +149,7 @@ def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]
 
 
 def _facts(
-    tx: Tx, reads: Sequence[Call], jobs: Finding | None, others: Sequence[Call]
+    tx: Tx, reads: Sequence[Call], jobs: JobLocks | None, others: Sequence[Call]
 ) -> tuple[Facts, dict[str, JobRow]]:
     notes: dict[tuple[str, str], tuple[int, int]] = {}
     heard: set[int] = set()
@@ -184,7 +184,7 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
         row = kind, note_id, version, line, place
         if data is None:
             rows["notes.move"].append(row)
-        elif isinstance(data, Heard):
+        elif isinstance(data, AckChanges):
             rows["notes.put_heard"].append((*row, b"", data.n))
         else:
             rows["notes.claim" if (kind, note_id) in absent else "notes.put"].append((*row, data))

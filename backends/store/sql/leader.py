@@ -11,7 +11,7 @@ from callboard.core.leader.backlog import READ_MAX, Backlog
 from callboard.core.records import (
     Epoch,
     IsolatedJob,
-    Look,
+    LeaderPoll,
     NodeInfo,
     PoolReport,
     Promoted,
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import TermClaim
 
-    from .lock_sizing import Fronts
+    from .lock_sizing import LockSizing
     from .tx import Call, StoreRow
 
 
@@ -78,7 +78,7 @@ class LeaderPart(Part):
                              for pack, at, pack_id, jobs, queue in tx.run("leader.isolated"))
             return Survey(session_views(tx), ready, isolated)
 
-    def look(self, epoch: Epoch) -> Look:
+    def look(self, epoch: Epoch) -> LeaderPoll:
         shelf: Call = "board.next_line", *span_of(SHELF)
         comes: tuple[Call, ...] = ("leader.next_due",), ("leader.next_expiry",)
         with self._look(("leader.ready",), ("leader.isolated",), *comes, shelf, ("leader.entries",), *VIEWS) as tx:
@@ -86,7 +86,7 @@ class LeaderPart(Part):
             ready = bool(tx.run("leader.ready").fetchall() or tx.run("leader.isolated").fetchall())
             found = [tx.run(*call).fetchone()[0] for call in comes]
             instants_ms = [at_ms for at_ms in found if at_ms is not None]
-            return Look(
+            return LeaderPoll(
                 sessions=session_views(tx), ready=ready,
                 due_s=max(0, min(instants_ms) - tx.now_ms) / 1000 if instants_ms else math.inf,
                 shelved=tx.run(*shelf).fetchone()[0] is not None,
@@ -96,7 +96,7 @@ class LeaderPart(Part):
     """Where more jobs are due than one act moves."""
     _begun: Sequence[int] = ()
     """Runs that had their turn in it, and have jobs left."""
-    _fronts: Fronts
+    _fronts: LockSizing
 
     @again
     def promote_due(self, epoch: Epoch, limit: int) -> Promoted:

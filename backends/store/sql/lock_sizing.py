@@ -17,7 +17,7 @@ _GROWTH: Final = 8
 _LINES_MAX: Final = 10_000
 
 
-class Fronts:
+class LockSizing:
     """What a leader has seen of lines."""
 
     def __init__(self) -> None:

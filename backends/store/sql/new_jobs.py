@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import groupby
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from callboard.core.records import NewPack
+from callboard.core.records import NewBatch
 from callboard.core.storage.batches import join_pieces, options_of, pack_options, shared_of
 from callboard.core.storage.ids import HEAD
 from callboard.core.storage.placement import pushed_due_ms, pushed_expiry_ms, pushed_spot, waits_for_others
@@ -58,17 +58,17 @@ class Alike(NamedTuple):
         return state_in(self.spot.line)
 
 
-def pack_id(pack: NewPack) -> str:
+def pack_id(pack: NewBatch) -> str:
     """As it is stored."""
     return pack.job.id[:-4] + HEAD
 
 
-def rows_of(parts: Sequence[NewJob | NewPack], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
+def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
     """The jobs as rows, in their order; aging_s: by queue."""
     groups: list[Alike] = []
     for kind, following in groupby(parts, type):
         some: list[Any] = list(following)
-        if kind is NewPack:
+        if kind is NewBatch:
             groups += [_group(pack.job, [(pack_id(pack), None, join_pieces(pack.bodies), len(pack.bodies))], now_ms,
                               aging_s[pack.job.queue]) for pack in some]
         else:

@@ -16,7 +16,7 @@ _RESTS: Final = 5
 _REST_MAX_S: Final = 0.25
 
 
-class Pace:
+class PollInterval:
     """Quick while something happens, then slower and slower."""
 
     def __init__(self) -> None:

@@ -9,7 +9,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from callboard.actors.leadership import Leading
+from callboard.actors.leadership import Leadership
 from callboard.actors.mailbox import Mailbox
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class Line:
             self._calls.popleft()
 
 
-class Hosted(Mailbox):
+class ActorHost(Mailbox):
     """An actor's mailbox that hands it the messages itself, for as long as the process lives.
 
     Attributes:
@@ -58,7 +58,7 @@ class Hosted(Mailbox):
         super().__init__()
         self.actor, self.fresh = actor, False
         self._world, self._process = world, process
-        self._waits = isinstance(actor, Leading)  # only these call the store on their own thread
+        self._waits = isinstance(actor, Leadership)  # only these call the store on their own thread
         self._busy = False
         self._alarm_s = math.inf
         self.now = actor.parts.clock.boot_s

@@ -18,7 +18,7 @@ from callboard.core.records import Epoch, JobState, OutcomeKind, SessionId, Step
 from callboard.core.storage.ids import FLOW_NAME, is_member
 
 from .entity_checks import EntityChecks
-from .limit_checks import GateChecks
+from .limit_checks import LimitChecks
 from .sleeper_checks import SleeperChecks
 from .snapshots import Seen, seen, touched
 from .workflow_checks import FlowChecks
@@ -75,7 +75,7 @@ class Checks:
         self.lives: dict[str, Process] = {}
         self._nodes: dict[SessionId, str] = {}
         self.flows = FlowChecks(store, self.rows, self.need)
-        self.gates = GateChecks(store, self.rows, self.need)
+        self.gates = LimitChecks(store, self.rows, self.need)
         self.entities = EntityChecks(store, self.rows, self.need)
         self.sleepers = SleeperChecks(world, self.need)
 

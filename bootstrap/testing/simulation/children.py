@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING
 
 from callboard.core.execution.runs import EndKind, RunEnd, RunningJob
-from callboard.core.records import TakenJobs, TokenRun
+from callboard.core.records import TakenJobs, TokenRange
 
 from . import jobs as code
 from .world import Sleep
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
     from callboard.core.definitions.job_spec import JobSpec
     from callboard.core.ports import ExecutorEvents
-    from callboard.core.records import Hand, TakenJob, Token
+    from callboard.core.records import AssignedRange, TakenJob, Token
 
-    from .node_context import Home
+    from .node_context import NodeContext
     from .world import Activity
 
 AHEAD = 3
@@ -28,7 +28,7 @@ AHEAD = 3
 class Host:
     """An `ExecutorHost`: there is no app to import."""
 
-    def __init__(self, node: Home) -> None:
+    def __init__(self, node: NodeContext) -> None:
         self._node = node
 
     def start(self) -> tuple[JobSpec, ...]:
@@ -45,7 +45,7 @@ class Host:
 class Children:
     """Starts jobs in the order in which they came, while the lease lasts."""
 
-    def __init__(self, node: Home, slots: int) -> None:
+    def __init__(self, node: NodeContext, slots: int) -> None:
         self._node, self._world, self._main, self._process = node, node.world, node.main, node.children
         self._slots = slots
         self._lease_s = -math.inf
@@ -63,7 +63,7 @@ class Children:
     def start(self, events: ExecutorEvents) -> None:
         self._events = events
 
-    def submit(self, hands: Sequence[Hand]) -> None:
+    def submit(self, hands: Sequence[AssignedRange]) -> None:
         for hand in hands:
             self._following.update(hand.tokens.each()[1:])
         for job in TakenJobs(hands):
@@ -180,13 +180,13 @@ class Children:
         if poised:
             self._events.on_poised(poised)
 
-    def _runs(self, tokens: Iterable[Token]) -> list[TokenRun]:
+    def _runs(self, tokens: Iterable[Token]) -> list[TokenRange]:
         """Those together that follow each other in a hand."""
-        runs: list[TokenRun] = []
+        runs: list[TokenRange] = []
         for token in tokens:
             if runs and token in self._following and token.seq == runs[-1].token.seq + runs[-1].jobs:
-                runs[-1] = TokenRun(runs[-1].token, runs[-1].jobs + 1)
+                runs[-1] = TokenRange(runs[-1].token, runs[-1].jobs + 1)
                 self._world.tell(self._node.name, "ends a run", runs[-1].jobs)
             else:
-                runs.append(TokenRun(token))
+                runs.append(TokenRange(token))
         return runs

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 from callboard.core.errors import QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.kv import state
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.records import ErrorRecord, NewJob
 
 from .entity_checks import ENTRY, KEYS, RUNS
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import TakenJob
 
-    from .node_context import Home
+    from .node_context import NodeContext
     from .world import Activity
 
 _KINDS: Final = (ENTRY,) * 8 + (BRIEF,) * 5 + ("flaky", "flaky", "once", "bad")
@@ -34,7 +34,7 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
         jobs: list[NewJob] = []
         for number in rng.sample(range(100), rng.choice((8, 16))):
             kind, delay_s = rng.choice(_KINDS), 0.0
-            about = About("a", may_wait=kind != "once", serial=KEYS[rng.random() < 0.15])
+            about = KeySpec("a", may_wait=kind != "once", serial=KEYS[rng.random() < 0.15])
             if rng.random() < 0.15:
                 about = about._replace(queue=rng.choice("ab"), keys=rng.choice(((), ("one",), ("rate",))),
                                        tenant=rng.choice((None, Tenant("big"))), priority=rng.choice((0, 5)))
@@ -44,7 +44,7 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
         yield jobs
 
 
-def add_entry(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
+def add_entry(node: NodeContext, job: TakenJob, store: JobStore) -> RunEnd:
     """Run a job that appends its id and token to the state."""
     world, key = node.world, node.checks.gates.about[job.id].serial
     try:
@@ -66,7 +66,7 @@ def add_entry(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
     return RunEnd(job.token, EndKind.NEIGHBOUR_DIED if world.chance(0.05) else EndKind.COMPLETED)
 
 
-def _late(node: Home, save: Callable[[], None]) -> Activity:
+def _late(node: NodeContext, save: Callable[[], None]) -> Activity:
     """Save from a thread that has outlived its run's time limit."""
     yield Sleep(node.world.random.choice((0.1, 1.0)))
     try:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from callboard.core.records import TakenJob
 
-    from .node_context import Home
+    from .node_context import NodeContext
     from .world import Activity, Wait
 
     Code = Generator[Sleep | Wait | Call, Any, RunEnd | None]
@@ -31,7 +31,7 @@ QUICK = "quick"
 """That of jobs which take no time, so that those of a hand end together."""
 
 
-def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
+def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
     """The job's own code; `alive` says whether its child still is. Returns its end, unless it was killed."""
     rng = node.world.random
     if code := {sleepers.SLEEPER: sleepers.wait_and_nap, ENTRY: entities.add_entry}.get(job.name):
@@ -57,7 +57,7 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool]) -> Code:
     return _how_it_ended(job, rng) if fine else RunEnd(job.token, EndKind.RAISED, ErrorRecord("StaleToken", "late"))
 
 
-def left_behind(node: Home, job: TakenJob) -> Activity:
+def left_behind(node: NodeContext, job: TakenJob) -> Activity:
     """A thread that a job has left running adds steps when the run is over."""
     rng = node.world.random
     if job.name == workflows.ADDS and rng.random() < 0.5:
@@ -65,7 +65,7 @@ def left_behind(node: Home, job: TakenJob) -> Activity:
         yield from _add_steps(node, job)
 
 
-def _add_steps(node: Home, job: TakenJob) -> Generator[Call, Any, bool]:
+def _add_steps(node: NodeContext, job: TakenJob) -> Generator[Call, Any, bool]:
     """Returns True if the job heard that its steps are added to its workflow."""
     steps, jobs, data = workflows.addition(job.id, node.world.random)
     add = partial(node.store.add_steps, job.id, job.token, jobs, data)
@@ -76,7 +76,7 @@ def _add_steps(node: Home, job: TakenJob) -> Generator[Call, Any, bool]:
     return added
 
 
-def _throttle(node: Home, job: TakenJob) -> Activity:
+def _throttle(node: NodeContext, job: TakenJob) -> Activity:
     """It was told to come later, and so will be all with its keys."""
     try:
         yield Call(node.store_server, "throttle", partial(node.store.throttle, job.id, 3.0))

@@ -11,14 +11,14 @@ from .world import Server
 if TYPE_CHECKING:
     from callboard.core.records import NodeInfo
 
-    from .notifier import SimulatedBells
+    from .notifier import SimulatedNotifier
     from .world import World
 
 
 class Lease(Server):
     """What the calls of a `ClusterBackend` do when they arrive."""
 
-    def __init__(self, world: World, bells: SimulatedBells) -> None:
+    def __init__(self, world: World, bells: SimulatedNotifier) -> None:
         super().__init__("lease")
         self.world, self.bells = world, bells
         self.members: dict[str, tuple[NodeInfo, float]] = {}  # by boot id, and until when

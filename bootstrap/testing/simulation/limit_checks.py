@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
     from callboard.backends.store.memory import MemoryStore
-    from callboard.core.limits.key_spec import About
+    from callboard.core.limits.key_spec import KeySpec
     from callboard.core.records import Token
 
     from .snapshots import Seen
@@ -31,14 +31,14 @@ TURNS = 25
 """Jobs of others that may begin while a tenant waits: those that a new leader lets in at once, and a few."""
 
 
-class GateChecks:
+class LimitChecks:
     """Watches the keys and tenants of one store."""
 
     def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
         """As for workflows."""
         self._store, self._rows, self._need = store, rows, need
         self.relieved = False
-        self.about: dict[str, About] = {}
+        self.about: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
         self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
         self._began_ms: deque[int] = deque()
@@ -61,7 +61,7 @@ class GateChecks:
         if old is not None and (old.state, new.state) == (S.WAITING, S.READY):
             self._let_in(about)
 
-    def _let_in(self, about: About) -> None:
+    def _let_in(self, about: KeySpec) -> None:
         if not about.keys and about.queue == "b" and about.tenant is not None:
             self._turn[about.tenant.name] += 1
 
@@ -84,7 +84,8 @@ class GateChecks:
         for key in self.about[job_id].keys:
             runs = [one for one, token in self._runs.items() if key in self.about[one].keys
                     and (self._rows[one].state, self._rows[one].token) == (S.RUNNING, token)]
-            self._need(len(runs) <= limited_jobs.MOST.get(key, 1_000), "{} have started under {}, and not ended", runs, key)
+            self._need(len(runs) <= limited_jobs.MOST.get(key, 1_000), "{} have started under {}, and not ended", runs,
+                       key)
         if "rate" not in self.about[job_id].keys:
             return
         limit, now_ms = limited_jobs.ORDERED["rate"], self._store.store_now_ms()

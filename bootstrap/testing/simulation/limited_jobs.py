@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from callboard.core.limits.key_spec import About, Tenant, pack_about
+from callboard.core.limits.key_spec import KeySpec, Tenant, pack_about
 from callboard.core.records import KeyLimit, NewJob
 
 if TYPE_CHECKING:
@@ -29,21 +29,21 @@ _KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLE
 
 def gate(rng: random.Random, queue: str) -> bytes:
     """What a job says of its keys."""
-    return pack_about(About(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
+    return pack_about(KeySpec(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
 
 
 def batches(rng: random.Random) -> Iterator[list[NewJob]]:
     """What is pushed, one after the other."""
     if rng.random() < 0.3:  # nobody but those behind them waits for these
-        yield [_job(f"siege{number}", SIEGE, "a", About("a", ("besieged",), None, 5)) for number in range(4)]
+        yield [_job(f"siege{number}", SIEGE, "a", KeySpec("a", ("besieged",), None, 5)) for number in range(4)]
     for number in range(rng.choice((0, 20, 40))):
         queue = rng.choice("aab")
-        about = About(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
+        about = KeySpec(queue, rng.choice(KEYS), rng.choice((None, None, Tenant("big"))), rng.choice((0, 0, 5)))
         yield [_job(f"k{number}", rng.choice(_KINDS), queue, about, rng.choice((0.0, 0.0, 0.0, 1.5)))]
     if rng.random() < 0.3:
-        yield [_job(f"big{number}", "ok", "b", About("b", (), Tenant("big"))) for number in range(FLOOD)]
+        yield [_job(f"big{number}", "ok", "b", KeySpec("b", (), Tenant("big"))) for number in range(FLOOD)]
         for number in range(3):
-            yield [_job(f"small{number}", "ok", "b", About("b", (), Tenant("small", rng.choice((1.0, 3.0)))))]
+            yield [_job(f"small{number}", "ok", "b", KeySpec("b", (), Tenant("small", rng.choice((1.0, 3.0)))))]
 
 
 def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
@@ -54,10 +54,10 @@ def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
         for number in range(rng.choice((15, 30))):
             kind = rng.choice(_KINDS) if rng.random() < 0.2 else BRIEF
             keys = ("one", key) if rng.random() < 0.05 else (key,)
-            about = About(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
+            about = KeySpec(rng.choice(queues), keys, rng.choice((None,) * 7 + (Tenant("big"),)), 0, kind != "once")
             jobs.append(_job(f"b{burst}-{number}", kind, about.queue, about))
         yield jobs
 
 
-def _job(job_id: str, kind: str, queue: str, about: About, delay_s: float = 0.0) -> NewJob:
+def _job(job_id: str, kind: str, queue: str, about: KeySpec, delay_s: float = 0.0) -> NewJob:
     return NewJob(job_id, kind, queue, b"", delay_s=delay_s, at_most_once=kind == "once", gate=pack_about(about))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from typing import TYPE_CHECKING
 
-from callboard.core.cluster.process_identity import GONE, Life, has_ended
+from callboard.core.cluster.process_identity import GONE, ProcessIdentity, has_ended
 
 if TYPE_CHECKING:
     from .world import Process
@@ -19,11 +19,11 @@ class Machine:
         self._running: dict[int, tuple[Process, int]] = {}
         self._ticks = itertools.count()
 
-    def run(self, process: Process) -> Life:
+    def run(self, process: Process) -> ProcessIdentity:
         """A process has started here."""
         pid = next(pid for pid in itertools.count(1) if self.started_of(pid) == GONE)
         self._running[pid] = process, next(self._ticks)
-        return Life(self.space, pid, self._running[pid][1])
+        return ProcessIdentity(self.space, pid, self._running[pid][1])
 
     def started_of(self, pid: int) -> int:
         """What the system tells of a pid. A process that is paused lives."""

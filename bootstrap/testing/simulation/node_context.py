@@ -11,11 +11,11 @@ if TYPE_CHECKING:
 
     from .checks import Checks
     from .lease import Lease
-    from .notifier import SimulatedBells
+    from .notifier import SimulatedNotifier
     from .world import Process, Server, World
 
 
-class Home(Protocol):
+class NodeContext(Protocol):
     """A node in its present life: `children` runs on while `main` is paused."""
 
     name: str
@@ -25,7 +25,7 @@ class Home(Protocol):
     store: MemoryStore
     store_server: Server
     lease: Lease
-    bells: SimulatedBells
+    bells: SimulatedNotifier
     checks: Checks
     main: Process
     children: Process

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from .world import World
 
 
-class Ear:
-    """One who listens to a topic; a `Bell`."""
+class Listener:
+    """One who listens to a topic; a `Subscription`."""
 
     def __init__(self, process: Process, callback: Callable[[], None]) -> None:
         self.process, self._callback = process, callback
@@ -33,7 +33,7 @@ class Ear:
         self._closed = True
 
 
-class SimulatedBells:
+class SimulatedNotifier:
     """All that the memory store uses of its bells.
 
     Attributes:
@@ -43,10 +43,10 @@ class SimulatedBells:
     def __init__(self, world: World) -> None:
         self.listener = Process("nobody")
         self._world = world
-        self._ears: dict[str, list[Ear]] = defaultdict(list)
+        self._ears: dict[str, list[Listener]] = defaultdict(list)
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> Ear:
-        ear = Ear(self.listener, callback)
+    def listen(self, topic: str, callback: Callable[[], None]) -> Listener:
+        ear = Listener(self.listener, callback)
         self._ears[topic] = [*(one for one in self._ears[topic] if one.open), ear]
         return ear
 

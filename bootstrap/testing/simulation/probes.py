@@ -8,24 +8,24 @@ from typing import TYPE_CHECKING, cast
 
 from callboard.actors.base import DISPATCHER
 from callboard.actors.directory import Directory
-from callboard.actors.session_cache import Surveys
+from callboard.actors.session_cache import SessionCache
 from callboard.core.messages import Lead, LeaseExtended, Trust
 
 if TYPE_CHECKING:
-    from callboard.actors.leadership import Leading
+    from callboard.actors.leadership import Leadership
     from callboard.core.messages import Message
     from callboard.core.ports import JobStore
     from callboard.core.records import Epoch, Survey
 
-    from .actor_host import Hosted
-    from .node_context import Home
+    from .actor_host import ActorHost
+    from .node_context import NodeContext
     from .remote import RemoteStore
 
 
 class WatchedDirectory(Directory):
     """Shows the checks until when the node is told to lead, and to start jobs."""
 
-    def __init__(self, node: Home) -> None:
+    def __init__(self, node: NodeContext) -> None:
         super().__init__()
         self._node = node
 
@@ -38,10 +38,10 @@ class WatchedDirectory(Directory):
         return super().tell(name, message)
 
 
-class WatchedSurveys(Surveys):
+class WatchedSessionCache(SessionCache):
     """Reads only what changed, as the leader of a large cluster does, and shows the checks what comes of it."""
 
-    def __init__(self, node: Home, store: RemoteStore) -> None:
+    def __init__(self, node: NodeContext, store: RemoteStore) -> None:
         super().__init__(cast("JobStore", store), 0)
         self._node, self._remote = node, store
 
@@ -51,9 +51,9 @@ class WatchedSurveys(Surveys):
         return survey
 
 
-def before_act(node: Home, hosted: Hosted, name: str) -> None:
+def before_act(node: NodeContext, hosted: ActorHost, name: str) -> None:
     """A leader looks at its trust before it begins something, ends a session or fires; other acts may follow later."""
     first, hosted.fresh = hosted.fresh, False
-    term = cast("Leading", hosted.actor)._term
+    term = cast("Leadership", hosted.actor)._term
     if term is not None and (first or name in {"end_session", "fire_ticks"}):
         node.checks.leads(node.name, term, node.lease)

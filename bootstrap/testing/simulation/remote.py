@@ -13,10 +13,10 @@ from .world import Call
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
     from callboard.core.records import Epoch, SessionId, SessionView, Survey, TakenJob, Term
 
-    from .node_context import Home
+    from .node_context import NodeContext
 
 
 class RemoteStore:
@@ -27,7 +27,7 @@ class RemoteStore:
         surveyed: the sessions as they were when the last survey was made.
     """
 
-    def __init__(self, node: Home) -> None:
+    def __init__(self, node: NodeContext) -> None:
         self._node, self._store, self._process, self._boot_id = node, node.store, node.main, node.info.boot_id
         self._sure = node.world.chance(0.5)  # actors poll less where they trust the bells
         self.characteristics = node.store.characteristics._replace(orders=node.world.seed % 8 != 1)  # SQLite has none
@@ -68,11 +68,11 @@ class RemoteStore:
 
     # Bells: none of these waits for the store
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+    def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         self._node.bells.listener = self._process
         return self._store.listen(topic, callback)
 
-    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Bell:
+    def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
         self._node.bells.listener = self._process
         return self._store.hear(session, pool, callback)
 
@@ -89,7 +89,7 @@ class RemoteLease:
     cluster_id = "sim"
     characteristics = Characteristics("lease", "no: it may forget", "yes", ())
 
-    def __init__(self, node: Home) -> None:
+    def __init__(self, node: NodeContext) -> None:
         self._node, self._process, self._boot_id = node, node.main, node.info.boot_id
         self._timeout_s = node.world.random.choice((1.0, 1.0, 4.0))  # the longer one outlasts the Elector's patience
 
@@ -101,14 +101,14 @@ class RemoteLease:
             self._node.checks.buries(self._boot_id, term.owner)
         self._ask("resign", term)
 
-    def watch(self, callback: Callable[[], None]) -> Bell:
+    def watch(self, callback: Callable[[], None]) -> Subscription:
         return self._listen("terms", callback)
 
-    def subscribe(self, callback: Callable[[bytes], None]) -> Bell:
+    def subscribe(self, callback: Callable[[bytes], None]) -> Subscription:
         """Nobody broadcasts here."""
         return self._listen("broadcasts", partial(callback, b""))
 
-    def _listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+    def _listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         self._node.bells.listener = self._process
         return self._node.bells.listen(topic, callback)
 

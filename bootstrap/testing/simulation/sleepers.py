@@ -11,7 +11,7 @@ from callboard.core.context import JobContext
 from callboard.core.errors import Asleep, NotFound, QueueError
 from callboard.core.execution.runs import EndKind, RunEnd
 from callboard.core.kv import events
-from callboard.core.limits.key_spec import About, pack_about
+from callboard.core.limits.key_spec import KeySpec, pack_about
 from callboard.core.records import ErrorRecord, JobState, NewJob
 from callboard.fakes.current_queue import running_jobs_of
 from callboard.queue import Queue
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import TakenJob
 
-    from .node_context import Home
+    from .node_context import NodeContext
     from .sleeper_checks import SleeperChecks
     from .snapshots import Seen
     from .world import Process, Server, World
@@ -42,7 +42,7 @@ _NOBODY: Final = "nobody"
 def new_job(number: int, rng: random.Random) -> NewJob:
     """Some have a key. None fails for want of attempts: a store that is away costs one."""
     queue = rng.choice("aab")
-    gate = pack_about(About(queue, ("each:a",))) if rng.random() < 0.3 else None
+    gate = pack_about(KeySpec(queue, ("each:a",))) if rng.random() < 0.3 else None
     return NewJob(f"s{number}", SLEEPER, queue, b"", max_attempts=1_000, gate=gate)
 
 
@@ -69,8 +69,8 @@ class _Far:
         return ask
 
 
-def run(node: Home, job: TakenJob, alive: Callable[[], bool],
-        code: Callable[[Home, TakenJob, JobStore], RunEnd]) -> Generator[Wait, Any, RunEnd | None]:
+def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool],
+        code: Callable[[NodeContext, TakenJob, JobStore], RunEnd]) -> Generator[Wait, Any, RunEnd | None]:
     """The job's code, on a thread of the world's. Returns its end, unless it was killed."""
     ended, ends = Signal(), list[RunEnd | None]()
 
@@ -88,13 +88,13 @@ def run(node: Home, job: TakenJob, alive: Callable[[], bool],
     return ends[0] if alive() else None
 
 
-def wait_and_nap(node: Home, job: TakenJob, store: JobStore) -> RunEnd:
+def wait_and_nap(node: NodeContext, job: TakenJob, store: JobStore) -> RunEnd:
     """Run a sleeper."""
     with running_jobs_of(Queue(store, "memory://simulation")):
         return _end_of(node, job)
 
 
-def _end_of(node: Home, job: TakenJob) -> RunEnd:
+def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
     world, checks = node.world, node.checks.sleepers
     context = JobContext(job.id, job.token, job.name, job.queue, job.attempt, job.losses, 0.0, 0.0, {}, lambda _: None)
     steps = JobSteps(context)  # it has no time left, so a store that is away ends the attempt

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger(__name__)
 
 
-class Given:
+class DispatchedJobs:
     """Who hears of one pool's jobs. The numbers of hands grow with each commit: what is after the last seen is new."""
 
     def __init__(

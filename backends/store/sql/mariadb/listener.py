@@ -13,7 +13,7 @@ from pymysql.err import MySQLError
 from callboard.backends.store.sql.mariadb.connection import MariadbConnection
 from callboard.backends.store.sql.mariadb.errors import is_gone
 from callboard.backends.store.sql.mariadb.literals import Many
-from callboard.backends.store.sql.poll_interval import LIVELY_S, POLL_MAX_S, POLL_MIN_S, Pace
+from callboard.backends.store.sql.poll_interval import LIVELY_S, POLL_MAX_S, POLL_MIN_S, PollInterval
 from callboard.backends.threads import started
 from callboard.core.errors import QueueError
 from callboard.core.leader.due import DUE_TOPIC
@@ -21,7 +21,7 @@ from callboard.core.leader.due import DUE_TOPIC
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
 
-    from callboard.backends.notifier import Bells
+    from callboard.backends.notifier import Notifier
     from callboard.backends.store.sql.mariadb.connection import Raw
 
 _LOG: Final = logging.getLogger(__name__)
@@ -42,11 +42,12 @@ _PATIENCE: Final = f"SET SESSION max_statement_time = {_ANSWER_S:g}, long_query_
 """It may last, and is no slow query: it sleeps."""
 
 
-class Ears:
+class Listener:
     """Hears what others ring, on a connection of its own, and calls back who listens here."""
 
     def __init__(
-        self, connect: Callable[[float], Raw], statements: Mapping[str, str], here: Bells, sender: str, *, callers: bool
+        self, connect: Callable[[float], Raw], statements: Mapping[str, str], here: Notifier, sender: str, *,
+        callers: bool
     ) -> None:
         """Hear nothing yet.
 
@@ -157,7 +158,7 @@ class Ears:
                 self._poll(connection)
                 return
             connection.send([_PATIENCE])
-            pace = Pace()
+            pace = PollInterval()
             self._look(connection)
             while not self._closed:
                 if time.monotonic() >= self._polls_until_s and self._wait(connection):
@@ -172,7 +173,7 @@ class Ears:
 
     def _poll(self, connection: MariadbConnection) -> None:
         """Make the checks of `bells.wait` from the client, until closed."""
-        pace, callers_s = Pace(), 0.0
+        pace, callers_s = PollInterval(), 0.0
         while not self._closed:
             begun_s = time.monotonic()
             self._look(connection)
@@ -183,7 +184,7 @@ class Ears:
             self.hears = True
             self._pause(pace, took_s)
 
-    def _pause(self, pace: Pace, took_s: float = 0.0) -> None:
+    def _pause(self, pace: PollInterval, took_s: float = 0.0) -> None:
         with self._changed:
             lively = time.monotonic() - self._lively_s < POLL_MAX_S
             self._changed.wait_for(lambda: self._closed, pace.next_s(lively=lively, took_s=took_s))

@@ -13,11 +13,11 @@ from pymysql.constants import ER
 from pymysql.err import MySQLError
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.notifier import BellHandle, Bells
-from callboard.backends.socket_notifier import SocketBells
+from callboard.backends.notifier import Notifier, SubscriptionHandle
+from callboard.backends.socket_notifier import SocketNotifier
 from callboard.backends.store.sql.mariadb.connection import READ_TIMEOUT_S, MariadbConnection
 from callboard.backends.store.sql.mariadb.errors import code_of
-from callboard.backends.store.sql.mariadb.listener import Ears, key_of
+from callboard.backends.store.sql.mariadb.listener import Listener, key_of
 from callboard.backends.store.sql.mariadb.literals import Listed, Many, Written, statement
 from callboard.backends.threads import started
 from callboard.core.errors import QueueError, StoreUnavailable
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from callboard.backends.store.sql.mariadb.connection import Raw
-    from callboard.core.ports import Bell
+    from callboard.core.ports import Subscription
 
 _LOG: Final = logging.getLogger(__name__)
 _PAUSE_MIN_S: Final = 0.1
@@ -39,10 +39,11 @@ _REST_S: Final = 10.0
 """After so long without a ring the connection for them is closed: it would count against the server's limit."""
 
 
-class MariadbBells:
+class MariadbNotifier:
     """Who listens here is rung by every client of the same store; nobody but a slow poll makes up for a lost ring.
 
-    One thread hears (`Ears`), one rings, each on a connection of its own: what was rung while the server waits for a
+    One thread hears (`Listener`), one rings, each on a connection of its own: what was rung while the server waits for
+    a
     ring can't be said on the same one.
     """
 
@@ -63,8 +64,8 @@ class MariadbBells:
         self._statements = statements
         self._wait_s = wait_s
         self._callers = callers
-        self._here = Bells("callboard-bells")
-        self._near = SocketBells(subject)
+        self._here = Notifier("callboard-bells")
+        self._near = SocketNotifier(subject)
         self._tidy_s = 0.0
         self._closed = False
         self._begin()
@@ -76,15 +77,15 @@ class MariadbBells:
 
     def _begin(self) -> None:
         self._sender = secrets.token_hex(8)
-        self._ears = Ears(self._connect, self._statements, self._here, self._sender, callers=self._callers)
+        self._ears = Listener(self._connect, self._statements, self._here, self._sender, callers=self._callers)
         self._changed = threading.Condition()
         self._to_ring: set[str] = set()
         self._thread: threading.Thread | None = None
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> Bell:
+    def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         """Call back at each ring of topic, until the handle is closed."""
         here = self._here.listen(topic, callback)
-        near: Bell | None = None
+        near: Subscription | None = None
         with suppress(StoreUnavailable):  # no safe directory for sockets: the table does it alone
             near = self._near.listen(topic, callback)
         self._ears.start()
@@ -231,11 +232,11 @@ class MariadbBells:
 
 
 class _Handle:
-    """One listener; `callboard.core.ports.Bell`."""
+    """One listener; `callboard.core.ports.Subscription`."""
 
-    def __init__(self, bells: MariadbBells, topic: str, here: BellHandle, near: Bell | None) -> None:
+    def __init__(self, bells: MariadbNotifier, topic: str, here: SubscriptionHandle, near: Subscription | None) -> None:
         """Remember what to close."""
-        self._bells: MariadbBells | None = bells
+        self._bells: MariadbNotifier | None = bells
         self._topic = topic
         self._here = here
         self._near = near

@@ -8,14 +8,14 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.notifier import BellHandle, Bells
+from callboard.backends.notifier import Notifier, SubscriptionHandle
 from callboard.core.leader.direct_dispatch import GIVEN
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
     from .connection import PostgresqlConnection
-    from .notify_connection import Line
+    from .notify_connection import NotifyConnection
 
     Watch = Callable[[PostgresqlConnection, Collection[str]], Mapping[str, str]]
     """To topics, what is another thing whenever one would be rung."""
@@ -24,14 +24,14 @@ SAYS: Final = "\n"
 """Between the topic of a given job and what is said of it."""
 
 
-class PostgresqlBells:
+class PostgresqlNotifier:
     """Who listens here is rung by every client of the same store; nobody but a slow poll makes up for a lost ring.
 
     Behind a pooler that gives our sessions to others nobody can listen. There we look, every few milliseconds, at what
     the bells tell of.
     """
 
-    def __init__(self, line: Line, channel: str, wait_s: float, watch: Watch) -> None:
+    def __init__(self, line: NotifyConnection, channel: str, wait_s: float, watch: Watch) -> None:
         """Connect nothing yet: that is done with the first listener or ring.
 
         Args:
@@ -44,7 +44,7 @@ class PostgresqlBells:
         self.channel = channel
         self._wait_s = wait_s
         self.watch = watch
-        self._here = Bells("callboard-bells")
+        self._here = Notifier("callboard-bells")
         self.closed = False
         self._begin()
         renew_in_children(self)
@@ -63,7 +63,7 @@ class PostgresqlBells:
         self._seen: Mapping[str, str] = {}
         self._said: dict[str, deque[str]] = {}
 
-    def listen(self, topic: str, callback: Callable[[], None]) -> BellHandle:
+    def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
         """Call back at each ring of topic, until the handle is closed."""
         handle = self._here.listen(topic, callback)
         self._join()
@@ -86,7 +86,7 @@ class PostgresqlBells:
         """Wake who listens in this process."""
         self._here.ring(topic)
 
-    def listen_for(self, topic: str, callback: Callable[[str], None]) -> BellHandle:
+    def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
         """The same for a topic that begins with `GIVEN`; with what each ring says."""
         said = self._said.setdefault(topic, deque())
 

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 import psycopg
 
 from callboard.backends.forks import renew_in_children
-from callboard.backends.store.sql.poll_interval import Pace
+from callboard.backends.store.sql.poll_interval import PollInterval
 from callboard.backends.system import readable
 from callboard.backends.threads import started
 from callboard.backends.waker import Waker
@@ -72,7 +72,7 @@ class Subscriber(Protocol):
         ...
 
 
-class Line:
+class NotifyConnection:
     """Its thread starts with the first subscriber, and ends after the last."""
 
     def __init__(self, connect: Callable[[], PostgresqlConnection]) -> None:
@@ -188,7 +188,7 @@ class Line:
 
     def _look(self, connection: PostgresqlConnection, waker: Waker) -> None:
         """In place of listening."""
-        pace = Pace()
+        pace = PollInterval()
         while True:
             closed = self._closed()
             self._send(connection, alive=False)
@@ -221,13 +221,13 @@ def _wait(within_s: float, waker: Waker, *others: int) -> set[int]:
     return ready
 
 
-_lines: Final[WeakValueDictionary[tuple[str, str], Line]] = WeakValueDictionary()
+_lines: Final[WeakValueDictionary[tuple[str, str], NotifyConnection]] = WeakValueDictionary()
 
 
-def line_to(address: PostgresqlAddress, busy_s: float) -> Line:
+def line_to(address: PostgresqlAddress, busy_s: float) -> NotifyConnection:
     """The one of this process. `busy_s`: see `PostgresqlConnection`, for a new one."""
     key = address.conninfo, address.schema
     line = _lines.get(key)
     if line is None:
-        line = _lines[key] = Line(lambda: PostgresqlConnection(address, busy_s))
+        line = _lines[key] = NotifyConnection(lambda: PostgresqlConnection(address, busy_s))
     return line

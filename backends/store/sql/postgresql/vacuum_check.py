@@ -24,7 +24,7 @@ DEAD_MAX: Final = 200_000
 """Dead rows among the jobs that wait, and more of them than of the others: assigning has become slow."""
 
 
-class Upkeep:
+class VacuumCheck:
     """Looks after the upkeep that follows pruning, for one store object."""
 
     def __init__(self, database: Database, statements: Mapping[str, str]) -> None:
