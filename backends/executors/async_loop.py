@@ -1,4 +1,4 @@
-"""An asyncio child: several slots in one event loop; plain functions run in threads beside it."""
+"""The asyncio worker process: several slots share one event loop, and synchronous jobs run in threads."""
 
 from __future__ import annotations
 
@@ -45,10 +45,10 @@ if TYPE_CHECKING:
 
 
 class Slot:
-    """One slot, and what runs in it."""
+    """One slot and the job that runs in it."""
 
     def __init__(self, number: int) -> None:
-        """Its words are those of this number."""
+        """Create a free slot. `number` selects its words in the shared memory."""
         self.number = number
         self.at = FIRST_SLOT + SLOT_WORDS * number
         self.run: Run | None = None
@@ -60,20 +60,20 @@ class Slot:
 
 
 class AsyncChild(ChildBase):
-    """Runs async jobs in its loop."""
+    """A worker process that runs async jobs in its event loop."""
 
     def start(self, inherited: Inherited) -> None:
-        """Begin with the loop in which hooks and jobs run."""
+        """Create the event loop for hooks and jobs, and start."""
         self._loop = asyncio.new_event_loop()
         asyncio.set_event_loop(self._loop)
         super().start(inherited)
 
     def builtin_hooks(self) -> tuple[list[Callable[..., Any]], list[Callable[..., Any]]]:
-        """All around the app's own: within the loop nothing may block."""
+        """Return the built-in hooks. All go outside the app's own, since nothing may block within the loop."""
         return ([django_hook], []) if uses_django() else ([], [])
 
     def wait(self, awaitable: Awaitable[Any], context: Context | None = None) -> Any:
-        """See ChildBase; from a thread of a plain job, too."""
+        """See `ChildBase`. The thread of a synchronous job may call this, too."""
         if threading.current_thread() is threading.main_thread():
             return self._loop.run_until_complete(self._loop.create_task(_awaited(awaitable), context=context))
         ended: Future[Any] = Future()
@@ -89,7 +89,7 @@ class AsyncChild(ChildBase):
         return ended.result()
 
     def serve(self) -> None:
-        """Run jobs until the node says END."""
+        """Run jobs until the node sends END."""
         self._busy: dict[int, Slot] = {}
         self._free: list[Slot] = []
         self._slots = 0
@@ -107,12 +107,12 @@ class AsyncChild(ChildBase):
         self.ready()
         while not self._ended:
             try:
-                self._loop.run_forever()  # a job may stop the loop: it goes on
+                self._loop.run_forever()  # restarted if a job stops the loop
             except (SystemExit, KeyboardInterrupt):
                 traceback.print_exc(file=sys.stderr)  # a task that a job started and did not wait for
 
     def _listen(self) -> None:
-        """The loop that can start programs on Windows can't watch sockets: a thread does."""
+        """Watch the socket from a thread. On Windows, the event loop that supports subprocesses can't watch sockets."""
         wait, taken = waiting_for(self.channel.sock), threading.Event()
 
         def take() -> None:
@@ -134,7 +134,10 @@ class AsyncChild(ChildBase):
             self._loop.call_soon_threadsafe(self.channel.drain)
 
     def _on_blocked(self, *_: object) -> None:
-        """The node hears nothing from the loop: end the job whose code runs in it now."""
+        """Interrupt the job that is blocking the event loop.
+
+        The node sends this signal when the loop is unresponsive.
+        """
         job = job_here()
         for slot in self._busy.values():
             if job is not None and slot.run is not None and slot.run.token == job.token and slot.is_async:
@@ -171,7 +174,7 @@ class AsyncChild(ChildBase):
             if not slot.is_async:
                 slot.target.interrupt(index)
             elif slot.task is not None:
-                slot.displaced = self._blocked  # the time that it lacked was another's
+                slot.displaced = self._blocked  # another job used up its time
                 slot.limited = True
                 slot.task.cancel()
             if slot.run is not None:
@@ -179,7 +182,7 @@ class AsyncChild(ChildBase):
             return
 
     def _start(self) -> None:
-        """Start what waits, as slots are free."""
+        """Start waiting jobs while there are free slots."""
         words, ring, waiting, free = self.memory.words, self.memory.ring, self.waiting, self._free
         while waiting and free and len(self._busy) < self._slots:
             batch, index, data = waiting.popleft()
@@ -198,7 +201,7 @@ class AsyncChild(ChildBase):
             slot.task = self._loop.create_task(self._one(slot, batch, index, data, now_ns, context), context=context)
 
     async def _one(self, slot: Slot, batch: Batch, index: int, data: bytes, now_ns: int, context: Context) -> None:
-        """One job, in a task of its own."""
+        """Run one job, in a task of its own."""
         try:
             run = batch.begin(index, data, now_ns)
             if isinstance(run, Ending):
@@ -211,7 +214,7 @@ class AsyncChild(ChildBase):
             except BaseException as error:  # noqa: BLE001 - user code may raise while an exception is judged
                 raised = unjudged(error)
             self._end(slot, batch, index, self.finish(run, raised), now_ns)
-        except Exception:  # noqa: BLE001 - the job's own were judged
+        except Exception:  # noqa: BLE001 - the job's own errors were handled above
             break_down()
 
     def _end(self, slot: Slot, batch: Batch, index: int, ending: Ending | bytes | None, started_ns: int) -> None:
@@ -223,9 +226,9 @@ class AsyncChild(ChildBase):
             self.memory.words[slot.at + INDEX] = 0
         batch.spent_ns.append(end_ns - started_ns)
         del self._busy[slot.number]
-        if asyncio._get_running_loop() is not self._loop:  # noqa: SLF001 - a job has said so, and the others need it
+        if asyncio._get_running_loop() is not self._loop:  # noqa: SLF001 - a job changed it; others need it
             asyncio._set_running_loop(self._loop)  # noqa: SLF001 - as above
-        if not self._busy:  # the loop's thread is that of all async jobs
+        if not self._busy:  # all async jobs share the loop's thread
             surroundings.after_all()
         slot.run = slot.task = None
         if slot.number < self._slots:  # a job whose task was cancelled may go on in its thread, with its target
@@ -236,7 +239,7 @@ class AsyncChild(ChildBase):
         self._start()
 
     def _say(self) -> None:
-        """Tell of all that completed in this turn of the loop."""
+        """Report all jobs that completed in this iteration of the loop."""
         self._saying = False
         self.account.say()
 
@@ -244,7 +247,7 @@ class AsyncChild(ChildBase):
         try:
             if run.batch.definition.is_async:
                 self.memory.begin(slot.at)
-                if run.read is not None and run.read.inputs:  # the loop goes on while the store is asked
+                if run.read is not None and run.read.inputs:  # do not block the loop on the store
                     await asyncio.to_thread(run.read_inputs)
                 result = run.call() if self.around is None else self.around[True].wait_for(run)
             else:
@@ -275,7 +278,7 @@ class AsyncChild(ChildBase):
         return self._threads
 
     def _in_thread(self, slot: Slot, index: int, run: Run, context: Context) -> Any:
-        """A plain function's run; what is to be awaited, or its Ending."""
+        """Run a synchronous job. Return its awaitable, its Ending if it raised, or None."""
         try:
             try:
                 return self._plain(slot, index, run, context)
@@ -302,7 +305,7 @@ class AsyncChild(ChildBase):
 
     @staticmethod
     def _called(run: Run) -> Any:
-        """What is to be awaited; everything else that was returned is seen to here, where its time limit holds."""
+        """Call the job, and return its awaitable if any. Other results are encoded here, under its time limit."""
         result = run.call()
         if hasattr(result, "__await__"):
             return result
@@ -310,7 +313,7 @@ class AsyncChild(ChildBase):
         return None
 
     def _called_within(self, run: Run) -> None:
-        """The same within the app's hooks, in this thread as well: what they hold may belong to it."""
+        """Call the job within the app's hooks. They run in this thread too, as their resources may be bound to it."""
         if self.around is not None:
             run.returned(self.around[False].call(run, self.wait))
 

@@ -1,4 +1,4 @@
-"""The base of executor hosts: their pools, the I/O thread ("pump") that serves them, and host-wide events."""
+"""The base of executor hosts: their pools, the I/O thread that serves them, and host-wide events."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The I/O thread ("pump") of a node's executors, which waits for sockets, pipes and timers, and runs callbacks."""
+"""The I/O thread of a node's executors, which waits for sockets, pipes and timers, and runs callbacks."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ class IoLoop:
     def watch(self, fd: int, reader: Callable[[], None] | None, writer: Callable[[], None] | None = None) -> None:
         """Set the callbacks for a readable or writable descriptor. With both None, stop watching it."""
         if self._closed:
-            return  # objects closed after the pump have nothing to unregister
+            return  # objects closed after the loop have nothing to unregister
         mask = (selectors.EVENT_READ if reader else 0) | (selectors.EVENT_WRITE if writer else 0)
         known = fd in self._selector.get_map()
         if not mask:

@@ -1,4 +1,4 @@
-"""One run of one job in a child: from the bytes that came to what its end means."""
+"""Execution of one job in a worker process: decoding its body, calling its code, and classifying the outcome."""
 
 from __future__ import annotations
 
@@ -56,16 +56,16 @@ _OURS: Final = (f"{_PACKAGE}/backends/executors/", f"{_PACKAGE}/core/definitions
                 f"{_PACKAGE}/testing/engine.py", f"{_PACKAGE}/celery/", f"{_PACKAGE}/django/task_jobs.py")
 """Files whose frames only lead to a job's own code."""
 _LAZY: Final = (GeneratorType, AsyncGeneratorType, map, filter)
-"""What runs only when it is gone through."""
+"""Lazy iterators, which run nothing until they are consumed."""
 _HANDLE: Final = Step.HANDLE
 _CHAIN_MAX: Final = 50
 _MESSAGE_MAX: Final = 1_000
-"""Characters of a job's own error where there is more to say."""
+"""The maximum characters of a job's error message when an explanation is appended."""
 _OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its child's memory limit")
 
 
 class Ending(NamedTuple):
-    """How a run ended, unless it simply completed with nothing to be kept."""
+    """The outcome of a run. Plain completions need none."""
 
     kind: EndKind
     error: ErrorRecord | None = None
@@ -76,17 +76,17 @@ class Ending(NamedTuple):
 
 
 class Run:
-    """One job that is about to run, or runs. Made by `Batch.begin`; what few jobs need is made when it is asked for.
+    """One execution of a job. `Batch.begin` creates it; parts that few jobs need are created on demand.
 
     Attributes:
-        index: its child's.
-        arguments: where its function is simply called with them.
-        made: its context, once somebody has asked for it: without that it has printed, reported and started nothing.
-        instance: the Job object, once it is made; None for a function.
-        result: what it returned, encoded, if that is to be kept.
-        unreadable: why its arguments can't be read as their annotations say.
-        reported: it said something of its progress.
-        said: something else was sent of it, which its result must not overtake.
+        index: The job's index in its worker process.
+        arguments: The arguments, if the function can be called with them directly.
+        made: The job's context, once requested. Without one, the job has printed, reported and started nothing.
+        instance: The Job object, once it is created; None for a function.
+        result: The encoded return value, if it is to be stored.
+        unreadable: The error from converting the arguments to their annotated types.
+        reported: True if the job has reported progress.
+        said: True if another message was sent about the job, which its result must not overtake.
     """
 
     batch: Batch
@@ -103,28 +103,28 @@ class Run:
 
     @property
     def job(self) -> TakenJob:
-        """The first one of its hand: like this one but for id, token and body."""
+        """The first job of the assignment. It differs from this one only in id, token and body."""
         return self.batch.job
 
     @property
     def definition(self) -> JobDefinition:
-        """Of its name."""
+        """The job's definition."""
         return self.batch.definition
 
     @property
     def body(self) -> Body:
-        """What its body holds."""
+        """The job's decoded body."""
         return self.read or Body(self.arguments or {})
 
     @property
     def token(self) -> Token:
-        """Its own."""
+        """The fencing token of this run."""
         epoch, seq = self.batch.job.token
         return Token(epoch, seq + self.index - self.batch.first)
 
     @property
     def context(self) -> JobContext:
-        """The same one for all threads that ask."""
+        """The job's context. All threads get the same object."""
         if self.made is not None:
             return self.made
         batch, token = self.batch, self.token
@@ -149,7 +149,7 @@ class Run:
         self.batch.runs.note(event, self.token, fields)
 
     def call(self) -> Any:
-        """Run the user's code; what it returns may have to be awaited."""
+        """Run the user's code, and return its result, which may be awaitable."""
         try:
             arguments = self.arguments
             returned = self._call() if arguments is None else self.batch.function(**arguments)
@@ -169,7 +169,7 @@ class Run:
         return returned
 
     def steps(self) -> JobSteps | None:
-        """If it has begun any."""
+        """Return the run's durable steps, or None if it has used none."""
         return None if self.made is None else steps_begun(self.made)
 
     async def _awaited(self, returned: Awaitable[Any]) -> Any:
@@ -201,7 +201,7 @@ class Run:
         return encoded if self.job.step == _HANDLE else None
 
     def stay_asleep(self) -> None:
-        """A hook has swallowed what the job raised: one that went to sleep has not completed by that."""
+        """Raise Asleep again if a hook has swallowed it, so that a sleeping job does not count as completed."""
         if (steps := self.steps()) is not None and steps.sleeping is not None:
             raise steps.sleeping.leave()
 
@@ -239,7 +239,7 @@ class Run:
         return self.instance.handle()
 
     def read_inputs(self) -> None:
-        """Get the arguments that other jobs returned, if there are any. Raises as `inputs_of_job`, PermanentError."""
+        """Load the arguments that are results of other jobs. Raises PermanentError, and as `inputs_of_job`."""
         body = self.read
         if body is not None and body.inputs:
             from callboard.core.execution.result_types import as_taken  # noqa: PLC0415 - for jobs of workflows alone
@@ -252,12 +252,12 @@ class Run:
             self.read = body._replace(arguments={**body.arguments, **found}, inputs={})
 
     def returned(self, value: object) -> None:
-        """Keep what handle() returned. Raises PermanentError."""
+        """Record the job's return value. Raises PermanentError."""
         if value is not None and (large := self.keep_small(value)) is not None:
             self.keep_large(large)
 
     def keep_small(self, value: object) -> bytes | None:
-        """The part of `returned` that asks no store; what is left for `keep_large`."""
+        """Encode the result without using the store. Return the bytes if they must go to `keep_large`."""
         if isinstance(value, _LAZY):
             raise PermanentError(f"it returned a {type(value).__name__}, of which nothing has run: collect what it "
                                  "yields, and return that")
@@ -268,7 +268,7 @@ class Run:
             data = encode_returned(value, batch.definition.annotations.returned, batch.job.name)
         except TimeLimitExceeded:
             raise
-        except Exception as error:  # noqa: BLE001 - of a subclass of dict or list it is user code that is asked
+        except Exception as error:  # noqa: BLE001 - encoding a subclass of dict or list runs user code
             self._not_kept(error)
             return None
         if len(data) > RESULT_MAX_BYTES:
@@ -277,9 +277,9 @@ class Run:
         return None
 
     def keep_large(self, data: bytes) -> None:
-        """The rest of `returned`."""
+        """Write a large result to the store, and record the reference to it."""
         if self.batch.runs.process != os.getpid():
-            return  # a fork of the job has returned, and would write over what the job itself keeps
+            return  # a fork of the job has returned, and would overwrite the job's own result
         try:
             self.result = result_aside(self.context, data)
         except TimeLimitExceeded:
@@ -288,7 +288,11 @@ class Run:
             self._not_kept(error)
 
     def _not_kept(self, error: Exception) -> None:
-        """A workflow must not go on without it. Of a job by itself mostly nobody asks, and who does is told."""
+        """Handle a result that can't be stored.
+
+        A workflow must not continue without it, so its job fails. Any other job completes, since its result is rarely
+        read; a reader gets the error.
+        """
         if isinstance(error, Unserialisable) and self.definition.annotations.returned is None:
             error = Unserialisable(f"{error.message}, or annotate the function with the type that it returns",
                                    cause=error)
@@ -299,7 +303,7 @@ class Run:
         self.note("job.result_lost", {"error": in_a_line(error)})
 
     def ending(self) -> Ending | bytes | None:
-        """How it ended, as nothing was raised: no more than its result, unless that would overtake what it said."""
+        """Return the outcome of a successful run: the bare result, unless that could overtake its messages."""
         if self.reported or (self.said and self.result is not None):
             return Ending(EndKind.COMPLETED, result=self.result)
         return self.result
@@ -314,19 +318,19 @@ class Run:
 
 @functools.cache
 def _as_set(names: tuple[str, ...]) -> frozenset[str]:
-    """Of a function's parameters: one for all its jobs."""
+    """Return a function's parameter names as a set that all its jobs share."""
     return frozenset(names)
 
 
 class Batch:
-    """Jobs of one hand in a child, and what is the same for them.
+    """The jobs of one assignment in a worker process, and the data that they share.
 
     Attributes:
-        job: the first one.
-        first: its index.
-        definition: not there where the app has none of this name: then no run is made.
-        function: what is called with plain arguments.
-        spent_ns: where the durations of their runs are gathered.
+        job: The first job.
+        first: The first job's index.
+        definition: Unset if the app defines no job of this name. No run is created then.
+        function: The callable for jobs with plain arguments.
+        spent_ns: The list that collects the durations of the runs.
     """
 
     __slots__ = ("_names", "_required", "definition", "first", "function", "job", "known", "runs", "spent_ns",
@@ -334,7 +338,7 @@ class Batch:
     spent_ns: list[int]
 
     def __init__(self, runs: Runs, job: TakenJob, first: int, timeout_s: float) -> None:
-        """`timeout_s`: of each."""
+        """Look up the jobs' definition. `timeout_s` applies to each job."""
         self.runs, self.job, self.first, self.timeout_s = runs, job, first, timeout_s
         self._names: frozenset[str] | None = None
         definition = registry.find(job.name)
@@ -349,7 +353,7 @@ class Batch:
             self._names, self._required = _as_set(callee.parameters.names), callee.parameters.required
 
     def begin(self, index: int, data: bytes, started_ns: int) -> Run | Ending:
-        """Everything that needs no user code, for the job with this body."""
+        """Prepare the job with this body without running user code. Return an Ending if it can't run."""
         run = Run()  # an __init__ would take longer than all these lines
         run.batch = self
         run.index = index
@@ -373,24 +377,24 @@ class Batch:
 
 
 class Runs:
-    """Makes runs of jobs, and judges how they ended."""
+    """A factory of runs, which also classifies their outcomes."""
 
     def __init__(
         self,
         note: Callable[[str, Token | None, dict[str, Any]], None],
         progress: Callable[[Token, dict[str, Any]], None],
     ) -> None:
-        """`note` and `progress` send from inside user code."""
+        """Store the callbacks that send events and progress from within user code."""
         self.note = note
         self.progress = progress
         self.process = os.getpid()
 
     def begin(self, job: TakenJob, started_ns: int, timeout_s: float) -> Run | Ending:
-        """Everything that needs no user code, for a job by itself."""
+        """Prepare a single job, as `Batch.begin` does."""
         return Batch(self, job, 0, timeout_s).begin(0, job.body, started_ns)
 
     def judge(self, run: Run, error: BaseException) -> Ending:
-        """What this exception means. Runs user code: the retry_after method."""
+        """Turn a job's exception into its outcome. This may run user code: the `retry_after` method."""
         steps = run.steps()
         why = "" if steps is None else steps.misuse or steps.undone
         if steps is not None and steps.sleeping is not None and only_sleeps(error) and not why:
@@ -438,21 +442,21 @@ class Runs:
 
     @staticmethod
     def _misfit(run: Run, error: TypeError) -> bool:
-        """The arguments do not fit the signature, so no further attempt can help."""
+        """Return True if the arguments do not fit the signature, so that no retry can succeed."""
         if run.instance is not None or run.job.step == Step.FAILED_HOOK:
             return False
         return run.definition.callee.refuses(run.body.arguments, error)
 
     @staticmethod
     def _retry_after(run: Run, error: BaseException) -> float | None:
-        """The job's own wish in seconds, or None."""
+        """Return the retry delay that the job requests, in seconds, or None."""
         method = run.instance.retry_after if run.instance is not None else run.definition.retry_method
         try:
             if isinstance(error, RetryLater) and error.after is not None:
                 return from_now(error.after, "RetryLater(after)")
             if run.job.step == Step.FAILED_HOOK or run.definition.retry_method is None:
                 return None
-            if run.job.backoff is not None:  # where the job has a method, only the push can have given it
+            if run.job.backoff is not None:  # the job has a method, so this is the push's override
                 return None
             if method is None or (run.definition.is_class and run.instance is None):
                 return None  # its own __init__ raised: there is nothing to ask
@@ -465,47 +469,47 @@ class Runs:
 
 
 def unfit(job: TakenJob, need: str, error: ErrorRecord) -> Ending:
-    """Its function did not run, and never will here: the mark of nodes whose code meets this need goes with it."""
+    """Return the outcome of a job that does not fit this node's code, with the mark of nodes that meet `need`."""
     return Ending(EndKind.RAISED, error, permanent=True, result=mark(job.name, need).encode())
 
 
 def timeout_message(timeout_s: float) -> str:
-    """Of a TimeLimitExceeded."""
+    """Return the message of a TimeLimitExceeded."""
     return f"the job ran longer than its timeout of {timeout_s:g} s"
 
 
 def say_timeout(ending: Ending, timeout_s: float) -> Ending:
-    """An exception that was raised from another thread has no message of its own."""
+    """Add the timeout message, which an exception raised from another thread lacks."""
     if ending.error is None or ending.kind != EndKind.TIMED_OUT or ending.error.message:
         return ending
     return ending._replace(error=ending.error._replace(message=timeout_message(timeout_s)))
 
 
 def unjudged(error: BaseException) -> Ending:
-    """How a run ended if this was raised while its end was judged: by the time limit, or by user code."""
+    """Return the outcome for an error that the time limit or user code raised during `Runs.judge`."""
     if isinstance(error, TimeLimitExceeded):
         return Ending(EndKind.TIMED_OUT, describe(error)._replace(kind="Timeout"))
     return Ending(EndKind.RAISED, describe(error))
 
 
 def describe(error: BaseException) -> ErrorRecord:
-    """An exception in strings, whatever its own methods do."""
+    """Convert an exception to an error record, even if its own methods raise."""
     try:
         if isinstance(error, MemoryError):
-            traceback.clear_frames(error.__traceback__)  # what filled the memory mostly hangs there
+            traceback.clear_frames(error.__traceback__)  # the frames usually hold what filled the memory
         return error_record(type(error).__name__, _message(error), _traceback(error))
     except MemoryError:
         return _OUT_OF_MEMORY
 
 
 def in_a_line(error: BaseException) -> str:
-    """An exception for an event, whatever its own methods do."""
+    """Summarise an exception for an event, even if its own methods raise."""
     return f"{type(error).__name__}: {_message(error)}"[:500]
 
 
 def _message(error: BaseException) -> str:
     try:
-        if isinstance(error, BaseExceptionGroup):  # its own message only counts what is in it
+        if isinstance(error, BaseExceptionGroup):  # its own message only counts its exceptions
             return f"{error}: " + "; ".join(in_a_line(part) for part in parts_of(error))
         return str(error)
     except MemoryError:
@@ -526,7 +530,7 @@ def _traceback(error: BaseException) -> str:
 
 
 def _leave_ours_out(shown: traceback.TracebackException) -> None:
-    """Leave the executor's own frames out, in what caused it too."""
+    """Remove the executor's own frames from a traceback and its causes."""
     part: traceback.TracebackException | None = shown
     for _ in range(_CHAIN_MAX):
         if part is None:

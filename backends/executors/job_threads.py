@@ -1,4 +1,4 @@
-"""Threads that a job starts are the job's: `current_job()` works in them, and what they print is told of the job."""
+"""Propagation of a job's context to the threads that it starts, for `current_job()` and output capture."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _POOLS: Final = {
     "concurrent.futures.thread": ("ThreadPoolExecutor", ("submit",)),
     "multiprocessing.pool": ("ThreadPool", ("apply_async", "_map_async", "imap", "imap_unordered")),
 }
-"""By module: a class whose threads outlive a job, and the methods that are given what they are to call."""
+"""The pool classes whose threads outlive a job, and their methods that accept work, by module."""
 _followed: Final[set[str]] = set()
 _starts: Final[set[Callable[..., None]]] = set()
-"""Ours in the place of Thread.start: a test may put the first one back."""
+"""Our replacements for Thread.start. A test may restore the original."""
 
 
 def follow_threads() -> None:
-    """Have threads, and what is given to pools of threads, know the job that they work for, from now on."""
+    """Patch threads and thread pools so that they inherit the current job."""
     start = threading.Thread.start
     if start in _starts:
         return
@@ -37,7 +37,7 @@ def follow_threads() -> None:
         if context is not None:
             _follow_pools()  # a job may have imported them, and the next one finds this thread in its pool
             lend_job(context)
-            thread.run = _in_job(context, thread.run)  # type: ignore[method-assign]  # this one's
+            thread.run = _in_job(context, thread.run)  # type: ignore[method-assign]  # this instance only
         start(thread)
 
     _starts.add(start_for_job)
@@ -46,7 +46,7 @@ def follow_threads() -> None:
 
 
 def _in_job(context: JobContext, function: Callable[..., Any]) -> Callable[..., Any]:
-    """Return the function as one that runs for this job, and within the step that is running here."""
+    """Wrap a function so that it runs in this job's context and within the current step."""
     step = current_step.get()
 
     def call(*args: Any, **kwargs: Any) -> Any:
@@ -60,7 +60,7 @@ def _in_job(context: JobContext, function: Callable[..., Any]) -> Callable[..., 
 
 
 def _follow_pools() -> None:
-    """Those that are imported by now."""
+    """Patch the thread pool classes that have been imported so far."""
     for module, (name, methods) in _POOLS.items():
         if module not in _followed and (found := imported(module)) is not None:
             _followed.add(module)
@@ -70,7 +70,7 @@ def _follow_pools() -> None:
 
 
 def _for_job(give: Callable[..., Any]) -> Callable[..., Any]:
-    """The same method of a pool, whose threads do what they are given for the job that gives it."""
+    """Wrap a pool's method so that submitted work runs in the context of the submitting job."""
 
     @functools.wraps(give)
     def give_for_job(pool: Any, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:

@@ -1,4 +1,4 @@
-"""A pool's pending jobs ("line"), which wait outside its children, and the jobs for which a child reserves a slot.
+"""A pool's pending jobs, which wait outside its children, and the jobs for which a child reserves a slot.
 
 A suspect job, one that may have killed a node, may do so again as soon as it starts. Its start mark then shows that it
 ran, but another `careful` job that was marked and not yet started would be charged wrongly. So a pool tries suspects

@@ -1,8 +1,8 @@
-"""For tests of your own code: no server, no process, no waiting.
+"""Tools for testing your jobs without a server, worker processes or waiting.
 
-`memory_queue` and `drain` run jobs when the test says so, through the same store and decisions as a node; `inline` runs
-them when they are pushed; `FakeClock` moves delays, retries and schedules; `assert_pushed` says what was pushed.
-`simulate` runs the whole protocol under a seed, with faults.
+`memory_queue` holds jobs until `drain` runs them, with the same logic as a node. `inline` runs them as they are pushed.
+`FakeClock` advances time for delays, retries and schedules, and `assert_pushed` checks what was enqueued. `simulate`
+runs a deterministic simulation of a cluster with faults.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Assertions on what was pushed."""
+"""Assertions on enqueued jobs."""
 
 from __future__ import annotations
 
@@ -26,21 +26,30 @@ if TYPE_CHECKING:
     from callboard.queue import Queue
 
 JobLike = Job | BoundJob | FunctionJob[Any, Any] | type[Job] | str
-"""How a test names a job: class, function or registered name; an instance or `function.bind(...)` gives arguments."""
+"""A job's class, function or registered name. An instance or `function.bind(...)` also specifies arguments."""
 
 
 @dataclass(frozen=True, slots=True)
 class PushedJob:
-    """A job as it was pushed.
+    """A record of one enqueued job, as returned by `pushed` and `assert_pushed`.
 
     Attributes:
-        arguments: as plain data, those that were left to their defaults not among them.
-        delay_s: seconds before it may start.
-        max_attempts, timeout_s: None where neither the push nor the job's class says.
-        expires_s: seconds from the push; None: never.
-        tenant: its tenant's name; None if it has none.
-        keys: those of its `limit`, sorted.
-        serial: its serial key; None if it has none.
+        id: The job's id.
+        name: The job's registered name.
+        queue: The queue's name.
+        arguments: The arguments by name, without those that were left to their defaults.
+        headers: The job's headers.
+        delay_s: Seconds before the job may start.
+        priority: The job's priority.
+        unique: The deduplication key, or None.
+        max_attempts: The attempt limit, or None if neither the push nor the job's definition sets it.
+        timeout_s: The timeout in seconds, or None if neither the push nor the job's definition sets it.
+        tags: The job's tags.
+        at_most_once: True if the job must never start twice.
+        expires_s: Seconds from the push until the job expires, or None if it never does.
+        tenant: The tenant's name, or None.
+        keys: The keys of the job's `limit`, sorted.
+        serial: The serial key, or None.
     """
 
     id: str
@@ -61,7 +70,7 @@ class PushedJob:
     serial: str | None = None
 
     def __str__(self) -> str:
-        """One line for a person."""
+        """Return a one-line summary."""
         parts = [f"{call_text(self.name, self.arguments)} on {self.queue!r}"]
         if self.delay_s:
             parts.append(f"in {self.delay_s:g} s")
@@ -85,33 +94,47 @@ class PushedJob:
 
 
 def pushed(queue: Queue, job: JobLike | None = None, /, **args: Any) -> list[PushedJob]:
-    """What was pushed to a queue for tests, in order; cron ticks too, and jobs that have run.
+    """List the jobs pushed to a test queue, including those of cron entries and those that have already run.
 
     Args:
-        queue: of `memory_queue` or `inline`; after `named`, what went to that name alone.
-        job: only this job; an instance or `function.bind(...)` also asks for its arguments.
-        args: only jobs with these arguments; the others may be anything.
+        queue: A queue from `memory_queue` or `inline`. With `queue.named(...)`, only that queue's jobs count.
+        job: The class, function or registered name to match; by default, all jobs. An instance or `function.bind(...)`
+            also matches its arguments.
+        **args: Arguments that `job` must have. Others may have any value. Ignored without `job`.
+
+    Returns:
+        The matching jobs, in the order in which they were pushed.
 
     Raises:
-        UnknownJob: Raised when no job is registered under the name.
-        InvalidArgument: Raised when the job takes no such argument.
+        UnknownJob: No job is registered under the name.
+        InvalidArgument: `job` is not a job or takes no such argument, or `queue` is not a test queue.
     """
     return _matching(_all(queue), None if job is None else _wanted(job, args))
 
 
 def assert_pushed(queue: Queue, job: JobLike, /, count: int | None = None, **args: Any) -> list[PushedJob]:
-    """Go on if the job was pushed with these arguments; the pushes that match.
+    """Assert that a job was pushed with the given arguments.
 
     Args:
-        queue: of `memory_queue` or `inline`; after `named`, what went to that name alone.
-        job: class, function, or registered name; an instance or `function.bind(...)` also asks for its arguments.
-        count: exactly so many times; at least once unless given.
-        args: arguments that it must have; the others may be anything.
+        queue: A queue from `memory_queue` or `inline`. With `queue.named(...)`, only that queue's jobs count.
+        job: A job's class, function or registered name. An instance or `function.bind(...)` also matches its arguments.
+        count: The exact number of matching pushes. By default, at least one.
+        **args: Arguments that the job must have. Others may have any value.
+
+    Returns:
+        The matching jobs, in the order in which they were pushed.
 
     Raises:
-        AssertionError: Raised when it was not; lists what was pushed.
-        UnknownJob: Raised when no job is registered under the name.
-        InvalidArgument: Raised when the job takes no such argument.
+        AssertionError: The number of matches is wrong. The message lists what was pushed.
+        UnknownJob: No job is registered under the name.
+        InvalidArgument: `job` is not a job or takes no such argument, or `queue` is not a test queue.
+
+    Example:
+        >>> from callboard import testing
+        >>> queue = testing.memory_queue()
+        >>> job_id = queue.push(send_receipt.bind(17), priority=5)
+        >>> testing.assert_pushed(queue, send_receipt, order_id=17)[0].priority
+        5
     """
     wanted = _wanted(job, args)
     everything = _all(queue)
@@ -123,7 +146,18 @@ def assert_pushed(queue: Queue, job: JobLike, /, count: int | None = None, **arg
 
 
 def assert_not_pushed(queue: Queue, job: JobLike, /, **args: Any) -> None:
-    """Go on if the job was not pushed (with these arguments). Raises as assert_pushed."""
+    """Assert that a job was not pushed with the given arguments.
+
+    Args:
+        queue: A queue from `memory_queue` or `inline`. With `queue.named(...)`, only that queue's jobs count.
+        job: A job's class, function or registered name. An instance or `function.bind(...)` also matches its arguments.
+        **args: Arguments that a job must have to match. Others may have any value.
+
+    Raises:
+        AssertionError: A matching job was pushed. The message lists what was pushed.
+        UnknownJob: No job is registered under the name.
+        InvalidArgument: `job` is not a job or takes no such argument, or `queue` is not a test queue.
+    """
     wanted = _wanted(job, args)
     everything = _all(queue)
     found = _matching(everything, wanted)
@@ -205,12 +239,12 @@ def _with_defaults(definition: JobDefinition, arguments: Mapping[str, Any]) -> d
 
 
 def _equal(actual: object, wanted: object) -> bool:
-    """Equal as given, or as both are once encoded: a pushed tuple comes back as a list."""
+    """Compare values as given, and after serialisation, since a pushed tuple comes back as a list."""
     if actual == wanted:
         return True
     try:
         return bool(actual == decode(encode(wanted)))
-    except UsageError:  # no plain data, so no job can have been pushed with it
+    except UsageError:  # not serialisable, so no job can have been pushed with it
         return False
 
 

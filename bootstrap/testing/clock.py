@@ -16,31 +16,43 @@ _BOOTED_S: Final = 100_000.0
 
 
 class Watcher(Protocol):
-    """Who has something to do while time passes: a testing queue, whose schedules fire."""
+    """An object with timed work, such as a test queue with schedules."""
 
     def next_look_s(self) -> float | None:
-        """Seconds since 1970 of the next instant at which something is to be done; None: never."""
+        """Return the Unix time at which work is next due, or None if there is none."""
         ...
 
     def look(self) -> None:
-        """Do it."""
+        """Do the work that is due."""
         ...
 
 
 class FakeClock:
-    """`callboard.core.ports.Clock` for tests: it stands still until `advance`.
+    """A clock for tests that stands still until `advance` is called.
 
-    It is the clock of the queue: of delays, retries and schedules. `datetime.now()` in your code does not follow it.
+    Pass it to `memory_queue` to control delays, retries and schedules. It does not affect `datetime.now()` in your
+    code.
 
     Args:
-        start: where it begins, with a time zone; 2024-01-01 00:00 UTC unless given.
+        start: The initial time, with a time zone. The default is 2024-01-01 00:00 UTC.
+
+    Example:
+        >>> from callboard import testing
+        >>> clock = testing.FakeClock()
+        >>> queue = testing.memory_queue(clock)
+        >>> job_id = queue.push(send_receipt.bind(17), delay=60)
+        >>> len(testing.drain(queue).completed)
+        0
+        >>> clock.advance(60)
+        >>> len(testing.drain(queue).completed)
+        1
     """
 
     def __init__(self, start: datetime = _START) -> None:
-        """Stand still.
+        """Set the clock to `start`.
 
         Raises:
-            InvalidArgument: Raised when start has no time zone.
+            InvalidArgument: `start` has no time zone.
         """
         if start.tzinfo is None:
             raise InvalidArgument(f"FakeClock's start needs a time zone, as in {start!r}.replace(tzinfo=UTC)")
@@ -49,25 +61,28 @@ class FakeClock:
         self._watchers: list[Watcher] = []
 
     def boot_s(self) -> float:
-        """Seconds since an imagined boot."""
+        """Return the monotonic time, in seconds since an arbitrary start."""
         return _BOOTED_S + self._passed_s
 
     def wall_s(self) -> float:
-        """Seconds since 1970."""
+        """Return the Unix time in seconds."""
         return self._started_s + self._passed_s
 
     def now(self) -> datetime:
-        """The same as a datetime in UTC."""
+        """Return the current time as a datetime in UTC."""
         return datetime.fromtimestamp(self.wall_s(), UTC)
 
     def advance(self, by: float | timedelta) -> None:
-        """Let time pass: `by` seconds (or timedelta).
+        """Move the clock forward.
 
-        Cron entries of the queues that have this clock are fired on the way, each at its own instant: their jobs are
-        pushed, as the cluster's leader does it. Jobs are run by `drain`, not by this (but see `inline`).
+        Cron entries and debounced jobs of the queues that use this clock are pushed on the way, each at its due time.
+        No job runs until you call `drain`.
+
+        Args:
+            by: The time to add, in seconds or as a timedelta.
 
         Raises:
-            InvalidArgument: Raised when it is negative: this clock does not go back.
+            InvalidArgument: `by` is negative or not a duration.
         """
         target_s = self._passed_s + seconds(by, "advance")
         while (next_s := self._next_look_s()) is not None and next_s - self._started_s <= target_s:
@@ -76,7 +91,14 @@ class FakeClock:
         self._passed_s = max(self._passed_s, target_s)
 
     def watch(self, watcher: Watcher) -> Callable[[], None]:
-        """Let this one do its work as time passes, until the result is called."""
+        """Register timed work for `advance` to run. `memory_queue` calls this for its schedules.
+
+        Args:
+            watcher: An object whose `look()` is called when the clock reaches its `next_look_s()`.
+
+        Returns:
+            A function that unregisters the watcher.
+        """
         self._watchers.append(watcher)
         return lambda: self._watchers.remove(watcher)
 
@@ -89,5 +111,5 @@ class FakeClock:
             watcher.look()
 
     def __repr__(self) -> str:
-        """What it shows."""
+        """Return a representation with the current time."""
         return f"<FakeClock at {self.now().isoformat()}>"

@@ -1,4 +1,7 @@
-"""A job within a transaction of Django's tests: on a node it is in none, so a statement that fails spoils no other."""
+"""Emulation of autocommit for jobs within a Django test's transaction.
+
+On a node, a job runs outside any transaction, so a failed statement does not affect later ones.
+"""
 
 from __future__ import annotations
 
@@ -13,12 +16,12 @@ if TYPE_CHECKING:
 
 _SAVEPOINT: Final = "SAVEPOINT callboard_statement"
 _OF_SAVEPOINTS: Final = ("SAVEPOINT ", "RELEASE ", "ROLLBACK ")
-"""The job's own must not stand within ours, with which they would go."""
+"""The job's own savepoints must not be nested in ours, or they would be released with it."""
 
 
 @contextmanager
 def statements_apart() -> Generator[None]:
-    """While a job runs: each of its statements fails by itself, in the sound transactions that this thread has open."""
+    """Let each statement fail independently, in the unbroken transactions that this thread has open."""
     with ExitStack() as stack:
         if uses_django() and sys.modules["django.conf"].settings.configured:
             for connection in sys.modules["django.db"].connections.all(initialized_only=True):
@@ -30,20 +33,20 @@ def statements_apart() -> Generator[None]:
 
 
 class _Apart:
-    """Stands around the statements of one connection."""
+    """An execute wrapper for one connection."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._depth = len(connection.savepoint_ids)
 
     def forgive(self) -> None:
-        """Django marks the test's block for a rollback, where the job has no block of its own."""
+        """Clear the rollback flag that Django sets on the test's atomic block when the job has none of its own."""
         connection = self._connection
         if len(connection.savepoint_ids) == self._depth and not connection.closed_in_transaction:
             connection.needs_rollback = False
 
     def __call__(self, execute: Callable[..., Any], sql: Any, *more: Any) -> Any:
-        """PostgreSQL alone takes no statement after one that failed."""
+        """Execute a statement. Only PostgreSQL needs a savepoint, as it rejects all statements after a failed one."""
         self.forgive()
         connection = self._connection
         if (connection.vendor != "postgresql" or connection.needs_rollback
@@ -60,6 +63,6 @@ class _Apart:
         return result
 
     def _send(self, statement: str) -> None:
-        """Past Django, so that `assertNumQueries` counts the job's own alone."""
+        """Execute on the raw connection, so that `assertNumQueries` counts only the job's statements."""
         with self._connection.wrap_database_errors, self._connection.connection.cursor() as cursor:
             cursor.execute(statement)

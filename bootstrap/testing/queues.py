@@ -23,19 +23,22 @@ if TYPE_CHECKING:
     from callboard.pushes.job_template import JobsTogether
 
 MAX_JOBS: Final = 100_000
-"""Jobs that may wait at once in a queue for tests."""
+"""The default maximum of waiting jobs in a test queue."""
 
 
 def memory_queue(clock: FakeClock | None = None, *, name: str = DEFAULT_QUEUE, max_jobs: int = MAX_JOBS,
                  cron: bool = True) -> Queue:
-    """A queue in this process's memory, with a store of its own; its jobs wait for `drain`.
+    """Create an in-memory test queue with a store of its own. Its jobs wait until you call `drain`.
 
     Args:
-        clock: by which jobs are due and schedules fire; a new one that stands still unless given.
-        name: where jobs wait whose push and class name no queue.
-        max_jobs: a push beyond so many waiting jobs raises QueueFull.
-        cron: as the clock moves, fire the entries that stand at jobs, `@job(cron=...)`: of all that are defined in this
-            process, as a node does for its app.
+        clock: The clock for delays, retries and schedules. By default, a new `FakeClock`.
+        name: The queue for jobs whose push and definition name none.
+        max_jobs: The maximum of waiting jobs, 100,000 by default. A push beyond it raises `QueueFull`.
+        cron: If true (the default), advancing the clock fires the schedules of every `@job(cron=...)` defined in this
+            process.
+
+    Returns:
+        An empty queue.
     """
     store = RecordingStore(FakeClock() if clock is None else clock, max_jobs, cron=cron)
     store.clock.watch(store.engine)
@@ -44,10 +47,16 @@ def memory_queue(clock: FakeClock | None = None, *, name: str = DEFAULT_QUEUE, m
 
 @contextmanager
 def as_default(queue: Queue) -> Generator[Queue]:
-    """Let this queue stand for the default one meanwhile: for `function.push`, `connect()` and `Client()`.
+    """Make a queue the default for `function.push`, `connect()` and `Client()` within a `with` block.
 
-    It counts for the whole process, and over `configure` and the environment. `connect(url)` and `Client(url)` are left
-    alone.
+    This applies to the whole process, and overrides `configure` and the environment. `connect(url)` and `Client(url)`
+    are not affected.
+
+    Args:
+        queue: The queue to use, usually from `memory_queue`.
+
+    Yields:
+        The same queue.
     """
     before = stand_in(queue)
     try:
@@ -57,22 +66,30 @@ def as_default(queue: Queue) -> Generator[Queue]:
 
 
 def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False) -> Report:
-    """Run what is due now, in this process and thread, and what these jobs push, until nothing is due.
+    """Run due jobs in the calling thread, including those that they push, until none is due.
 
-    Jobs go through the store as on a node, with the same decisions: priorities, attempts, backoff (without its jitter:
-    the longest), permanent errors, RetryLater, Snooze, unique keys, `failed()`. Timeouts are not enforced.
+    Priorities, attempts, permanent errors, `RetryLater`, `Snooze`, unique keys and `failed()` work as on a node.
+    Backoff has no jitter, and uses its longest delay. Timeouts are not enforced. A job's exception is recorded in the
+    report rather than raised.
 
     Args:
-        queue: of `memory_queue`; after `named`, the jobs of that name alone.
-        max_jobs: stop after so many runs.
-        delayed: run also what is due later, or waits for opening hours; the queue's clock is moved on to it.
+        queue: A queue from `memory_queue`. With `queue.named(...)`, only that queue's jobs run.
+        max_jobs: Stop after this many runs. By default, continue until no job is due.
+        delayed: If true, also run jobs that are due later or wait for opening hours, by advancing the queue's clock.
 
     Returns:
-        What ran, and what became of it.
+        A report of the runs and their outcomes.
 
     Raises:
-        InvalidArgument: Raised when the queue is none of `callboard.testing`.
-        AssertionError: Raised when 10,000 jobs ran and there are more, and no max_jobs was given.
+        InvalidArgument: `queue` is not a test queue.
+        AssertionError: Jobs remain after 10,000 runs, and `max_jobs` was not given.
+
+    Example:
+        >>> from callboard import testing
+        >>> queue = testing.memory_queue()
+        >>> job_id = queue.push(send_receipt.bind(17))
+        >>> [run.outcome for run in testing.drain(queue).runs]
+        ['completed']
     """
     report = Report()
     store_of(queue).engine.drain(report, queue.only, max_jobs, delayed=delayed)
@@ -80,9 +97,22 @@ def drain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False) -
 
 
 async def adrain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = False) -> Report:
-    """As `drain`, for async tests: the jobs run on a thread, where no event loop runs, as on a node.
+    """Run due jobs from an async test, as `drain` does.
 
-    In tests of Django it is the one that has the test's transaction.
+    As on a node, the jobs run in a thread without a running event loop. In Django tests, that is the thread with the
+    test's transaction.
+
+    Args:
+        queue: A queue from `memory_queue`. With `queue.named(...)`, only that queue's jobs run.
+        max_jobs: Stop after this many runs. By default, continue until no job is due.
+        delayed: If true, also run jobs that are due later or wait for opening hours, by advancing the queue's clock.
+
+    Returns:
+        A report of the runs and their outcomes.
+
+    Raises:
+        InvalidArgument: `queue` is not a test queue.
+        AssertionError: Jobs remain after 10,000 runs, and `max_jobs` was not given.
     """
     run = partial(drain, queue, max_jobs=max_jobs, delayed=delayed)
     if uses_django():
@@ -94,10 +124,10 @@ async def adrain(queue: Queue, *, max_jobs: int | None = None, delayed: bool = F
 
 
 def store_of(queue: Queue) -> RecordingStore:
-    """The store of a queue for tests.
+    """Return the store of a test queue.
 
     Raises:
-        InvalidArgument: Raised when it is another.
+        InvalidArgument: `queue` is not a test queue.
     """
     store = queue.store
     if not isinstance(store, RecordingStore):
@@ -107,56 +137,94 @@ def store_of(queue: Queue) -> RecordingStore:
 
 
 class InlineQueue(Queue):
-    """Runs each job, and what it pushes, before `push` returns.
+    """A queue that runs each job, and the jobs that it pushes, before `push` returns. Get one from `inline`.
 
     Attributes:
-        report: all runs so far.
+        report: All runs so far.
     """
 
     def __init__(self, store: RecordingStore, name: str, *, whole: bool = True, report: Report | None = None) -> None:
-        """Begin with an empty report, unless one is shared."""
+        """Create the queue. Applications use `inline` instead.
+
+        Args:
+            store: The test store.
+            name: The default queue's name.
+            whole: False if reads cover only the queue `name`.
+            report: A report to share. By default, a new one.
+        """
         super().__init__(store, "memory://inline", name, whole=whole)
         self.report = Report() if report is None else report
 
     def named(self, name: str) -> InlineQueue:
-        """The same with another default queue; the report is shared."""
+        """Return a view of the same store with another default queue.
+
+        Args:
+            name: The queue's name.
+
+        Returns:
+            An inline queue that shares this one's report.
+        """
         return InlineQueue(store_of(self), name, whole=False, report=self.report)
 
     def push(self, job: Job | BoundJob | JobsTogether, **options: Any) -> str:
-        """As Queue.push; the job has run when this returns. Never raises what the job raised: see `report`."""
+        """Enqueue a job and run it. Its exception is recorded in `report` rather than raised.
+
+        Args:
+            job: A `Job` instance, `function.bind(...)`, or a `Workflow`.
+            **options: Job options, as for `Queue.push`, whose errors also apply.
+
+        Returns:
+            The job's id.
+        """
         job_id = super().push(job, **options)
         self._run()
         return job_id
 
     def push_many(self, jobs: Iterable[Job | BoundJob], *, ids: Iterable[str] | None = None,
                   **options: Any) -> list[str]:
-        """As Queue.push_many; the jobs have run when this returns."""
+        """Enqueue several jobs and run them. Their exceptions are recorded in `report` rather than raised.
+
+        Args:
+            jobs: `Job` instances or results of `function.bind(...)`.
+            ids: One id for each job. By default, they are generated.
+            **options: Job options, as for `Queue.push_many`, whose errors also apply.
+
+        Returns:
+            The jobs' ids, in order.
+        """
         pushed = super().push_many(jobs, ids=ids, **options)
         self._run()
         return pushed
 
     def _run(self) -> None:
-        """Run what waits. One job runs at a time: from within a job nothing is run here, but by who runs that job."""
+        """Run the waiting jobs, one at a time. Within a job this runs nothing, and the outer drain continues."""
         store_of(self).engine.drain(self.report, None, None, delayed=True)
 
 
 @contextmanager
 def inline(*, allow_failures: bool = False) -> Generator[InlineQueue]:
-    """Run jobs at once when they are pushed; meanwhile this is the default queue.
+    """Run jobs as soon as they are pushed, within a `with` block (eager mode).
 
-    A job runs on the pushing thread, through the same store and decisions as `drain`. Nothing is waited for: delays and
-    the time before a retry are skipped (and stand in the report). What a job pushes runs when that job has ended.
-    `push` returns the id whatever becomes of the job, as it does in production.
+    The block's queue becomes the default queue. Jobs run in the pushing thread, with the same logic as in `drain`.
+    Delays and retry backoff are skipped; the report shows the backoff. Jobs pushed by a job run after it has ended. As
+    in production, `push` returns the id whatever the job's outcome.
 
     Args:
-        allow_failures: leave it to the test to look at `queue.report`.
+        allow_failures: If true, do not raise for failed jobs. Check `queue.report` yourself.
 
     Yields:
-        The queue; `queue.report` has the runs.
+        The queue. `queue.report` lists the runs.
 
     Raises:
-        AssertionError: Raised at the end of the block when a job failed for good or its failed() raised, unless
-            allow_failures; its cause is the job's exception.
+        AssertionError: At the end of the block, a job has failed permanently or its `failed()` has raised, and
+            `allow_failures` is false. The job's exception is the cause.
+
+    Example:
+        >>> from callboard import testing
+        >>> with testing.inline() as queue:
+        ...     job_id = send_receipt.push(17)
+        >>> len(queue.report.completed)
+        1
     """
     queue = InlineQueue(RecordingStore(FakeClock(), MAX_JOBS), DEFAULT_QUEUE)
     with as_default(queue):

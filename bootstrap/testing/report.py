@@ -1,4 +1,4 @@
-"""What became of the jobs that a test ran."""
+"""Reports on the jobs that a test has run."""
 
 from __future__ import annotations
 
@@ -13,23 +13,28 @@ if TYPE_CHECKING:
 RunOutcome = Literal["completed", "retried", "failed", "snoozed", "asleep", "cancelled", "not known"]
 
 SHOWN_MAX: Final = 20
-"""Jobs that a message lists."""
+"""The maximum number of jobs that a message lists."""
 VALUE_MAX: Final = 60
-"""Characters of one argument that a message shows."""
+"""The maximum characters of one argument in a message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """One run of one job.
+    """The record of one execution of a job.
 
     Attributes:
-        attempt: 1 at the first try.
-        step: "handle", or "failed" for the run of its failed().
-        outcome: what the store was told.
-        delay_s: retried, snoozed, asleep: seconds until the job is due again.
-        error: what the store keeps of the exception, in strings.
-        exception: the exception itself, with its traceback.
-        progress: what the job reported by `context.progress`: a fraction and a message each time.
+        id: The job's id.
+        name: The job's registered name.
+        queue: The queue's name.
+        arguments: The job's arguments by name.
+        attempt: The attempt number, starting at 1.
+        step: `"handle"`, or `"failed"` for a run of the job's `failed()` hook.
+        outcome: `"completed"`, `"retried"`, `"failed"`, `"snoozed"`, `"asleep"`, `"cancelled"`, or `"not known"` if no
+            job of this name is defined.
+        delay_s: Seconds until a retried, snoozed or sleeping job is due again.
+        error: The exception's type, message and traceback as stored strings, or None.
+        exception: The exception itself, or None.
+        progress: The fraction and message of each `progress` call.
     """
 
     id: str
@@ -45,7 +50,7 @@ class Run:
     progress: tuple[dict[str, Any], ...] = ()
 
     def __str__(self) -> str:
-        """One line for a person."""
+        """Return a one-line summary."""
         what = call_text(self.name, self.arguments) + (".failed()" if self.step == "failed" else "")
         after = f" for {self.delay_s:g} s" if self.outcome in {"retried", "snoozed"} else ""
         error = "" if self.error is None else f": {self.error.kind}: {self.error.message}"
@@ -54,10 +59,10 @@ class Run:
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """The runs of a drain, in order.
+    """The runs of a `drain` or an `inline` block.
 
     Attributes:
-        runs: all of them, those of failed() too.
+        runs: All runs in order, including those of `failed()` hooks.
     """
 
     runs: list[Run] = field(default_factory=list[Run])
@@ -69,12 +74,12 @@ class Report:
 
     @property
     def retried(self) -> list[Run]:
-        """Attempts that failed, with another one to come."""
+        """Attempts that failed and were scheduled for a retry."""
         return self._of("retried")
 
     @property
     def failed(self) -> list[Run]:
-        """Attempts after which their job was on the failed list."""
+        """Attempts that failed their job permanently."""
         return self._of("failed")
 
     @property
@@ -84,24 +89,27 @@ class Report:
 
     @property
     def asleep(self) -> list[Run]:
-        """Runs that ended in a sleep, or with waiting for an event or another job."""
+        """Runs that ended in a durable sleep, or in a wait for an event or another job."""
         return self._of("asleep")
 
     @property
     def failed_hooks(self) -> list[Run]:
-        """Runs of failed()."""
+        """Runs of `failed()` hooks."""
         return [run for run in self.runs if run.step == "failed"]
 
     @property
     def errors(self) -> list[str]:
-        """What attempts and failed() raised, a line each; a Snooze is none."""
+        """One line for each attempt or `failed()` hook that raised. `Snooze` does not count."""
         return [str(run) for run in self.runs if run.error is not None and run.outcome != "snoozed"]
 
     def assert_no_failures(self) -> Report:
-        """Go on if every attempt and failed() went well; the report.
+        """Assert that no attempt or `failed()` hook has failed, even if a retry succeeded later.
+
+        Returns:
+            This report.
 
         Raises:
-            AssertionError: Raised when one did not; says which and why, and has the first one's exception as its cause.
+            AssertionError: A run failed. The message lists the failures, and the first exception is the cause.
         """
         bad = [run for run in self.runs if run.error is not None and run.outcome != "snoozed"]
         if bad:
@@ -113,18 +121,18 @@ class Report:
         return [run for run in self.runs if run.step == "handle" and run.outcome == outcome]
 
     def __str__(self) -> str:
-        """The runs, a line each."""
+        """Return the runs, one per line."""
         return listing(self.runs) if self.runs else "no job ran"
 
 
 def call_text(name: str, arguments: Mapping[str, Any]) -> str:
-    """A job as a call, with long values cut."""
+    """Format a job as a call, with long values truncated."""
     parts = [f"{key}={_short(value)}" for key, value in arguments.items()]
     return f"{name}({', '.join(parts)})"
 
 
 def listing(items: list[Any]) -> str:
-    """Numbered lines, at most SHOWN_MAX."""
+    """Format up to SHOWN_MAX items as numbered lines."""
     lines = [f"  {number}. {item}" for number, item in enumerate(items[:SHOWN_MAX], 1)]
     if len(items) > SHOWN_MAX:
         lines.append(f"  ... and {len(items) - SHOWN_MAX:,} more")

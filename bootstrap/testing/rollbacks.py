@@ -1,4 +1,4 @@
-"""Rollbacks that a test's queue hears of: a job that was pushed in a transaction is gone when that is rolled back."""
+"""Rollback tracking for test queues: a job pushed in a transaction is removed if that is rolled back."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 
 
 class _Pushed(NamedTuple):
-    savepoints: int  # how many its transaction had made by then
+    savepoints: int  # the number that its transaction had created before the push
     undo: Undo
 
 
 class _Journal:
-    """What was pushed in the transaction that one connection is in."""
+    """The pushes in one connection's current transaction."""
 
     def __init__(self) -> None:
         self._pushed: list[_Pushed] = []
@@ -30,7 +30,7 @@ class _Journal:
         self._pushed.clear()
 
     def roll_back(self, savepoint: int = 0) -> None:
-        """To the savepoint of this number, counted from 1; 0: as a whole."""
+        """Undo the pushes since this savepoint, counted from 1. With 0, undo all."""
         undone = [one for one in self._pushed if one.savepoints >= savepoint]
         self._pushed = [one for one in self._pushed if one.savepoints < savepoint]
         for one in reversed(undone):
@@ -42,18 +42,18 @@ _frameworks: Final[list[Callable[[], Sequence[Any]]]] = []
 
 
 def joined_by(open_connections: Callable[[], Sequence[Any]]) -> None:
-    """Let this say whose transactions a push without a connection is part of: for a framework that has them."""
+    """Register a framework's function that lists the transactions which a push without a connection joins."""
     if open_connections not in _frameworks:
         _frameworks.append(open_connections)
 
 
 def hear_rollback(connection: object, undo: Undo) -> None:
-    """Call `undo` if the transaction is rolled back, or the savepoint, that a push is part of.
+    """Call `undo` if the transaction or savepoint of a push is rolled back.
 
     Args:
-        connection: what the push was given: of Django's or SQLAlchemy's, as a driver's own tells nobody. None: those
-            that the framework has open.
-        undo: takes the push back.
+        connection: The push's Django or SQLAlchemy connection; a raw driver's does not report rollbacks. None selects
+            the connections that the framework has open.
+        undo: A function that reverts the push.
     """
     given: list[Any] = [connection]
     if connection is None:
@@ -63,17 +63,17 @@ def hear_rollback(connection: object, undo: Undo) -> None:
             _journal_of_django(one).add(one.savepoint_state, undo)
         elif (alchemy := _of_sqlalchemy(one)) is not None:
             nested = alchemy.get_nested_transaction()
-            _journal_of_sqlalchemy(alchemy).add(0 if nested is None else _number(nested._savepoint), undo)  # noqa: SLF001 - its name is told nowhere else
+            _journal_of_sqlalchemy(alchemy).add(0 if nested is None else _number(nested._savepoint), undo)  # noqa: SLF001 - no public access to its name
 
 
 def _number(savepoint: str) -> int:
-    """Both libraries count them, and put the number last into the name: `s140_x3`, `sa_savepoint_3`."""
+    """Return a savepoint's number. Both libraries end the name with it: `s140_x3`, `sa_savepoint_3`."""
     digits = savepoint[len(savepoint.rstrip("0123456789")) :]
     return int(digits or 0)
 
 
 def _journal_of_django(given: Any) -> _Journal:
-    """Django says who commits, and nobody who rolls back: so this one connection's methods tell."""
+    """Return a Django connection's journal. Django has no rollback hook, so the connection's methods are wrapped."""
     connection = sys.modules["django.db"].connections[given.alias]  # `given` may be a proxy for any thread's
     if connection in _journals:
         return _journals[connection]
@@ -88,7 +88,7 @@ def _journal_of_django(given: Any) -> _Journal:
     def rolling_back() -> None:
         try:
             rollback()
-        finally:  # where it can't, the connection is closed next
+        finally:  # if the rollback fails, the connection is closed next
             journal.roll_back()
 
     def rolling_back_to(savepoint: str) -> None:
@@ -97,7 +97,7 @@ def _journal_of_django(given: Any) -> _Journal:
 
     def closing() -> None:
         close()
-        if connection.connection is None or connection.closed_in_transaction:  # SQLite's memory is never closed
+        if connection.connection is None or connection.closed_in_transaction:  # in-memory SQLite is never closed
             journal.roll_back()
 
     connection.commit, connection.rollback, connection.close = committing, rolling_back, closing
@@ -106,7 +106,7 @@ def _journal_of_django(given: Any) -> _Journal:
 
 
 def _of_sqlalchemy(given: Any) -> Any:
-    """The Connection of a Session, or itself."""
+    """Return the SQLAlchemy Connection behind a Session or Connection, or None for anything else."""
     base, orm = sys.modules.get("sqlalchemy.engine"), sys.modules.get("sqlalchemy.orm")
     if orm is not None and isinstance(given, (orm.Session, orm.scoped_session)):
         return given.connection()

@@ -1,4 +1,4 @@
-"""A node that is stopping, for jobs in tests."""
+"""Simulation of a graceful shutdown, for jobs in tests."""
 
 from __future__ import annotations
 
@@ -17,13 +17,14 @@ _LOOKS_MAX = 1_000_000
 
 @contextmanager
 def stopping(after: int = 0) -> Generator[None]:
-    """Within this block, jobs find that their node is stopping (`current_job().stopping`).
+    """Simulate a graceful shutdown within a `with` block, so that `current_job().stopping` is true.
 
     Args:
-        after: so many looks still say no; each wait is one look, and takes no time.
+        after: The number of checks that still return False, 0 by default. A wait for the shutdown counts as one check
+            and takes no time; while checks remain, it needs a timeout.
 
     Raises:
-        InvalidArgument: Raised when `after` is no whole number from 0 to 1,000,000.
+        InvalidArgument: `after` is not an integer from 0 to 1,000,000.
     """
     before = stop_sign()
     put_up(_Looks(whole(after, "after", 0, _LOOKS_MAX)))
@@ -36,7 +37,7 @@ def stopping(after: int = 0) -> Generator[None]:
 
 
 class _Looks:
-    """`callboard.core.execution.stop_signal.StopSignal`."""
+    """A `StopSignal` that is set after a number of checks."""
 
     def __init__(self, left: int) -> None:
         self._left = left

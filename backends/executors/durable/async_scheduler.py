@@ -1,7 +1,7 @@
 """The scheduler of an async job's steps and waits. `docs/internals/durable.md` has its rules.
 
-Each stays pending until its turn. Outcomes are handed to the job one at a time, and their order is stored, so a replay
-decides each race as the first run did. The job sleeps when nothing of it can go on.
+Each stays pending until its turn. Outcomes are delivered to the job one at a time, and their order is stored, so a
+replay decides each race as the first run did. The job sleeps when none of its tasks can proceed.
 """
 
 from __future__ import annotations
@@ -34,17 +34,17 @@ if TYPE_CHECKING:
     from callboard.backends.executors.durable.waits import Rank, Wait
 
 _CHECK_S: Final = 0.05
-"""Between two checks of tasks that are busy outside steps: nothing tells when they are done."""
+"""The polling interval for tasks that are busy outside steps, since nothing signals that they are done."""
 _LOOK_S: Final = 0.5
-"""Between two reads of the store, while the job waits and can't sleep."""
+"""The interval between reads of the store while the job waits and can't sleep."""
 _BACKGROUND_S: Final = 1.0
-"""How long a task that nothing awaits holds up the job."""
+"""The longest time for which a task that nothing awaits delays the job."""
 _UNWIND_S: Final = 5.0
 
 
 @dataclass(slots=True, eq=False)
 class _Turn:
-    """A pending step or wait. `is_live`: its outcome is of this run, so no stored order applies."""
+    """A pending step or wait. If `is_live`, its outcome is new in this run, so no stored order applies."""
 
     wait: Wait
     future: asyncio.Future[None]
@@ -63,7 +63,7 @@ class Scheduler:
     """The scheduler of one run in one event loop."""
 
     def __init__(self, state: RunState, waits: JobWaits) -> None:
-        """Belong to the running loop."""
+        """Bind the scheduler to the running loop."""
         self._state, self._memory, self._waits = state, state.memory, waits
         self._loop = asyncio.get_running_loop()
         main = main_task.get()
@@ -91,7 +91,7 @@ class Scheduler:
 
     @contextmanager
     def awaiting(self, wait: Wait) -> Generator[None]:
-        """Note that the current task is in this step or wait."""
+        """Record that the current task is in this step or wait."""
         task = wait.call.task = asyncio.current_task()
         if task is None or self._closing:
             raise asyncio.CancelledError
@@ -126,7 +126,7 @@ class Scheduler:
         return bool(self._unwound) and all(isinstance(one, asyncio.CancelledError | Asleep) for one in parts_of(error))
 
     def end_attempt(self, error: BaseException) -> None:
-        """Forget the timeout that has ended the attempt, so that the next one gets its time anew."""
+        """Forget the timeout that has ended the attempt, so that it restarts in the next one."""
         timed_out = any(type(one) is TimeoutError and isinstance(one.__context__, asyncio.CancelledError)
                         and not self._state.is_failure(one) for one in causes_of(error).values())
         if timed_out and (key := self._timeouts.last_fired):
@@ -186,7 +186,7 @@ class Scheduler:
         return len(self._names) > len(self._turns) or self._state.threads > 0
 
     async def _advance(self) -> bool:
-        """Do one thing. Return False if there is nothing to do now."""
+        """Take the next action. Return False if there is nothing to do now."""
         self._state.concurrent |= not self._is_alone()
         while self._ready and self._ready[0][-1].is_over:
             heapq.heappop(self._ready)
@@ -238,7 +238,7 @@ class Scheduler:
     def _is_time_to_look(self) -> bool:
         timeouts = [one for one in self._named_timeouts() if one not in self._queued]
         if any(map(self._is_due, timeouts)):
-            return True  # something may have come in time
+            return True  # an outcome may have arrived before the deadline
         if self._loop.time() - self._looked_s < _LOOK_S:
             return False
         self._waiting = [turn for turn in self._waiting if not turn.is_over]
@@ -363,7 +363,7 @@ class Scheduler:
                    for task, since_s in self._busy_since.items())
 
     async def _sleep(self) -> bool:
-        """Put the job to sleep if nothing of it can go on. Return False if something can."""
+        """Put the job to sleep if none of its tasks can proceed. Return False if one can."""
         if self._steps_run() or not self._turns:
             return False
         if self._closing:

@@ -1,4 +1,4 @@
-"""Find out what the asyncio tasks of a job are waiting for. asyncio has no public way for that before Python 3.14."""
+"""Inspection of what a job's asyncio tasks wait for. asyncio has no public API for that before Python 3.14."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 Task = asyncio.Task[Any]
 _TICKS_MAX: Final = 100
-"""Turns of the loop in which the job's tasks can react to one outcome."""
+"""The maximum loop iterations in which the job's tasks can react to one outcome."""
 _SIGNALS: Final = ("asyncio.locks", "asyncio.queues")
 _SOCKET_CALLS: Final = ("receive", "send")
 """AnyIO's sockets wait on an asyncio.Event."""
@@ -25,12 +25,12 @@ _SOCKET_CALLS: Final = ("receive", "send")
 
 @dataclass(slots=True)
 class Reach:
-    """All that some tasks wait for, directly or through other tasks.
+    """Everything that some tasks wait for, directly or through other tasks.
 
     Attributes:
-        names: Of the steps and waits among that.
+        names: The names of the awaited steps and waits.
         busy: The tasks that run, or wait for I/O or a timer, outside any step.
-        signalled: One waits on a lock, a queue or the like, which any other task may release.
+        signalled: True if a task waits on a lock, a queue or the like, which any other task may release.
     """
 
     tasks: list[Task] = field(default_factory=list[Task])

@@ -37,7 +37,7 @@ class Timeout:
     """
 
     def __init__(self, owner: Timeouts, callback: Any, args: Sequence[Any], due_s: float) -> None:
-        """Belong to the task that it limits. `due_s` is by the loop's clock."""
+        """Bind the timeout to the task that it limits. `due_s` is a time on the loop's clock."""
         self._owner, self._callback, self._args = owner, callback, args
         self.due_s = due_s
         scope = getattr(callback, "__self__", None)  # anybody may reschedule it
@@ -51,7 +51,7 @@ class Timeout:
 
     @property
     def is_over(self) -> bool:
-        """Whether it has fired, or its block has ended."""
+        """True if it has fired, or its block has ended."""
         return self.fired or self.handle.cancelled()
 
     def expire(self) -> None:
@@ -61,7 +61,7 @@ class Timeout:
             self.fire()
 
     def fire(self) -> None:
-        """Do what the timer was set for."""
+        """Run the timer's original callback."""
         self.fired, self._owner.last_fired = True, self.key
         self.handle.cancel()
         if self._callback.__qualname__ == _ANYIO:  # it checks the clock itself
@@ -72,17 +72,17 @@ class Timeout:
 
 
 class Timeouts:
-    """The timeouts of one run, and by event loop the scheduler that wants to hear of them."""
+    """The timeouts of one run, and each event loop's scheduler that listens for them."""
 
     def __init__(self) -> None:
-        """Begin without any."""
+        """Start with no timeouts."""
         self.all: list[Timeout] = []
         self.listeners: dict[object, Callable[[], None]] = {}
         self.last_fired = ""  # its key, if it has one
         self._tidy_at = 0
 
     def add(self, timeout: Timeout) -> None:
-        """Keep a timeout, and now and then drop those that are over."""
+        """Add a timeout, and occasionally drop those that are over."""
         if len(self.all) > self._tidy_at:
             self.all = [one for one in self.all if one.key or not one.is_over]
             self._tidy_at = 2 * len(self.all)

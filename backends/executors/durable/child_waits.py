@@ -36,7 +36,7 @@ _FINAL_ENDS: Final = frozenset(event.value for event in (Event.FAIL, Event.FAIL_
 
 
 class Child(Checkpoint):
-    """`job.run`."""
+    """A call of `job.run`."""
 
     prefix = memory.CHILD
 
@@ -95,7 +95,7 @@ class Child(Checkpoint):
         del seen.ended[record.id]
 
     def _is_retried(self) -> bool:
-        """Return True if the job has failed for good since it last saw the child alive."""
+        """Return True if the job has failed permanently since it last saw the child alive."""
         own, alive = store_of_jobs().job(self.job_id), self.memory.numbers(memory.LIVE + self.name)
         runs = own.history if own is not None and own.state is JobState.RUNNING else ()  # else it is a replay
         return any(run.end in _FINAL_ENDS and run.token >= alive for run in runs)
@@ -239,7 +239,7 @@ class Compensation(Wait):
     prefix = memory.UNDO
 
     def __init__(self, call: Call, what: Any, options: Mapping[str, Any]) -> None:
-        """Store nothing yet."""
+        """Hold the compensating job and its options until `take`."""
         super().__init__(call)
         self._what, self._options = what, options
         self.is_new = False

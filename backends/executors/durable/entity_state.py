@@ -18,7 +18,7 @@ class EntityState:
     """A key's state as it was read, and as the job has changed it."""
 
     def __init__(self, memory: StepMemory, key: str) -> None:
-        """Read the state. Raises as the store."""
+        """Read the state. Store errors propagate."""
         self._memory = memory
         self._loaded = state.load(store_of_jobs(), memory.run[0], key)
         self._lock = threading.Lock()
@@ -36,7 +36,7 @@ class EntityState:
             return self._value
 
     def snapshot(self) -> bytes | None:
-        """Return something to compare the state by, if it is this thread that works with it."""
+        """Return the encoded state for comparison, or None unless this thread is the one that uses it."""
         if self._thread == threading.get_ident():
             with suppress(InvalidArgument):  # it has to be plain data only when the job returns
                 return state.encode_state(self._loaded.key, self.value)
@@ -51,7 +51,7 @@ class EntityState:
         return None if data == self._loaded.data else data
 
     def save(self, data: bytes, result: bytes | None) -> None:
-        """Store the state with the job's result. Raises as the store, and StaleToken."""
+        """Store the state with the job's result. Raises StaleToken and store errors."""
         memory = self._memory
         try:
             state.save(store_of_jobs(), memory.run, self._loaded, data, result or b"", is_saga=memory.is_saga)

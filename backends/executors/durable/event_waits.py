@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 
 
 class Receive(Wait):
-    """The outcome is the event in the job's own box. An ancestor's event, or the deadline, is copied there."""
+    """A wait for an event in the job's own mailbox. An ancestor's event, or the timeout, is copied there."""
 
     prefix = memory.EVENT
 
     def __init__(self, call: Call, timeout: object = None, default: Any = None) -> None:
-        """Read nothing yet."""
+        """Create the wait without reading the store."""
         super().__init__(call)
         self._timeout = timeout
         self._default = default
@@ -37,11 +37,11 @@ class Receive(Wait):
         return timeout_at_ms(self._timeout, now_ms, f"event {self.name!r}")
 
     def event_ids(self) -> Sequence[str]:
-        """Return one id for each box, the job's own first."""
+        """Return one id for each mailbox, the job's own first."""
         return [event_id(box, self.name) for box in self.memory.boxes]
 
     def review(self, seen: Seen) -> None:
-        """Reopen the event where the deadline of some child has closed it: now somebody waits for it again."""
+        """Reopen the event where a child's deadline has closed it, since it is awaited again."""
         if self._own(seen) is not None:
             return
         for note in filter(None, map(seen.events.get, self.event_ids())):
@@ -76,7 +76,7 @@ class Receive(Wait):
                 for box in self.memory.boxes]
 
     def take(self, seen: Seen) -> None:
-        """Write the answer into the job's own box, unless another one is first."""
+        """Write the answer into the job's own mailbox, unless another answer arrives first."""
         ids = self.event_ids()
         while (own := self._own(seen)) is None:
             self.review(seen)
@@ -91,7 +91,7 @@ class Receive(Wait):
         own, *inherited = self.memory.boxes
         sent = self.sent(seen)
         parts = [events.answer(own, self.name, None if sent is None else answer_in(sent).result)]
-        if sent is None:  # so a late sender hears False from the ancestors, too
+        if sent is None:  # so that a late send to an ancestor returns False, too
             parts += [events.answer(box, self.name, None, of_child=True) for box in inherited
                       if event_id(box, self.name) not in seen.events
                       and not events.is_awaited(store_of_jobs(), box, self.name, seen.now_ms)]

@@ -1,4 +1,4 @@
-"""A job's steps, each done once for the job: remembered in the store that the job comes from."""
+"""Durable steps, which run once per job. Their results are saved in the store that the job comes from."""
 
 from __future__ import annotations
 
@@ -29,19 +29,19 @@ if TYPE_CHECKING:
     from callboard.core.execution.steps import FlowOfRun, Verb
 
 _LAST_S: Final = 1.0
-"""For what is being written when the job has reached its time limit: less than it has until it is killed."""
+"""The time allowed for final writes after the job's time limit. It is shorter than the delay before the kill."""
 _STATE_IN_STEP: Final = ("step {!r} uses job.state, and a later run skips the step: give it the values as arguments, "
                          "and change the state with what it returns")
 
 
 class JobSteps(RunState):
-    """`callboard.core.execution.steps.Steps` of one run; the store is opened at its first step.
+    """One run's implementation of `callboard.core.execution.steps.Steps`. Its first step opens the store.
 
-    The code of steps and waits is imported when a job needs it: most children never do.
+    The code of steps and waits is imported on demand, since most worker processes never need it.
     """
 
     def __init__(self, context: JobContext) -> None:
-        """Read nothing yet."""
+        """Set up the run without reading the store."""
         from callboard.backends.executors.durable.job_waits import JobWaits  # noqa: PLC0415 - see the class
 
         super().__init__(context)
@@ -90,7 +90,7 @@ class JobSteps(RunState):
 
     async def acall(self, name: str, function: Callable[..., Any], args: Sequence[Any],
                     kwargs: Mapping[str, Any]) -> Any:
-        """See `Steps`. The loop goes on while the store is asked."""
+        """See `Steps`. Store calls do not block the event loop."""
         from callboard.backends.executors.durable.step_calls import StepCall  # noqa: PLC0415 - see the class
 
         with self._calling(name) as call:
@@ -133,7 +133,7 @@ class JobSteps(RunState):
 
     def wait_async(self, verb: Verb, name: str, *args: Any) -> Coroutine[Any, Any, Any]:
         """See `Steps`."""
-        from asyncio import to_thread  # noqa: PLC0415 - who awaits this has it
+        from asyncio import to_thread  # noqa: PLC0415 - async jobs only
 
         async def awaited() -> Any:
             self._unawaited.remove(shown)
@@ -149,7 +149,7 @@ class JobSteps(RunState):
         return awaited()
 
     def _scheduler(self) -> Scheduler:
-        from asyncio import get_running_loop  # noqa: PLC0415 - who awaits this has it
+        from asyncio import get_running_loop  # noqa: PLC0415 - async jobs only
 
         from callboard.backends.executors.durable.async_scheduler import Scheduler  # noqa: PLC0415 - see the class
 
@@ -189,7 +189,7 @@ class JobSteps(RunState):
         return hasattr(self.context.report, "has_ended")
 
     def load_state(self) -> EntityState:
-        """Read the state of the job's serial key, once. Raises as the store."""
+        """Read the state of the job's serial key, once. Store errors propagate."""
         from callboard.backends.executors.durable.entity_state import EntityState  # noqa: PLC0415 - see the class
 
         if self.context.serial is None:
@@ -216,7 +216,7 @@ class JobSteps(RunState):
     def added(self, name: str) -> bytes | None:
         """See `Additions`."""
         self.load()
-        self.commit()  # to add jobs is to go on
+        self.commit()  # adding jobs acts on the outcomes seen so far
         self.until_back(self.memory.write)
         found = self.memory.find(ADDED + name)
         return None if found is None else found[1:]
@@ -229,7 +229,7 @@ class JobSteps(RunState):
     # The end of the run
 
     def check(self) -> None:
-        """Raise what the job was refused with, or went to sleep by, though its code went on."""
+        """Raise the error or sleep that ends this run, even though the job's code has continued."""
         if self.ending() is None and self._unawaited:
             self.misuse = PermanentError(f"job.{self._unawaited[0]} was never awaited, and the job went on without it: "
                                          "write `await` before it")
@@ -245,7 +245,7 @@ class JobSteps(RunState):
             self.until_back(partial(self._complete, result))
 
     async def areturned(self, result: Callable[[], bytes | None] | None) -> None:
-        """Do the same for an async job, and cancel what it has left pending."""
+        """Do as `returned` for an async job, and cancel what it has left pending."""
         if self._schedulers:
             await self._scheduler().close(finish_steps=False)
         if self._writes_at_return:
@@ -265,11 +265,11 @@ class JobSteps(RunState):
             self.memory.tell_leader(returned=result is not None)
 
     def end(self, error: BaseException) -> None:
-        """End a run that has failed or sleeps: let the steps end that threads still do, and store what was done."""
+        """End a run that has failed or sleeps: wait for the steps in other threads, and store their results."""
         if self._process != os.getpid():
             return  # a fork has none of its threads
         self._forget_causes(error)
-        with suppress(Exception):  # the job's own error is told, and `undone` says what is not kept
+        with suppress(Exception):  # the job's own error is reported, and `undone` names what is not stored
             if not _at_limit(error):
                 self._let_threads_end()
                 self.until_back(self._write_last)
@@ -279,8 +279,8 @@ class JobSteps(RunState):
             last.join(_LAST_S)
 
     async def aend(self, error: BaseException) -> None:
-        """Do the same for an async job, whose loop goes on."""
-        import asyncio  # noqa: PLC0415 - who awaits this has it
+        """Do as `end` for an async job, without blocking its event loop."""
+        import asyncio  # noqa: PLC0415 - async jobs only
 
         if self._process != os.getpid():
             return
@@ -327,7 +327,7 @@ class JobSteps(RunState):
 
     @property
     def undone(self) -> str:
-        """Why the job must not be tried again; empty where it may."""
+        """The reason why the job must not be retried, or an empty string."""
         return told_undone(found) if (found := self.memory.undone) else ""
 
 
@@ -341,34 +341,34 @@ def _wait_of(verb: Verb) -> Callable[..., Wait]:
 
 
 def _at_limit(error: BaseException) -> bool:
-    """Whether the job has no time left: it was cancelled, say."""
+    """Return True if the job has no time left, for example because it was cancelled."""
     return isinstance(error, TimeLimitExceeded) or not (isinstance(error, Exception) or only_sleeps(error))
 
 
 def steps_of_run(context: JobContext) -> JobSteps:
-    """Those of this run. They hang at its own function for reports: most runs have none, and pay nothing for them."""
+    """Return the run's steps, created on demand. They are attached to `context.report`, so other runs pay nothing."""
     found = steps_begun(context)
     return vars(context.report).setdefault("steps", JobSteps(context)) if found is None else found
 
 
 def steps_begun(context: JobContext) -> JobSteps | None:
-    """The same, if the run has any."""
+    """Return the run's steps, or None if it has used none."""
     return cast("JobSteps | None", getattr(context.report, "steps", None))
 
 
 def steps_at_end(context: JobContext) -> JobSteps | None:
-    """Return the same, and note that the job's function has ended."""
+    """Record that the job's function has ended, and return `steps_begun`."""
     vars(context.report)["has_ended"] = True
     return steps_begun(context)
 
 
 def result_aside(context: JobContext, data: bytes) -> bytes:
-    """Keep a job's large result beside it, once the store is there; the reference. Raises as `large.put_aside`."""
-    from callboard.core.kv.large_results import put_aside  # noqa: PLC0415 - as above
+    """Store a large result, waiting for an unavailable store, and return its reference. Raises as `put_aside`."""
+    from callboard.core.kv.large_results import put_aside  # noqa: PLC0415 - few results are large
 
     return steps_of_run(context).until_back(lambda: put_aside(store_of_jobs(), (context.job_id, context.token), data))
 
 
 def throttle(job_id: str, after_s: float) -> None:
-    """Have nothing begin under the job's keys for so long."""
+    """Block all starts under the job's limit keys for `after_s` seconds."""
     store_of_jobs().throttle(job_id, after_s)

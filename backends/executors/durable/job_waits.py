@@ -1,4 +1,4 @@
-"""Begin waits, check them, and put the job to sleep. To wait is to end the run; the next one comes further."""
+"""Starting and checking waits, and putting a job to sleep. A wait ends the run, and a later run continues past it."""
 
 from __future__ import annotations
 
@@ -33,17 +33,17 @@ _PREFETCH_MAX: Final = 500
 
 
 class JobWaits:
-    """The waits of one run. Any thread may call; a method that raises StoreUnavailable can be called again."""
+    """The waits of one run. Thread-safe; a method that raises StoreUnavailable can be called again."""
 
     def __init__(self, state: RunState) -> None:
-        """Read nothing yet."""
+        """Set up the waits without reading the store."""
         self.seen = Seen()
         self._state = state
         self._memory = state.memory
         self._job_id = state.context.job_id
         self._lock = threading.RLock()
         self._prefetched = False
-        self._said: int | None = None  # how many notes say what the job waits for; None: an earlier run knows
+        self._said: int | None = None  # the number of stored AWAITS entries; None until this run has checked
 
     def block(self, wait: Wait) -> None:
         """Return if the wait is over, else raise Asleep."""
@@ -84,7 +84,7 @@ class JobWaits:
         return wait.has_failed or (is_read and not wait.is_new and wait.rank(self.seen) is not None)
 
     def look(self, waits: Sequence[Wait]) -> None:
-        """Read what has become of these waits, and begin the new ones."""
+        """Read the state of these waits, and begin the new ones."""
         with self._lock:
             ids = [event_id for wait in waits for event_id in wait.event_ids()]
             if ids and not self._prefetched:  # one read serves the whole replay
@@ -112,9 +112,9 @@ class JobWaits:
         self._memory.write()
 
     def _count_anew(self, name: str) -> None:
-        """Let the attempts count anew, if the job has come further than before.
+        """Reset the attempt count if the job has progressed further than before.
 
-        One that names its waits by its attempt has not, and would be retried for ever.
+        A job that names its waits by its attempt number has not progressed, and would otherwise be retried forever.
         """
         last, attempts = self._memory.find(memory.LAST_WAIT), self._state.context.attempt - 1
         if last is None or self._state.has_reached(last.decode(errors="replace")) or not attempts:
@@ -135,7 +135,7 @@ class JobWaits:
                 self._unsay()
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
-        """Tell the store what the job waits for, and look once more: what came before that has woken nobody."""
+        """Store what the job waits for, then check again, since anything that arrived earlier woke nobody."""
         awaited = [*(one for wait in waits for one in wait.awaited()), *more]
         timers = sorted((one for one in awaited if one.what is WaitKind.TIME), key=lambda one: one.until_ms or 0)
         awaited = [*(one for one in awaited if one.what is not WaitKind.TIME), *timers[:1]]
@@ -159,7 +159,7 @@ class JobWaits:
         return sleeping
 
     def _unsay(self) -> None:
-        """Drop the notes of an earlier sleep, which would wake the job for nothing."""
+        """Delete the entries of an earlier sleep, which would wake the job needlessly."""
         if self._said is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
             self._said = 0
         if self._said != 0:
@@ -170,9 +170,9 @@ class JobWaits:
             raise stale(self._job_id)
 
     def _replace(self, awaited: Sequence[Awaited]) -> bool:
-        """Replace the notes of what the job waits for. Return False if the run is stale.
+        """Replace the entries that list what the job waits for. Return False if the run is stale.
 
-        Each write expects the version of the first note: one that got no answer may arrive much later.
+        Each write expects the version of the first entry, because an unanswered write may arrive much later.
         """
         job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
         count = max(1, self._memory.numbers(memory.AWAITED)[0])
@@ -180,7 +180,7 @@ class JobWaits:
         self._said = count
         while True:
             same = [Expect(AWAITS, job_id, self._memory.awaits_version)]
-            # A change of its own for each box: a child or an ancestor may be gone.
+            # One change per mailbox, since a child or an ancestor may be gone.
             noted = store.note([Change(drops, same, run=run), *(
                 Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
                        owner="" if one.box == job_id else one.box) for number, one in enumerate(awaited))])

@@ -1,4 +1,4 @@
-"""What the steps and waits of one run share: their names, the failures that the job has seen, and how the run ends."""
+"""The state shared by one run's steps and waits: their names, the failures seen by the job, and the run's outcome."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _PAUSE_S: Final = 0.5
-"""Between two tries while the store is away."""
+"""The interval between tries while the store is unavailable."""
 _SLOW_S: Final = 1.0
-"""What leaving the job's function takes is part of its sleep from here on. Less is not: a clock may stand still."""
+"""Unwinding the job's function counts towards its sleep only if it takes longer than this: a clock may be frozen."""
 _POOLS: Final = ("concurrent.futures.thread", "multiprocessing.pool")
 
 
 class Sleeping(NamedTuple):
-    """The run ends as a sleep, whatever its code does from here on."""
+    """The decision that the run ends as a sleep, whatever its code does next."""
 
     why: str
     after_s: float
@@ -52,13 +52,13 @@ class Call:
     """One call of a step or a wait.
 
     Attributes:
-        number: How often this name has failed before in this run.
-        outer: The step within which it is called.
+        number: The number of earlier failures of this name in this run.
+        outer: The enclosing step.
         inner: The names used within it; None unless its function is running.
-        code: That of a step's function.
+        code: The code object of a step's function.
         task: The asyncio task that awaits it.
-        error: What it raised into the job.
-        replayed: That error was rebuilt from the store.
+        error: The exception that it raised into the job.
+        replayed: True if that error was rebuilt from the store.
     """
 
     state: RunState
@@ -82,19 +82,19 @@ current_step: ContextVar[Call | None] = ContextVar("callboard_step", default=Non
 
 
 class RunState:
-    """The state of one run. Any thread may call.
+    """The state of one run. Thread-safe.
 
     Attributes:
-        calls: The steps and waits so far, without those within steps.
-        threads: How many threads are in a step.
-        misuse: Why the job fails for good.
-        broken: The error of the store that has ended an async run.
-        concurrent: Several things were awaited at once since the last commit.
+        calls: The number of steps and waits so far, without nested ones.
+        threads: The number of threads that are in a step.
+        misuse: The error with which the job fails permanently.
+        broken: The store error that has ended an async run.
+        concurrent: True if several things were awaited at once since the last commit.
         stream: None until the job emits, or is known to have emitted.
     """
 
     def __init__(self, context: JobContext) -> None:
-        """Read nothing yet."""
+        """Set up the state without reading the store."""
         self.context = context
         self.memory = StepMemory(context.job_id, context.token)
         self.changed = threading.Condition()
@@ -115,11 +115,11 @@ class RunState:
         self._over = False
 
     def ending(self) -> BaseException | None:
-        """Return what ends this run, whatever its code does from here on."""
+        """Return the exception that ends this run whatever its code does next, or None."""
         return self.misuse or self.broken or (None if self.sleeping is None else self.sleeping.leave())
 
     def check_going(self) -> None:
-        """Raise that, if there is any."""
+        """Raise the exception of `ending`, if there is one."""
         if (error := self.ending()) is not None:
             raise error from error.__cause__
 
@@ -156,14 +156,14 @@ class RunState:
         return name in self._reached
 
     def stage_order(self, key: str) -> None:
-        """Note that the job gets this outcome now, after all earlier ones."""
+        """Record that the job gets this outcome now, after all earlier ones."""
         with self.changed:
             self._delivered = max(self._delivered, self.memory.numbers(memory.DELIVERED)[0]) + 1
             self._order[memory.ORDER + key] = memory.pack_numbers(self._delivered, self.calls)
             self._order[memory.DELIVERED] = memory.pack_numbers(self._delivered)
 
     def refuse(self, why: str) -> NoReturn:
-        """Fail the job for good, even if it catches the error."""
+        """Fail the job permanently, even if it catches the error."""
         self.misuse = PermanentError(why)
         raise self.misuse
 
@@ -186,7 +186,7 @@ class RunState:
             return self.stream
 
     def running_step(self) -> Call | None:
-        """Return the step of this run within which the calling code is."""
+        """Return the step of this run that encloses the calling code, or None."""
         call = current_step.get()
         return call if call is not None and call.inner is not None and call.state is self else None
 
@@ -213,7 +213,7 @@ class RunState:
     def commit(self, retrying: Collection[str] = ()) -> None:
         """Add to the memory all that the job has seen, because it is about to act on it. A write is to follow.
 
-        Failures of the steps in `retrying` are left out: to try a step again is not to go on from it.
+        Failures of the steps in `retrying` are left out, since a job that retries a step has not moved past it.
         """
         with self.changed:
             if self._over:
@@ -249,7 +249,7 @@ class RunState:
             self._forget(error, list(self._failed))
 
     def end_try(self, names: Collection[str], error: BaseException) -> None:
-        """Do the same for the steps within a step that has failed, and free their names for its next try."""
+        """Do as `end_attempt` for the steps nested in a failed step, and free their names for its next try."""
         with self.changed:
             self._forget(error, names)
             self.names.difference_update(names)
@@ -263,7 +263,7 @@ class RunState:
         # A step with a policy stores its failure at once; the job has not gone on if it raises from the handler.
         ended += [call for call in self._unstored if call.name in names and isinstance(call.error, StepFailed)
                   and id(call.error) in handled]
-        if not ended:  # a retry loop that has given up has not gone on by its pauses
+        if not ended:  # the pauses of a retry loop that has given up do not count as progress
             ended = [call for call in calls if call.number and call is self._failed[call.name][-1]
                      and memory.has_only_slept(self.memory.names(""), memory.FAILED + call.key)]
         codes = {call.code for call in ended}
@@ -283,18 +283,18 @@ class RunState:
     # The store
 
     def until_back(self, ask: Callable[[], T]) -> T:
-        """Ask the store, again and again while it is away, for as long as the job may run; in an event loop once."""
+        """Call the store, and retry until the job's time limit while it is unavailable. In an event loop, try once."""
         while True:
             try:
                 return ask()
             except StoreUnavailable:
                 if self.left_s() < _PAUSE_S or in_loop():
                     raise
-            time.sleep(_PAUSE_S)  # nothing tells that a server is back
+            time.sleep(_PAUSE_S)  # nothing signals that a server is back
 
     async def until_back_async(self, ask: Callable[[], T]) -> T:
-        """Do the same beside an event loop, and hold no thread between the tries."""
-        from asyncio import sleep, to_thread  # noqa: PLC0415 - who awaits this has it
+        """Do as `until_back` without blocking the event loop, and hold no thread between tries."""
+        from asyncio import sleep, to_thread  # noqa: PLC0415 - async jobs only
 
         while True:
             try:

@@ -45,11 +45,11 @@ class StepTimeout(TimeLimitExceeded):
 
 
 class StepCall(Checkpoint):
-    """As a wait, it is over when it has an outcome or its next attempt is due."""
+    """One call of a step. As a wait, it is over when it has an outcome or its next attempt is due."""
 
     def __init__(self, call: Call, function: Callable[..., Any], args: Sequence[Any],
                  kwargs: Mapping[str, Any]) -> None:
-        """Call nothing yet."""
+        """Prepare the step without calling its function."""
         super().__init__(call)
         call.code = getattr(function, "__code__", None)
         self._function, self._args, self._kwargs = function, args, kwargs
@@ -63,12 +63,12 @@ class StepCall(Checkpoint):
 
     @property
     def may_block(self) -> bool:
-        """Whether `restore` has to ask the store."""
+        """True if `restore` has to call the store."""
         return self._retry_s is not None or (not self.has_outcome and self.memory.knows(memory.TRIES + self.call.key))
 
     @property
     def is_large(self) -> bool:
-        """Whether its result lies beside the job's memory."""
+        """True if its result is stored outside the job's memory."""
         return reference_in(self.memory.find(self.name) or b"") is not None
 
     def restore(self) -> None:
@@ -114,7 +114,7 @@ class StepCall(Checkpoint):
 
     async def attempt_async(self) -> None:
         """Call the function once, and await what it returns."""
-        import asyncio  # noqa: PLC0415 - who awaits this has it
+        import asyncio  # noqa: PLC0415 - async jobs only
 
         if self._pause_s:
             await asyncio.sleep(self._pause_s)
@@ -125,7 +125,7 @@ class StepCall(Checkpoint):
                 returned(await (self._transact_async() if self.call.in_transaction else self._call_async()))
 
     async def _call_async(self) -> Any:
-        import asyncio  # noqa: PLC0415 - who awaits this has it
+        import asyncio  # noqa: PLC0415 - async jobs only
 
         limit = asyncio.timeout(self._timeout_s)
         try:

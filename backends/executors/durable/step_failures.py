@@ -34,7 +34,7 @@ _REBUILT: Final = "_callboard_rebuilt"
 
 
 class NotStored:
-    """Stands for an object that an exception carried. It has the object's public fields, and refuses all else."""
+    """A placeholder for an object that an exception carried. It has its public fields, and refuses all other use."""
 
     def __init__(self, kind: str, fields: Mapping[str, Any]) -> None:
         """Keep the name of the object's class, and its fields."""

@@ -1,4 +1,4 @@
-"""What the steps of one run did: read from the store when the first one begins, and written there as each is done."""
+"""A job's memory: the stored results of its steps, read when the first step begins and written as each finishes."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ _own: Final[list[JobStore]] = []
 
 @contextmanager
 def jobs_come_from(store: JobStore) -> Generator[None]:
-    """The jobs that run in this process come from another store than the one that they push to."""
+    """Declare that this process's jobs come from `store` rather than from the store that they push to."""
     _own.append(store)
     try:
         yield
@@ -62,20 +62,22 @@ def _is_large(name: str, data: bytes) -> bool:
 
 
 class StepMemory:
-    """Of one run; any thread may call. The store keeps it in pages, so one write at a time has all that is new.
+    """One run's view of the job's memory. Thread-safe.
+
+    The memory is stored in pages, so writes are serialised and each one carries all new entries.
 
     Attributes:
-        read_ms: the store's time when it was read.
-        boxes: where the job's events arrive: its own box, then those of its ancestors, topmost first.
-        awaits_version: of the note that says what the job waits for.
-        is_saga: the leader has something to do if the job does not complete.
-        refusal: why the job must not go on; empty if it may.
-        stream_head: the note of the job's stream, if it has one.
-        before_write: stores what has to be there before a step counts as done.
+        read_ms: The store's time when the memory was read.
+        boxes: The mailboxes for the job's events: its own, then those of its ancestors, topmost first.
+        awaits_version: The version of the entry that lists what the job waits for.
+        is_saga: True if the leader has to act should the job not complete.
+        refusal: The reason why the job must not continue, or an empty string.
+        stream_head: The head entry of the job's stream, if it has one.
+        before_write: A callback that stores what must be durable before a step counts as done.
     """
 
     def __init__(self, job_id: str, token: Token) -> None:
-        """Nothing is read yet."""
+        """Set up the memory without reading the store."""
         self._job_id = job_id
         self.run = job_id, token
         self._lock = threading.Lock()
@@ -95,7 +97,7 @@ class StepMemory:
         self.before_write: Callable[[], None] | None = None
 
     def read(self, store: JobStore | None = None) -> None:
-        """Ask the store, once. Raises as that."""
+        """Load the memory, once. Raises StaleToken and store errors."""
         if self.is_read:
             return
         from callboard.core.kv.children import parent_of  # noqa: PLC0415 - most children run no steps
@@ -130,7 +132,7 @@ class StepMemory:
         self._version = next((note.version for note in notes if note.id == last), ABSENT)
 
     def now_ms(self) -> int:
-        """The store's time, nearly, without asking it again."""
+        """Estimate the store's time without calling it again."""
         return self.read_ms + (boot_ns() - self._read_ns) // 1_000_000
 
     def find(self, name: str) -> bytes | None:
@@ -170,13 +172,13 @@ class StepMemory:
             self.add(name, b"")
 
     def refuse(self, name: str, error: QueueError) -> None:
-        """It was done, and this is why what it returned can't be kept."""
+        """Record that a step has run, and the reason why its result can't be stored."""
         with self._lock:
             self._refused[name] = error
 
     @property
     def is_dirty(self) -> bool:
-        """Whether there is something to write."""
+        """True if there is something to write."""
         return bool(self._new)
 
     def is_unwritten(self, name: str) -> bool:
@@ -188,7 +190,7 @@ class StepMemory:
         return name in self._kept
 
     def write(self) -> None:
-        """Have the store keep what is new, that of other threads, too. Raises as that, and StaleToken."""
+        """Store all new entries, including those of other threads. Raises StaleToken and store errors."""
         if not self._new:
             return
         with self._write_lock:
@@ -201,7 +203,7 @@ class StepMemory:
             if self.before_write is not None:
                 self.before_write()
             while not self._write_pages(new, also):
-                # An earlier write of this run may have arrived, and its answer not.
+                # An earlier write of this run may have been applied although its reply was lost.
                 before = len(self._pages), self._version
                 self._take_pages(store_of_jobs().notes([InList(STEP, self._job_id)]).notes[0])
                 if before == (len(self._pages), self._version):
@@ -236,12 +238,12 @@ class StepMemory:
         return not self._saw_old_node
 
     def tell_leader(self, *, returned: bool) -> None:
-        """Have the leader check a saga whose run is ending. It hears of no plain job's end by itself."""
+        """Have the leader check a saga whose run is ending. It is not otherwise notified when a plain job ends."""
         put = put_saga(self._job_id, SAGA_CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
         store_of_jobs().note([Change([put], run=self.run, rings=[] if returned else [TOPIC])])
 
     def _put_aside(self, name: str, new: dict[str, bytes]) -> None:
-        """Let a reference stand for a large step from now on. One that can't be kept holds up no other."""
+        """Store a large result separately, and replace it by a reference. A failure does not block other steps."""
         from callboard.core.kv.large_results import put_aside  # noqa: PLC0415 - for such steps alone
 
         try:
@@ -260,6 +262,6 @@ class StepMemory:
 
     @property
     def undone(self) -> list[str]:
-        """Steps that were done, and that a further attempt would do again."""
+        """The steps that have run but are not stored, and that a retry would therefore repeat."""
         with self._lock:
             return [name for name in (*self._new, *self._refused) if not name.startswith(OURS)]

@@ -55,7 +55,7 @@ class Transaction:
         self._call.state.refuse(f"step {self._call.name!r} has transaction=, and {why}")
 
     def prepare(self) -> None:
-        """Flag the job, so that its notes are pruned with it, and find out whether an earlier run has committed."""
+        """Flag the job, so that its entries are pruned with it, and check whether an earlier run has committed."""
         flag = self._lock._replace(data=None)
         if not self._store.note([Change([flag, Drop(STEP, flag.id)], run=(self._job_id, self._token))]).done[0]:
             raise self._stale()
@@ -112,7 +112,7 @@ class Transaction:
             raise Conflict(f"another run of job {self._job_id} is in step {self._call.name!r}", self._job_id)
 
     def settle(self) -> None:
-        """Find out whether the step has committed, here or in another run. Raises as the store."""
+        """Find out whether the step has committed, here or in another run. Store errors propagate."""
         if self._is_stand_in:
             self.committed = self._result if self._error is None else None
             return
@@ -125,7 +125,7 @@ class Transaction:
             self.refuse(_EARLY)
 
     def outcome(self) -> bytes:
-        """Return the encoded result, or raise what the attempt has failed of."""
+        """Return the encoded result, or raise the attempt's error."""
         if self.committed is not None:
             return self.committed
         if self._error is not None:

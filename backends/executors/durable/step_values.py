@@ -72,13 +72,13 @@ def encode_value(name: str, function: Callable[..., Any], value: object) -> byte
 
 
 def decode_value(name: str, function: Callable[..., Any], data: bytes) -> Any:
-    """Decode that. Raises as `decode_step`."""
+    """Decode the output of `encode_value`. Raises as `decode_step`."""
     if data.endswith(_LABEL.encode()) and (packed := packed_in(data)).label == _LABEL:
         return untag(packed.value)
     return decode_step(name, function, data)
 
 
 def decode_untyped(data: bytes) -> Any:
-    """Decode it without the step's function: a value of an annotated type comes as plain data."""
+    """Decode a result without the step's function. A value of an annotated type comes as plain data."""
     packed = packed_in(data)
     return untag(packed.value) if packed.label == _LABEL else packed.value

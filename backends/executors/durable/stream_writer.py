@@ -33,15 +33,15 @@ _RETRY_S: Final = 0.5
 
 
 class StreamWriter:
-    """The stream of one run. Any thread may call.
+    """The stream of one run. Thread-safe.
 
     Attributes:
-        writing: Held while the store is asked.
-        error: Why nothing more can be written.
+        writing: The lock that is held during store calls.
+        error: The error that prevents further writes.
     """
 
     def __init__(self, store: JobStore, memory: StepMemory) -> None:
-        """Read nothing yet."""
+        """Set up the buffer without reading the store."""
         self.store = store
         self.writing = threading.Lock()
         self.error: Exception | None = None
@@ -58,13 +58,13 @@ class StreamWriter:
 
     @property
     def is_dirty(self) -> bool:
-        """Whether there is something to write."""
+        """True if there is something to write."""
         with self._lock:
             return self._first is None or bool(self._entries) or self._stored < len(self._chunks)
 
     @property
     def is_full(self) -> bool:
-        """Whether the job has to wait for the store before it emits more."""
+        """True if the job has to wait for the store before it emits more."""
         return self._buffered_bytes >= BUFFER_BYTES
 
     @property
@@ -105,12 +105,12 @@ class StreamWriter:
             self.add(*(Entry(step, None) for step in steps))
 
     def check(self) -> None:
-        """Raise what has ended the writing."""
+        """Raise the error that has stopped the writing, if any."""
         if self.error is not None:
             raise self.error
 
     def flush(self) -> None:
-        """Write all that was added so far. Raises as the store, and StaleToken."""
+        """Write all that was added so far. Raises StaleToken and store errors."""
         if self.is_dirty:
             with self.writing:
                 self.check()
@@ -145,7 +145,7 @@ class StreamWriter:
 
     @property
     def has_chunks(self) -> bool:
-        """Whether `change` has something to write."""
+        """True if `change` has something to write."""
         return self._stored < len(self._chunks)
 
     def change(self) -> tuple[Change, int]:
@@ -157,7 +157,7 @@ class StreamWriter:
         return put_chunks(self._memory.run, self._chunks[self._stored : self._sent], self._version), size_bytes
 
     def written(self, version: int | None) -> None:
-        """Take the answer to that write; None if it was refused. Raises as the store, and StaleToken."""
+        """Record the result of writing `change`; None if it was refused. Raises StaleToken and store errors."""
         if version is None:  # an answer was lost, or a write, or the run is over
             job_id, heads = self._memory.run[0], [self._first, *(chunk.head for chunk in self._chunks)]
             (notes,) = self.store.notes([ByIds(DATA, [stream_id(job_id)])]).notes
@@ -172,7 +172,7 @@ class StreamWriter:
 
 
 class _Flusher:
-    """Writes the buffers of this process. Its thread lives while there is something to write."""
+    """The writer of all buffers in this process. Its thread lives while there is something to write."""
 
     def __init__(self) -> None:
         self.after_fork()

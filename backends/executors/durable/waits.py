@@ -1,4 +1,4 @@
-"""The common form of all that a job can wait for, and the simplest such thing: a sleep."""
+"""The base class of everything that a job can wait for, and the simplest wait: a sleep."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 Rank = tuple[int, int]
-"""When something came, by the store's clock, and a number that breaks ties."""
+"""The time of an outcome by the store's clock, and a number that breaks ties."""
 
 
 @dataclass(slots=True)
 class Seen:
-    """What a run has read of the things that it waits for.
+    """A run's latest view of the things that it waits for.
 
     Attributes:
-        events: By the ids of their notes.
-        ended: The children that have ended; None for one that is gone.
+        events: The events, by the ids of their entries.
+        ended: The child jobs that have ended; None for one that is gone.
     """
 
     now_ms: int = 0
@@ -63,15 +63,15 @@ class Wait:
     `restore`, `begin`, `review` and `take` may block and raise StoreUnavailable; they are then called again.
 
     Attributes:
-        prefix: Of its entry in the job's memory.
-        is_new: No earlier run has begun it.
+        prefix: The prefix of its entry in the job's memory.
+        is_new: True if no earlier run has begun it.
         error: Its outcome, if that is a new failure.
     """
 
     prefix = ""
 
     def __init__(self, call: Call) -> None:
-        """Read nothing yet."""
+        """Create the wait without reading the store."""
         self.call = call
         self.name = call.name
         self.state = call.state
@@ -105,7 +105,7 @@ class Wait:
         return ()
 
     def review(self, seen: Seen) -> None:
-        """Set aside what was just read and does not count."""
+        """Discard the outcomes in `seen` that do not count for this wait."""
 
     def rank(self, seen: Seen) -> Rank | None:
         """Return when it was over, or None if it is not."""
@@ -113,7 +113,7 @@ class Wait:
         return (until_ms, NUMBER_MAX) if until_ms is not None and until_ms <= seen.now_ms else None
 
     def awaited(self) -> list[Awaited]:
-        """Return what the store is told while the job sleeps."""
+        """Return the wake-up conditions to store while the job sleeps."""
         return [Awaited(WaitKind.TIME, self.name, self.begun.since_ms, self.begun.until_ms, self.job_id)]
 
     def take(self, seen: Seen) -> None:
@@ -129,7 +129,7 @@ class Wait:
 
     @property
     def has_failed(self) -> bool:
-        """Whether its outcome is a failure, of this run or an earlier one."""
+        """True if its outcome is a failure, of this run or an earlier one."""
         return self.error is not None or self.memory.find(memory.FAILED + self.call.key) is not None
 
 
@@ -140,7 +140,7 @@ class Checkpoint(Wait):
 
     @property
     def has_outcome(self) -> bool:
-        """Whether it has a result or a failure."""
+        """True if it has a result or a failure."""
         return self.has_failed or self.memory.knows(self.name)
 
     def done_rank(self) -> Rank:
@@ -159,7 +159,7 @@ class Checkpoint(Wait):
 
 
 class Sleep(Wait):
-    """`job.sleep`."""
+    """A call of `job.sleep`."""
 
     prefix = memory.SLEEP
 

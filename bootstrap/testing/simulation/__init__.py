@@ -1,7 +1,7 @@
-"""The protocol under a seed: `simulate(seed)`.
+"""Deterministic simulation of a cluster: `simulate(seed)`.
 
-`python -m callboard.testing.simulation --seeds 0:200 --steps 2000` runs many, and tells the story of the first that
-breaks a promise.
+`python -m callboard.testing.simulation --seeds 0:200 --steps 2000` runs many seeds, and prints the trace of the first
+that violates an invariant.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Many seeds from a shell."""
+"""The command that runs a range of seeds."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from . import STEPS, Violation, simulate
               help="Acts of store and lease in each, until everything is mended.")
 @click.option("--story", is_flag=True, help="Tell the last seed's story, too.")
 def main(seeds: str, steps: int, *, story: bool) -> None:
-    """Run callboard's protocol on simulated nodes, with faults; exit code 1 and the story where a promise breaks."""
+    """Run callboard on simulated nodes, with faults. If an invariant is violated, print the trace and exit with 1."""
     first, colon, end = seeds.partition(":")
     if not first.isdecimal() or (colon and not end.isdecimal()):
         raise click.BadParameter(f"{seeds!r} is not FIRST:END, as in 0:200", param_hint="--seeds")

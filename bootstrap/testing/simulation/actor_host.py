@@ -1,7 +1,7 @@
-"""An actor in the world: the world takes the place of its thread and of its I/O threads. All else is its own."""
+"""Hosting of real actors in the simulation, which replaces only their own thread and their I/O threads."""
 
 # pyright: reportPrivateUsage=false
-# It gives an actor another mailbox.
+# This module replaces an actor's mailbox.
 from __future__ import annotations
 
 import math
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from .world import Process, World
 
 _LATER_S = 1e-6
-"""An alarm is so much late: a node's clock is a sum of floats, and might not have reached the time."""
+"""The delay added to alarms. A node's clock is a sum of floats, and might otherwise fall short of the due time."""
 
 
 class Line:
-    """In place of an `IoThread`: calls one after the other, each of which may wait."""
+    """A replacement for `IoThread` that runs calls in order. Each call may block."""
 
     def __init__(self, world: World, process: Process, _name: str) -> None:
         self._world, self._process = world, process
@@ -38,7 +38,7 @@ class Line:
             self._world.begin(self._process, self._work)
 
     def close(self, timeout_s: float | None = 0.0) -> None:
-        """There is no thread to end; what waits is still done."""
+        """Do nothing. There is no thread to stop, and pending calls still run."""
 
     def _work(self) -> None:
         while self._calls:
@@ -47,14 +47,14 @@ class Line:
 
 
 class ActorHost(Mailbox):
-    """An actor's mailbox that hands it the messages itself, for as long as the process lives.
+    """A mailbox that delivers its actor's messages itself while the process is alive.
 
     Attributes:
-        fresh: the actor has called nobody since it got its last message.
+        fresh: True if the actor has made no call since its last message.
     """
 
     def __init__(self, world: World, process: Process, actor: Actor) -> None:
-        """The actor is made but not started: it gets this mailbox, and becomes known by its name."""
+        """Install this mailbox in an actor that has not been started, and register the actor by name."""
         super().__init__()
         self.actor, self.fresh = actor, False
         self._world, self._process = world, process

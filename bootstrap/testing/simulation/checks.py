@@ -1,10 +1,10 @@
-"""What must hold after every act of the store, whoever did it: the rows before and after, compared with the rules.
+"""Invariants checked after every store operation, by comparing the memory store's rows before and after it.
 
-This is written from the promises, not from the store's code; it looks into the memory store's rows.
+The rules are derived from the guarantees, not from the store's code.
 """
 
 # pyright: reportPrivateUsage=false
-# Its checks look into the rows of the memory store.
+# The checks inspect the memory store's rows.
 from __future__ import annotations
 
 import math
@@ -35,9 +35,9 @@ if TYPE_CHECKING:
 SESSION_TTL_S = 3.0
 LEASE_TTL_S = 3.0
 ALONE_S = 30.0
-"""An isolated job may have company when it has waited, or run, for so long."""
+"""An isolated job may share its node once it has waited or run for this long."""
 S = JobState
-SETTLED = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED, S.WAITING})  # who waits for others: `FlowChecks.unsettled`
+SETTLED = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED, S.WAITING})  # `FlowChecks.unsettled` checks waiting jobs
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 CHARGES_ATTEMPT = frozenset({OutcomeKind.COMPLETED, OutcomeKind.RETRY, OutcomeKind.FAILED})
 FENCED = frozenset({"begin_term", "promote_due", "survey", "look", "assign", "end_session", "fire_ticks", "prune",
@@ -45,26 +45,26 @@ FENCED = frozenset({"begin_term", "promote_due", "survey", "look", "assign", "en
 
 
 class Violation(AssertionError):
-    """A promise was broken."""
+    """A violation of an invariant."""
 
 
 class Checks:
-    """Watches one store."""
+    """The invariant checker of one store."""
 
     def __init__(self, world: World, store: MemoryStore) -> None:
         self.world, self.store = world, store
         self.rows: dict[str, Seen] = {}
         self._touched = touched(store)
         self._unfinished = 0
-        self._done: bool | None = None  # what `all_done` found, until an act may have changed it
+        self._done: bool | None = None  # the cached result of `all_done`
         self.owners: dict[int, str] = {}
         self.newest = Token(0, 0)
         self.issued: set[Token] = set()
         self._submitted: set[Token] = set()
-        self.stopping: set[SessionId] = set()  # those whose last word to the store was that they have no slots
+        self.stopping: set[SessionId] = set()  # sessions that last reported no slots
         self.starts: dict[Token, str] = {}
         self.runs: Counter[str] = Counter()
-        self.handles: Counter[str] = Counter()  # the same since an operator's last retry
+        self.handles: Counter[str] = Counter()  # starts since an operator's last retry
         self.beats: dict[SessionId, float] = {}
         self.over: set[SessionId] = set()
         self.completed: set[Token] = set()
@@ -84,18 +84,18 @@ class Checks:
         raise Violation(what)
 
     def need(self, holds: object, what: str, *about: object) -> None:
-        """`what` is a format, filled in only if it is told: most runs need none of a hundred thousand."""
+        """Fail unless `holds`. `what` is formatted only on failure, since a run makes about 100,000 checks."""
         if not holds:
             self.fail(what.format(*about))
 
-    # What is seen of nodes
+    # Observations of nodes
 
     def leads(self, node: str, term: Term, lease: Lease) -> None:
-        """A node is about to act as leader."""
+        """Check that a node about to act as leader holds the lease."""
         self.need(lease.keeps(term), "{} acts in term {}, which the lease has ended", node, term.number)
 
     def gives(self, node: str, plan: Plan) -> None:
-        """A leader sends a plan. The store's clock counts whole milliseconds."""
+        """Check a leader's plan against opening hours. The store's clock counts whole milliseconds."""
         closes_s, opens_s = self.closed
         queues = {one.queue for one in plan.assignments} | {one.job.queue for one in plan.isolated}
         self.need("a" not in queues or not closes_s + 0.002 < self.world.now < opens_s - 0.002,
@@ -104,24 +104,24 @@ class Checks:
                   "{} leaves an order that may outlast its queue's hours", node)
 
     def trusts(self, node: str, term: Term, until_s: float, lease: Lease) -> None:
-        """A node will act as leader until then (world's time), whatever it hears or does not hear meanwhile."""
+        """Check that the lease lasts until `until_s` (simulated time), up to which the node will act as leader."""
         held = lease.ends_at if lease.leader() == term else self.world.now
         self.need(term.number in lease.excused or until_s <= max(held, self.world.now),
                   "{} trusts term {} until {:.3f}, but the lease ends at {:.3f}", node, term.number, until_s, held)
 
     def closes(self, by: str, session: SessionId) -> None:
-        """The node of that boot id is about to close a session: its own, or a dead node's."""
+        """Check that the node with boot id `by` closes only its own session or a dead node's."""
         if self._nodes[session] != by:
             self.buries(by, self._nodes[session])
 
     def buries(self, by: str, boot_id: str) -> None:
-        """The node of that boot id is about to end what another one holds, because that is dead."""
+        """Check that a node is dead before the node with boot id `by` releases what it holds."""
         node = self.lives[by].name
         self.world.tell(node, "buries", boot_id)
         self.need(not self.lives[boot_id].alive, "{} takes {} for dead, which lives", node, boot_id)
 
     def may_start_until(self, node: str, session: SessionId, until_s: float) -> None:
-        """A node's children may start jobs until then (world's time)."""
+        """Check the deadline (simulated time) up to which a node's worker processes may start jobs."""
         latest = self._latest_start_s(session)
         self.need(until_s <= latest, "{} may start jobs until {:.3f}, but by its last beat {:.3f} is the latest",
                   node, until_s, latest)
@@ -131,12 +131,12 @@ class Checks:
         return last + SESSION_TTL_S - margin_s(SESSION_TTL_S) + 1e-6
 
     def submitted(self, node: str, job: TakenJob) -> None:
-        """A Worker hands a job to its children."""
+        """Check that a Worker submits each token to its executor only once."""
         self.need(job.token not in self._submitted, "{} hands out {} twice with {}", node, job.id, job.token)
         self._submitted.add(job.token)
 
     def started(self, node: str, job: TakenJob) -> None:
-        """A child starts a job."""
+        """Check and record the start of a job."""
         self.world.tell(node, "runs", f"{job.id} {job.name} {tuple(job.token)} attempt {job.attempt}")
         row = self.rows.get(job.id)
         self.need(job.token not in self.starts, "{}: the token {} starts twice", job.id, job.token)
@@ -153,26 +153,26 @@ class Checks:
         self.starts[job.token] = job.id
         self.runs[job.id] += 1
         self.handles[job.id] += 1
-        most = {"once": 1, "poison": 4}.get(job.name)  # of poison: one is in doubt, three are losses
+        most = {"once": 1, "poison": 4}.get(job.name)  # poison: one unconfirmed start, then three losses
         self.need(most is None or self.handles[job.id] <= most, "{} starts {} times", job.id, self.handles[job.id])
 
     def ended(self, node: str, job: TakenJob, kind: EndKind) -> None:
-        """A child ended a job."""
+        """Record the end of a run."""
         self.world.tell(node, "ended", f"{job.id} {kind.name}")
         self.gates.ended(job.id, job.token)
         if kind is EndKind.COMPLETED:
             self.completed.add(job.token)
 
     def keeps(self, node: str, kept: Sequence[SessionView], real: Sequence[SessionView]) -> None:
-        """A leader has read what changed of the sessions: now it knows all of them as they are, but for their beats."""
+        """Check that the leader's session cache matches the store, apart from heartbeat counters."""
         if kept != real:
             known, now = ({view.session: view._replace(counter=0) for view in views} for views in (kept, real))
             self.need(known == now, "{} keeps views {}, and they are {}", node, known, now)
 
-    # What is seen of the store
+    # Observations of the store
 
     def execute(self, caller: str, call: Call) -> Any:
-        """Let the act happen, and compare."""
+        """Run an operation, and check its changes."""
         if call.server.name != "store":
             return call.act()
         try:
@@ -184,7 +184,7 @@ class Checks:
         return result
 
     def after(self, caller: str, name: str, about: Any, result: Any = None) -> None:
-        """An act was accepted."""
+        """Check an operation that the store has accepted."""
         if name in FENCED:
             self._fenced(caller, name, about, result)
             about = about[1]
@@ -228,7 +228,7 @@ class Checks:
         self.need(epoch.number == max(self.owners), "epoch {} accepted after a later one", epoch.number)
 
     def _ended(self, session: SessionId) -> None:
-        """The leader asked for a session's end; where it has ended, its children may start nothing any more."""
+        """Check that a session which the leader has ended can no longer start jobs."""
         if session in self.store._table.sessions or session in self.over:
             return
         self.over.add(session)
@@ -276,12 +276,12 @@ class Checks:
                       by_session[view.session])
         for session, isolated in Counter(row.session for row in held if row.losses >= 2).items():
             self.need(isolated == 1, "session {} has two isolated jobs", session)
-            # That it is alone is the leader's doing: a plan that comes late knows nothing of it.
+            # The leader enforces isolation, and a plan that arrives late does not know of it.
             excused = self.late_requests or self.world.now >= self._isolating_s + ALONE_S
             self.need(excused or by_session[session] == 1, "session {} runs something beside an isolated job", session)
 
     def _capacities(self, given: set[SessionId | None]) -> None:
-        """Of the sessions that an act gave something to: others may have lowered theirs below what they hold."""
+        """Check the capacity of sessions that just got jobs. Others may have lowered theirs below what they hold."""
         for view in self.store.sessions() if given else ():
             for pool in view.pools if view.session in given else ():
                 self.need(pool.held <= pool.report.capacity,
@@ -290,24 +290,24 @@ class Checks:
     # At the end
 
     def all_done(self) -> bool:
-        """Every pushed job has ended, but for those that wait for what failed, and those of a siege that goes on."""
+        """Return True if all jobs have ended, except those blocked by a failed job or by running `SIEGE` jobs."""
         if self._done is None:
             besieged = sum(self.rows[job_id].state not in SETTLED for job_id in self.gates.besieged())
             self._done = self._unfinished == besieged and not any(self.unsettled())
         return self._done
 
     def relieve(self) -> None:
-        """The siege is over."""
+        """Let the `SIEGE` jobs finish."""
         self.gates.relieved, self._done = True, None
 
     def unsettled(self) -> Iterator[str]:
-        """What waits for others, and will not for ever."""
+        """Yield a description of each wait that must still be resolved."""
         yield from self.flows.unsettled()
         yield from self.gates.unsettled()
         yield from self.entities.unsettled()
 
     def final(self) -> None:
-        """After all faults were mended and everything has settled."""
+        """Check the final state, after all faults have ended and the cluster has settled."""
         self.need(self.acknowledged <= set(self.rows), "an acknowledged push is missing")
         for view in self.store.sessions():
             self.need(view.held == 0, "session {} still holds {}", view.session, view.held)
@@ -327,7 +327,7 @@ class Checks:
                 self.need(seen.losses >= 3, "{} failed, but was never lost three times", job.id)
 
 
-# Which changes each act may make
+# The changes that each operation may make
 
 
 def _kept(old: Seen, new: Seen) -> bool:
@@ -341,7 +341,7 @@ def _written(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
 def _pushed(checks: Checks, old: Seen | None, new: Seen, _about: Any, newest: Token, job_id: str) -> bool:
     if new.state is not S.RUNNING:
         return _written(checks, old, new)
-    # By an order that the leader left. What may not be is looked for among the rows, not where the store looks.
+    # Direct dispatch. Its conditions are checked against the rows, not the indexes that the store itself uses.
     table, queue = checks.store._table, checks.store._table.by_id[job_id].job.queue
     checks.need(new.session is not None and new.session in table.sessions, "{} is given to a dead session", job_id)
     if old is not None or new.token is None or new.session is None:
@@ -374,7 +374,7 @@ def _advanced(checks: Checks, old: Seen | None, new: Seen, about: Any, newest: T
         return (old.state, new.state) in ends and _kept(old, new)
     if old.state is S.WAITING and not old.gated and new.state in {S.READY, S.DELAYED}:
         return _kept(old, new)
-    if old.state in {S.COMPLETED, S.FAILED, S.CANCELLED} and new.state is S.WAITING:  # which may: `FlowChecks._anew`
+    if old.state in {S.COMPLETED, S.FAILED, S.CANCELLED} and new.state is S.WAITING:  # see `FlowChecks._anew`
         checks.runs[job_id] = checks.handles[job_id] = 0
         return (new.attempts, new.losses, new.doubts) == (0, 0, 0)
     rule = _retried if old.state is S.FAILED else _cancelled
@@ -410,7 +410,7 @@ def _marked(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: To
 
 
 def _cut_off(checks: Checks, old: Seen, job_id: str) -> None:
-    """A run that a stop has ended is free, however often; but not for what starts at most once."""
+    """Discount a run that a shutdown has interrupted, unless the job runs at most once."""
     if old.token in checks.starts and not old.once:
         checks.handles[job_id] -= 1
 
@@ -431,7 +431,7 @@ def _finished(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
     attempt = attempt and not (cancelled and kind in {OutcomeKind.RETRY, OutcomeKind.SNOOZED})
     loss = kind is OutcomeKind.LOST and not cancelled
     charged = (new.attempts, new.losses, new.doubts) == (old.attempts + attempt, old.losses + loss, old.doubts)
-    refused = old.gated and not old.once and kind is OutcomeKind.SNOOZED  # it had no leave to start
+    refused = old.gated and not old.once and kind is OutcomeKind.SNOOZED  # it had no start permit
     ran = old.token in checks.starts or kind is OutcomeKind.CANCELLED or refused
     lands = {
         OutcomeKind.COMPLETED: {S.COMPLETED},
@@ -461,7 +461,7 @@ def _released(checks: Checks, old: Seen | None, new: Seen, about: Any, _newest: 
             checks.world.tell("CHECK", "is in doubt", job_id)
         back = old if old.careful else old._replace(doubts=1)
         return old.state is S.RUNNING and new.state is S.READY and _kept(back, new)
-    # Who is marked first may not have begun yet. Of all others it is known that they had.
+    # A job that is marked before its start may not have begun. All other marked jobs have.
     checks.need(old.token in checks.starts or old.marked_first, "{} never started, and is charged", job_id)
     lands = S.READY if old.losses < 2 and not old.once else S.FAILED
     charged = _kept(old._replace(losses=old.losses + 1), new)

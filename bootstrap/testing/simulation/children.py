@@ -1,4 +1,4 @@
-"""A pool's children, by the contract of `Executor`. They run on while the node's own process is paused."""
+"""A simulated `Executor`. Its worker processes keep running while the node's own process is paused."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from .world import Activity
 
 AHEAD = 3
-"""Jobs that may wait for the slots, unless the Worker wants none to."""
+"""The number of jobs to prefetch, unless the Worker asks for none."""
 
 
 class Host:
-    """An `ExecutorHost`: there is no app to import."""
+    """An `ExecutorHost` without an app to import."""
 
     def __init__(self, node: NodeContext) -> None:
         self._node = node
@@ -43,7 +43,7 @@ class Host:
 
 
 class Children:
-    """Starts jobs in the order in which they came, while the lease lasts."""
+    """An executor that starts jobs in arrival order while the lease lasts."""
 
     def __init__(self, node: NodeContext, slots: int) -> None:
         self._node, self._world, self._main, self._process = node, node.world, node.main, node.children
@@ -51,14 +51,14 @@ class Children:
         self._lease_s = -math.inf
         self._holding = False
         self._backlog: dict[Token, TakenJob] = {}
-        self._kept: dict[Token, TakenJob] = {}  # careful ones that have a slot
+        self._kept: dict[Token, TakenJob] = {}  # jobs with a reserved slot, until their start is marked
         self._admitted: set[Token] = set()
         self._running: dict[Token, RunningJob] = {}
-        self._following: set[Token] = set()  # those that came in a hand, behind its first
+        self._following: set[Token] = set()  # all but the first token of each assignment
         self._ends: list[RunEnd] = []
         self._poised: list[Token] = []
 
-    # What the Worker asks
+    # Calls from the Worker
 
     def start(self, events: ExecutorEvents) -> None:
         self._events = events
@@ -91,7 +91,7 @@ class Children:
         self._process.do(self._fill)
 
     def set_timeout(self, timeout_s: float) -> None:
-        """Whether a job overruns is drawn with its end."""
+        """Do nothing. Timeouts are drawn at random with a job's outcome."""
 
     def set_lease(self, deadline_boot_s: float) -> None:
         self._lease_s = deadline_boot_s
@@ -122,7 +122,7 @@ class Children:
     # In the children
 
     def _fill(self) -> None:
-        """Start what is admitted, and what a slot is free for; for a careful job the slot is kept."""
+        """Start admitted jobs and fill free slots. A job whose start must be marked first only reserves its slot."""
         for token in [token for token in self._kept if token in self._admitted]:
             self._admitted.remove(token)
             self._start(self._kept.pop(token))
@@ -154,10 +154,10 @@ class Children:
             self._fill()
             yield from code.left_behind(self._node, job)
 
-    # What the Worker is told
+    # Reports to the Worker
 
     def _drop(self, tokens: Iterable[Token], kind: EndKind) -> None:
-        """These end now, wherever they are."""
+        """End these jobs now, whether they are waiting or running."""
         for token in tuple(tokens):
             self._admitted.discard(token)
             if self._backlog.pop(token, None) or self._kept.pop(token, None) or self._running.pop(token, None):
@@ -172,7 +172,7 @@ class Children:
         self._world.timer(self._main, self._world.lag(), self._tell)
 
     def _tell(self) -> None:
-        """From the executor's thread, which stands still with the node's process."""
+        """Deliver reports as the executor's thread would, which pauses with the node's process."""
         ends, self._ends, poised, self._poised = self._ends, [], self._poised, []
         if ends:
             plain = [end.token for end in ends if end == RunEnd(end.token, EndKind.COMPLETED)]
@@ -181,7 +181,7 @@ class Children:
             self._events.on_poised(poised)
 
     def _runs(self, tokens: Iterable[Token]) -> list[TokenRange]:
-        """Those together that follow each other in a hand."""
+        """Group consecutive tokens of an assignment into ranges."""
         runs: list[TokenRange] = []
         for token in tokens:
             if runs and token in self._following and token.seq == runs[-1].token.seq + runs[-1].jobs:

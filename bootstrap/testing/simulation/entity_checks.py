@@ -1,7 +1,7 @@
-"""What is promised of serial keys and their state."""
+"""Invariants of serial keys and their state."""
 
 # pyright: reportPrivateUsage=false
-# Its checks look into the rows of the memory store.
+# The checks inspect the memory store's rows.
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -26,7 +26,7 @@ RUNS: Final = "runs"
 
 
 class _Joined(NamedTuple):
-    """When a job joined its key. One that was delayed or retried is not `at_once`: the leader has to move it."""
+    """A job's position under its key. A delayed or retried job is not `at_once`: the leader has to move it."""
 
     key: str
     order: tuple[int, int]
@@ -34,18 +34,18 @@ class _Joined(NamedTuple):
 
 
 class EntityChecks:
-    """Watches the serial keys of one store."""
+    """The checker of one store's serial keys."""
 
     def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
         self._store, self._rows, self._need = store, rows, need
-        self._numbers: dict[str, int] = {}  # of the pushes
+        self._numbers: dict[str, int] = {}  # the push order, by job id
         self._live: dict[str, _Joined] = {}
         self._turns: dict[str, str] = {}  # by key: the job that has started, and not ended
         self._states: dict[str, list[Any]] = {}
         self._saved: dict[str, Token] = {}
 
     def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
-        """Note that an act has changed a job."""
+        """Record that an operation has changed a job."""
         job = self._store._table.by_id[job_id].job
         if (key := serial_key(job.gate)) is None:
             return

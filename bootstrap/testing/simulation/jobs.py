@@ -1,4 +1,4 @@
-"""What the jobs of a simulation do in their children, by their names: how long they take, and how they end."""
+"""The behaviour of simulated jobs, by name: their durations and outcomes."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ if TYPE_CHECKING:
 POISON = "poison"
 """The name of jobs that kill their node."""
 QUICK = "quick"
-"""That of jobs which take no time, so that those of a hand end together."""
+"""The name of jobs that take no time, so that those of one assignment end together."""
 
 
 def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
-    """The job's own code; `alive` says whether its child still is. Returns its end, unless it was killed."""
+    """Run a job, and return its outcome, or None if it was killed. `alive` checks its worker process."""
     rng = node.world.random
     if code := {sleepers.SLEEPER: sleepers.wait_and_nap, ENTRY: entities.add_entry}.get(job.name):
         return (yield from sleepers.run(node, job, alive, code))
@@ -58,7 +58,7 @@ def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool]) -> Code:
 
 
 def left_behind(node: NodeContext, job: TakenJob) -> Activity:
-    """A thread that a job has left running adds steps when the run is over."""
+    """Add steps after the run has ended, as a thread that the job left running might."""
     rng = node.world.random
     if job.name == workflows.ADDS and rng.random() < 0.5:
         yield Sleep(rng.choice((0.1, 1.0)))
@@ -66,7 +66,7 @@ def left_behind(node: NodeContext, job: TakenJob) -> Activity:
 
 
 def _add_steps(node: NodeContext, job: TakenJob) -> Generator[Call, Any, bool]:
-    """Returns True if the job heard that its steps are added to its workflow."""
+    """Add steps to the job's workflow. Return True if the store confirmed that."""
     steps, jobs, data = workflows.addition(job.id, node.world.random)
     add = partial(node.store.add_steps, job.id, job.token, jobs, data)
     try:
@@ -77,7 +77,7 @@ def _add_steps(node: NodeContext, job: TakenJob) -> Generator[Call, Any, bool]:
 
 
 def _throttle(node: NodeContext, job: TakenJob) -> Activity:
-    """It was told to come later, and so will be all with its keys."""
+    """Throttle all jobs that share this job's limit keys."""
     try:
         yield Call(node.store_server, "throttle", partial(node.store.throttle, job.id, 3.0))
     except QueueError as error:

@@ -1,4 +1,4 @@
-"""A cluster backend with one lease and its members: goes by its own clock, and can forget what it granted."""
+"""A simulated cluster backend with one lease and a member list. It uses its own clock, and can lose its state."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 
 
 class Lease(Server):
-    """What the calls of a `ClusterBackend` do when they arrive."""
+    """The server side of a `ClusterBackend`."""
 
     def __init__(self, world: World, bells: SimulatedNotifier) -> None:
         super().__init__("lease")
         self.world, self.bells = world, bells
-        self.members: dict[str, tuple[NodeInfo, float]] = {}  # by boot id, and until when
+        self.members: dict[str, tuple[NodeInfo, float]] = {}  # by boot id, with the expiry time
         self.term: Term | None = None
         self.ends_at = 0.0
         self.number = 0
@@ -60,12 +60,12 @@ class Lease(Server):
         return self.term if self.world.now < self.ends_at else None
 
     def forget(self) -> None:
-        """A failover that lost the lease: another may win while the first still trusts its term."""
+        """Lose the lease, as in a failover. Another node may win while the first still trusts its term."""
         if self.term is not None:
             self.excused.add(self.term.number)
         self.term = None
         self.members.clear()
 
     def keeps(self, term: Term) -> bool:
-        """The term is in force, or nobody promised that it is."""
+        """Return True if the term is in force, or was resigned or lost, so that no guarantee applies."""
         return term.number in self.excused or self.leader() == term

@@ -1,7 +1,7 @@
-"""What is promised of limits by key and fair shares, looked at after each act of the store that changed such a job."""
+"""Invariants of concurrency limits, rate limits and tenant fairness, checked after each store operation."""
 
 # pyright: reportPrivateUsage=false
-# Its checks look into the rows of the memory store.
+# The checks inspect the memory store's rows.
 from __future__ import annotations
 
 from collections import Counter, defaultdict, deque
@@ -28,25 +28,25 @@ S = JobState
 HELD = frozenset({S.ASSIGNED, S.RUNNING})
 OVER = frozenset({S.COMPLETED, S.FAILED, S.CANCELLED})
 TURNS = 25
-"""Jobs of others that may begin while a tenant waits: those that a new leader lets in at once, and a few."""
+"""The maximum of other tenants' jobs admitted while a tenant waits: a new leader's first batch, plus a few."""
 
 
 class LimitChecks:
-    """Watches the keys and tenants of one store."""
+    """The checker of one store's limit keys and tenants."""
 
     def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
-        """As for workflows."""
+        """Take the same arguments as `FlowChecks`."""
         self._store, self._rows, self._need = store, rows, need
         self.relieved = False
         self.about: dict[str, KeySpec] = {}
         self._held: dict[str, set[str]] = defaultdict(set)
         self._runs: dict[str, Token | None] = {}  # that have started in a child, and not ended
         self._began_ms: deque[int] = deque()
-        self._turn: Counter[str] = Counter()  # by tenant: jobs that this act lets in
-        self._turns: dict[str, int] = {}  # by tenant that waits: others' jobs that were let in since its own
+        self._turn: Counter[str] = Counter()  # by tenant: jobs admitted by this operation
+        self._turns: dict[str, int] = {}  # by waiting tenant: other jobs admitted since its last one
 
     def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
-        """An act has changed a job."""
+        """Check a job that an operation has changed."""
         if not new.gated:
             return
         if old is None:
@@ -54,7 +54,7 @@ class LimitChecks:
         about = self.about[job_id]
         for key in about.keys:
             self._held[key].discard(job_id)
-            if new.state in HELD and not about.may_wait:  # of those that may, `started` tells
+            if new.state in HELD and not about.may_wait:  # `started` checks jobs that may be prefetched
                 self._held[key].add(job_id)
                 most = limited_jobs.MOST.get(key, 1_000)
                 self._need(len(self._held[key]) <= most, "{} run at once under {}", self._held[key], key)
@@ -66,7 +66,7 @@ class LimitChecks:
             self._turn[about.tenant.name] += 1
 
     def after_act(self) -> None:
-        """The act is over: whom it let in, and who still waits."""
+        """Check start permits and tenant fairness after an operation."""
         self._leaves_hold()
         if not self._turn:
             return
@@ -77,7 +77,7 @@ class LimitChecks:
         self._need(max(self._turns.values(), default=0) <= TURNS, "{} begin, and others wait: {}", began, self._turns)
 
     def started(self, job_id: str) -> None:
-        """A child starts a job: under a rate each start counts, whatever has failed, and with no slack."""
+        """Check the limits at a job's start. Every start counts towards a rate, despite faults and with no slack."""
         if job_id not in self.about:
             return
         self._runs[job_id] = self._rows[job_id].token
@@ -95,12 +95,12 @@ class LimitChecks:
             self._need(within_ms >= limit.per_s * 1000, "{} starts {} ms after those before it", job_id, within_ms)
 
     def ended(self, job_id: str, token: Token) -> None:
-        """A child has ended a job."""
+        """Record the end of a run."""
         if self._runs.get(job_id) == token:
             del self._runs[job_id]
 
     def _leaves_hold(self) -> None:
-        """No more jobs could start under a key than it lets run, whichever nodes die now."""
+        """Check that no key has more start permits than its limit, whichever nodes die now."""
         notes = self._store._table.notes.of_kind(HOLDS)
         may = Counter(key for job_id, note in notes.items() if not note.place & USED
                       and self._rows[job_id].state not in OVER for key in self.about[job_id].keys)
@@ -110,11 +110,11 @@ class LimitChecks:
     # At the end
 
     def besieged(self) -> list[str]:
-        """Jobs of a siege that goes on, and those behind them: only these may still wait when all others have ended."""
+        """Return the unreleased `SIEGE` jobs, running or waiting. Only these may remain when all others have ended."""
         return [] if self.relieved else [job_id for job_id, about in self.about.items() if "besieged" in about.keys]
 
     def unsettled(self) -> Iterator[str]:
-        """Who still waits, and keys that are held by what is over."""
+        """Yield descriptions of jobs that still wait, and of finished jobs that still hold keys."""
         besieged = self.besieged()
         for job_id in self.about:
             if self._rows[job_id].state is S.WAITING and not is_member(job_id) and job_id not in besieged:

@@ -1,4 +1,4 @@
-"""Jobs with keys and tenants, of a simulation."""
+"""Simulated jobs with limit keys and tenants."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ORDERED: Final = {"two": KeyLimit(running=2), "each:*": KeyLimit(running=2), "rate": KeyLimit(rate=3, per_s=2.0)}
-"""What an operator has ordered; of a key without numbers one job runs."""
+"""The limits set by an operator. Any other key has a concurrency limit of one."""
 MOST: Final = {"one": 1, "two": 2, "each:a": 2, "each:b": 2, "besieged": 1}
-"""What follows from it: so many run at once."""
+"""The resulting concurrency limit of each key."""
 KEYS: Final = (("one",), ("two",), ("one", "two"), ("each:a",), ("each:b", "one"), ("rate",), ("rate", "two"))
 SIEGE: Final = "siege"
 """The name of jobs that run until all others have ended, unless a node dies under them."""
 THROTTLED: Final = "throttled"
-"""The name of jobs that are told to come later, now and then."""
+"""The name of jobs that sometimes throttle their keys."""
 BRIEF: Final = "brief"
 """The name of jobs that take some tens of milliseconds."""
 FLOOD: Final = 50
@@ -28,13 +28,13 @@ _KINDS: Final = ("ok",) * 8 + ("flaky", "flaky", "long", "once", "bad", THROTTLE
 
 
 def gate(rng: random.Random, queue: str) -> bytes:
-    """What a job says of its keys."""
+    """Return a random encoded key specification."""
     return pack_about(KeySpec(queue, rng.choice(KEYS), None, rng.choice((0, 0, 5))))
 
 
 def batches(rng: random.Random) -> Iterator[list[NewJob]]:
-    """What is pushed, one after the other."""
-    if rng.random() < 0.3:  # nobody but those behind them waits for these
+    """Yield the jobs of each push."""
+    if rng.random() < 0.3:  # these must block only the jobs with the same key
         yield [_job(f"siege{number}", SIEGE, "a", KeySpec("a", ("besieged",), None, 5)) for number in range(4)]
     for number in range(rng.choice((0, 20, 40))):
         queue = rng.choice("aab")
@@ -47,7 +47,10 @@ def batches(rng: random.Random) -> Iterator[list[NewJob]]:
 
 
 def bursts(rng: random.Random) -> Iterator[list[NewJob]]:
-    """In place of `batches`: many jobs of one key at a time, so that it gets successors; and some that can be none."""
+    """Yield bursts of jobs with one key, in place of `batches`, to trigger prefetching.
+
+    Some are not eligible for it.
+    """
     for burst in range(4):
         jobs: list[NewJob] = []
         key, queues = rng.choice(("two", "two", "each:a")), rng.choice(("a", "a", "ab"))

@@ -1,4 +1,4 @@
-"""A machine: its nodes see each other's processes, and when these have ended."""
+"""A simulated machine, whose nodes can see whether each other's processes have ended."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 class Machine:
-    """Gives its processes pids, the lowest that is free, so that those of dead ones are soon used again."""
+    """A process table. It assigns the lowest free pid, so that those of dead processes are soon reused."""
 
     def __init__(self, number: int) -> None:
         self.space = f"{number:016x}"
@@ -20,16 +20,16 @@ class Machine:
         self._ticks = itertools.count()
 
     def run(self, process: Process) -> ProcessIdentity:
-        """A process has started here."""
+        """Register a new process, and return its identity."""
         pid = next(pid for pid in itertools.count(1) if self.started_of(pid) == GONE)
         self._running[pid] = process, next(self._ticks)
         return ProcessIdentity(self.space, pid, self._running[pid][1])
 
     def started_of(self, pid: int) -> int:
-        """What the system tells of a pid. A process that is paused lives."""
+        """Return the start time of a pid, or GONE. A paused process is alive."""
         process, started = self._running.get(pid, (None, GONE))
         return started if process is not None and process.alive else GONE
 
     def has_ended(self, boot_id: str) -> bool:
-        """What a node of this machine can prove."""
+        """Return True if a node on this machine can prove that the process has ended."""
         return has_ended(boot_id, self.space, self.started_of)

@@ -1,4 +1,4 @@
-"""What the parts of a node see of it: its world, its processes and its clock."""
+"""The interface of a simulated node to its parts: its world, processes and clock."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class NodeContext(Protocol):
-    """A node in its present life: `children` runs on while `main` is paused."""
+    """A node since its latest start. `children` keeps running while `main` is paused."""
 
     name: str
     info: NodeInfo

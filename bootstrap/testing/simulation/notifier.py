@@ -1,4 +1,4 @@
-"""In place of the bells of store and lease: hints that may be lost or late."""
+"""Simulated notifications of the store and the lease, which may be lost or late."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Listener:
-    """One who listens to a topic; a `Subscription`."""
+    """A `Subscription` to one topic."""
 
     def __init__(self, process: Process, callback: Callable[[], None]) -> None:
         self.process, self._callback = process, callback
@@ -22,7 +22,7 @@ class Listener:
 
     @property
     def open(self) -> bool:
-        """The line to a dead node is cut at once, and one that stands still keeps it."""
+        """True while connected. A dead node is disconnected at once, and a paused one is not."""
         return self.process.alive and not self._closed
 
     def hear(self) -> None:
@@ -34,10 +34,10 @@ class Listener:
 
 
 class SimulatedNotifier:
-    """All that the memory store uses of its bells.
+    """The part of a notifier that the memory store uses.
 
     Attributes:
-        listener: whose process the next `listen` is for.
+        listener: The process to which the next `listen` call belongs.
     """
 
     def __init__(self, world: World) -> None:
@@ -51,7 +51,7 @@ class SimulatedNotifier:
         return ear
 
     def topics(self) -> set[str]:
-        """What anybody listens to."""
+        """Return the topics that have listeners."""
         return {topic for topic, ears in self._ears.items() if any(ear.open for ear in ears)}
 
     def ring(self, topic: str) -> None:
@@ -62,4 +62,4 @@ class SimulatedNotifier:
                 world.timer(ear.process, world.random.uniform(0, 3.0) if late else 0.001, ear.hear)
 
     def close(self) -> None:
-        """Nothing to end."""
+        """Do nothing, as there is nothing to release."""

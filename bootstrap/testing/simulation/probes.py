@@ -1,7 +1,7 @@
-"""What the checks see of a node from within: what its actors tell each other, and what its leader believes."""
+"""Probes that expose a node's internal messages and its leader's state to the checks."""
 
 # pyright: reportPrivateUsage=false
-# It looks into the actors.
+# This module inspects the actors.
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class WatchedDirectory(Directory):
-    """Shows the checks until when the node is told to lead, and to start jobs."""
+    """A directory that reports the node's deadlines for leading and for starting jobs to the checks."""
 
     def __init__(self, node: NodeContext) -> None:
         super().__init__()
@@ -39,7 +39,7 @@ class WatchedDirectory(Directory):
 
 
 class WatchedSessionCache(SessionCache):
-    """Reads only what changed, as the leader of a large cluster does, and shows the checks what comes of it."""
+    """A session cache that reads only changes, as in a large cluster, and reports its contents to the checks."""
 
     def __init__(self, node: NodeContext, store: RemoteStore) -> None:
         super().__init__(cast("JobStore", store), 0)
@@ -52,7 +52,7 @@ class WatchedSessionCache(SessionCache):
 
 
 def before_act(node: NodeContext, hosted: ActorHost, name: str) -> None:
-    """A leader looks at its trust before it begins something, ends a session or fires; other acts may follow later."""
+    """Check the lease at a leader's first call for a message, a session's end or a tick. Other calls may be late."""
     first, hosted.fresh = hosted.fresh, False
     term = cast("Leadership", hosted.actor)._term
     if term is not None and (first or name in {"end_session", "fire_ticks"}):

@@ -1,4 +1,4 @@
-"""Store and lease as the actors see them: each act is a call in the world, and the checks hear what it is about."""
+"""The actors' clients for the store and the lease. Each operation is a simulated call that the checks observe."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ class RemoteStore:
     """A `JobStore`, for one actor or for several.
 
     Attributes:
-        before: told the name of each act, before it is asked for.
-        surveyed: the sessions as they were when the last survey was made.
+        before: A callback that gets the name of each operation before it is sent.
+        surveyed: The sessions at the time of the last survey.
     """
 
     def __init__(self, node: NodeContext) -> None:
         self._node, self._store, self._process, self._boot_id = node, node.store, node.main, node.info.boot_id
-        self._sure = node.world.chance(0.5)  # actors poll less where they trust the bells
-        self.characteristics = node.store.characteristics._replace(orders=node.world.seed % 8 != 1)  # SQLite has none
+        self._sure = node.world.chance(0.5)  # actors poll less if notifications are reliable
+        self.characteristics = node.store.characteristics._replace(orders=node.world.seed % 8 != 1)  # as on SQLite
         self.before: Callable[[str], None] | None = None
         self.surveyed: tuple[SessionView, ...] = ()
 
@@ -48,12 +48,12 @@ class RemoteStore:
     def _ask(self, name: str, act: Callable[..., Any], *args: Any, **more: Any) -> Any:
         if self.before is not None:
             self.before(name)
-        sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a late copy is of what was sent
+        sent = [arg.copy() if isinstance(arg, list) else arg for arg in args]  # a duplicate must not see edits
         call = Call(self._node.store_server, name, partial(act, *sent, **more), self._about(name, sent))
         return self._node.world.wait(self._process, call)
 
     def _about(self, name: str, args: list[Any]) -> Any:
-        """What the checks need to know of an act."""
+        """Return the details of an operation that the checks need."""
         if name == "assign":
             self._node.checks.gives(self._boot_id, args[1])
         if name in FENCED:
@@ -66,7 +66,7 @@ class RemoteStore:
             return tuple(args[:2])
         return outcomes_in(args[1]) if name == "finish" else None
 
-    # Bells: none of these waits for the store
+    # Notifications: none of these waits for the store
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
         self._node.bells.listener = self._process
@@ -91,7 +91,7 @@ class RemoteLease:
 
     def __init__(self, node: NodeContext) -> None:
         self._node, self._process, self._boot_id = node, node.main, node.info.boot_id
-        self._timeout_s = node.world.random.choice((1.0, 1.0, 4.0))  # the longer one outlasts the Elector's patience
+        self._timeout_s = node.world.random.choice((1.0, 1.0, 4.0))  # the longer one exceeds the Elector's deadline
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         return partial(self._ask, name)
@@ -105,7 +105,7 @@ class RemoteLease:
         return self._listen("terms", callback)
 
     def subscribe(self, callback: Callable[[bytes], None]) -> Subscription:
-        """Nobody broadcasts here."""
+        """Subscribe to broadcasts, of which the simulation sends none."""
         return self._listen("broadcasts", partial(callback, b""))
 
     def _listen(self, topic: str, callback: Callable[[], None]) -> Subscription:

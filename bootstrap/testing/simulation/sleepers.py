@@ -1,4 +1,4 @@
-"""Jobs that sleep and wait for events, by the real `JobWaits`, and those who send the events."""
+"""Simulated jobs that sleep and wait for events through the real `JobWaits`, and the senders of those events."""
 
 from __future__ import annotations
 
@@ -40,18 +40,18 @@ _NOBODY: Final = "nobody"
 
 
 def new_job(number: int, rng: random.Random) -> NewJob:
-    """Some have a key. None fails for want of attempts: a store that is away costs one."""
+    """Create a job, sometimes with a limit key. It has ample attempts, since each store outage costs one."""
     queue = rng.choice("aab")
     gate = pack_about(KeySpec(queue, ("each:a",))) if rng.random() < 0.3 else None
     return NewJob(f"s{number}", SLEEPER, queue, b"", max_attempts=1_000, gate=gate)
 
 
 class _Killed(Exception):
-    """The job's child is no more."""
+    """Raised when the job's worker process has died."""
 
 
 class _Far:
-    """The store, as code that may wait reaches it."""
+    """A store proxy that turns each method call into a blocking simulated call."""
 
     def __init__(self, world: World, process: Process, server: Server, store: object,
                  alive: Callable[[], bool] = lambda: True) -> None:
@@ -59,7 +59,7 @@ class _Far:
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
         def ask(*args: Any, **more: Any) -> Any:
-            if self._world.chance(0.1):  # its thread is not the only one
+            if self._world.chance(0.1):  # other threads delay this one
                 self._world.wait(self._process, Sleep(self._world.random.uniform(0.02, 0.2)))
             if not self._alive():
                 raise _Killed
@@ -71,7 +71,7 @@ class _Far:
 
 def run(node: NodeContext, job: TakenJob, alive: Callable[[], bool],
         code: Callable[[NodeContext, TakenJob, JobStore], RunEnd]) -> Generator[Wait, Any, RunEnd | None]:
-    """The job's code, on a thread of the world's. Returns its end, unless it was killed."""
+    """Run a job's code on a simulation thread. Return its outcome, or None if it was killed."""
     ended, ends = Signal(), list[RunEnd | None]()
 
     def work() -> None:
@@ -97,7 +97,7 @@ def wait_and_nap(node: NodeContext, job: TakenJob, store: JobStore) -> RunEnd:
 def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
     world, checks = node.world, node.checks.sleepers
     context = JobContext(job.id, job.token, job.name, job.queue, job.attempt, job.losses, 0.0, 0.0, {}, lambda _: None)
-    steps = JobSteps(context)  # it has no time left, so a store that is away ends the attempt
+    steps = JobSteps(context)  # it has no time left, so an unavailable store ends the attempt
     try:
         for name, timeout_s in TIMEOUTS_S.items():
             checks.answered(job.id, name, steps.wait("receive", name, timeout_s, _NOBODY), node.name)
@@ -117,7 +117,7 @@ def _end_of(node: NodeContext, job: TakenJob) -> RunEnd:
 
 
 class Senders:
-    """For each event two, who disagree. They aim at the instants at which the job runs."""
+    """Two senders for each event, with different values. They try to send while the job is running."""
 
     def __init__(self, world: World, process: Process, server: Server, store: object, rows: Mapping[str, Seen],
                  checks: SleeperChecks) -> None:
@@ -125,7 +125,7 @@ class Senders:
         self._store = cast("JobStore", _Far(world, process, server, store))
 
     def begin(self, job_id: str) -> None:
-        """The job was pushed."""
+        """Start sending the events of a job that was just pushed."""
         self._world.begin(self._process, partial(self._in_turn, job_id))
 
     def _in_turn(self, job_id: str) -> None:
@@ -140,11 +140,11 @@ class Senders:
             self._world.begin(self._process, partial(self._send, job_id, name, "no"))
             self._send(job_id, name, "yes")
             if self._world.chance(0.1):
-                with suppress(QueueError):  # then it goes on
+                with suppress(QueueError):  # the job then continues
                     self._store.cancel(job_id)
 
     def _send(self, job_id: str, name: str, value: str) -> None:
-        """Until there is an answer; one that has failed may be retried."""
+        """Send until the store answers. Keep trying for a failed job, which may be retried."""
         while True:
             try:
                 if events.send(self._store, job_id, name, value):

@@ -1,7 +1,7 @@
-"""Rows of the memory store as they were, and which of them an act has touched."""
+"""Snapshots of the memory store's rows, and tracking of the rows that an operation has modified."""
 
 # pyright: reportPrivateUsage=false
-# It looks into the rows of the memory store.
+# This module inspects the memory store's rows.
 from __future__ import annotations
 
 import operator
@@ -20,7 +20,7 @@ _SEEN = operator.attrgetter(
 
 
 class Seen(NamedTuple):
-    """A row as it was."""
+    """A snapshot of a row."""
 
     state: JobState
     token: Token | None
@@ -43,15 +43,15 @@ class Seen(NamedTuple):
 
 
 def seen(row: JobRow) -> Seen:
-    """The row as it is."""
+    """Take a snapshot of a row."""
     *kept, started_ms, once, gated = _SEEN(row)
     return Seen._make([*kept, started_ms is not None, once, gated])
 
 
 def touched(store: MemoryStore) -> dict[int, JobRow]:
-    """The rows of which anything was set, by ref, until the caller takes them out.
+    """Return a dict that collects modified rows by ref, until the caller removes them.
 
-    To look at all rows after each act, most of which change none, took a sixth of a simulation.
+    Most operations change no row, and scanning all rows after each would take a sixth of a simulation's time.
     """
     found: dict[int, JobRow] = {}
 

@@ -1,7 +1,7 @@
-"""Threads for code that waits in the middle of a function, as actors do. One moves at a time: one seed, one story.
+"""Threads for code that blocks within a function, as actors do. Only one runs at a time, so runs are deterministic.
 
-Whichever thread has the turn moves the world on, also while its own work waits. So the turn changes hands only where
-two pieces of work overlap: on a busy machine, to wake a thread takes far longer than an act of the store.
+The active thread also advances the simulation while its own work waits. Threads therefore switch only where two pieces
+of work overlap: on a busy machine, waking a thread takes far longer than a store operation.
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ _STOP_S = 5.0
 
 
 class Died(Exception):
-    """Raised in work that waits when its process is no more."""
+    """Raised in waiting work when its process has died."""
 
 
 class Seat:
-    """Where a thread sleeps until it has the turn."""
+    """A lock on which a thread sleeps until its turn."""
 
     def __init__(self) -> None:
         self._lock = Lock()
         self._lock.acquire()
 
     def sleep(self, timeout_s: float = -1) -> bool:
-        """Returns True if it was woken in time."""
+        """Sleep, and return True if woken before the timeout."""
         return self._lock.acquire(timeout=timeout_s)
 
     def wake(self) -> None:
@@ -36,15 +36,15 @@ class Seat:
 
 
 class Threads:
-    """Runs pieces of work that may wait. A thread is started when all others are in the middle of one.
+    """A runner of work that may block. It starts a thread when all others are occupied.
 
     Attributes:
-        working: the seat of the work that runs now; None while the world moves on.
+        working: The seat of the running work; None while the simulation advances.
     """
 
     def __init__(self) -> None:
         self.working: Seat | None = None
-        self._due: deque[Seat | Callable[[], None]] = deque()  # work that goes on, and work that begins
+        self._due: deque[Seat | Callable[[], None]] = deque()  # work to resume or to start
         self._caller = Seat()
         self._idle: list[Seat] = []
         self._threads: dict[Seat, Thread] = {}
@@ -67,22 +67,22 @@ class Threads:
             raise self._error
 
     def begin(self, work: Callable[[], None]) -> None:
-        """Do this before the next step."""
+        """Schedule work to start before the next step."""
         self._due.append(work)
 
     def go_on(self, seat: Seat) -> None:
-        """Let the work that waits there go on before the next step."""
+        """Resume the work that waits on this seat before the next step."""
         self._due.append(seat)
 
     def wait(self, seat: Seat) -> None:
-        """From the work that runs: return after `go_on`.
+        """Suspend the running work until `go_on`.
 
         Raises:
-            Died: Raised when the threads are closed meanwhile.
+            Died: The threads were closed meanwhile.
         """
         if not self._closed and (turn := self._next()) is not seat:
             if not isinstance(turn, Seat):
-                self._due.appendleft(turn)  # on top of this work it would keep it from going on
+                self._due.appendleft(turn)  # on this thread's stack, it would keep this work from resuming
                 turn = self._free()
             turn.wake()
             seat.sleep()
@@ -99,7 +99,7 @@ class Threads:
             thread.join()
 
     def _next(self) -> Seat | Callable[[], None]:
-        """Move the world on until it is somebody's turn."""
+        """Advance the simulation until some work is due."""
         self.working = None
         try:
             while self._error is None:

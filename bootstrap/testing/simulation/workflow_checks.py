@@ -1,10 +1,11 @@
-"""What is promised of workflows, looked at after each act of the store that changed one of their jobs.
+"""Invariants of workflows, checked after each store operation that changed one of their jobs.
 
-Written from the promises: it knows what was pushed and added, and the states of the jobs, but no plan of the leader's.
+They are derived from the guarantees, and use only the pushed and added steps and the jobs' states, never the leader's
+plan.
 """
 
 # pyright: reportPrivateUsage=false
-# Its checks look into the rows of the memory store.
+# The checks inspect the memory store's rows.
 from __future__ import annotations
 
 from collections import defaultdict
@@ -35,25 +36,28 @@ class Made(NamedTuple):
 
 
 class FlowChecks:
-    """Watches the workflows of one store."""
+    """The checker of one store's workflows."""
 
     def __init__(self, store: MemoryStore, rows: Mapping[str, Seen], need: Callable[..., None]) -> None:
-        """`rows`: all jobs as they are; `need`: told what must hold, and what is wrong if it does not."""
+        """Take the current `rows` of all jobs, and `need`, which asserts a condition with a message."""
         self._store, self._rows, self._need = store, rows, need
         self.offered: dict[str, dict[str, Made]] = {}
         self.flows: dict[str, dict[str, Made]] = {}
         self._changed: list[tuple[str, Seen | None, Seen]] = []
         self._begun: set[str] = set()
-        self._off: dict[str, int] = {}  # workflows that were cancelled, and the number of the news of it
+        self._off: dict[str, int] = {}  # cancelled workflows, with the number of their change feed entry
 
-    # What is told
+    # Observations
 
     def offer(self, flow: str, steps: Sequence[StepPlan]) -> None:
-        """A producer is about to push this."""
+        """Record a workflow that a producer is about to push."""
         self.offered[flow] = {step.name: _made(flow, step) for step in steps}
 
     def added(self, by: str, steps: Sequence[StepPlan]) -> None:
-        """A running job has added steps: who waits for its step waits for them, too. A name that exists stays."""
+        """Record steps that a running job has added.
+
+        Its dependents wait for them, too. Existing names are unchanged.
+        """
         flow = flow_of(by)
         mine = self.flows[flow]
         new = {step.name: _made(flow, step) for step in steps if step.name not in mine}
@@ -64,14 +68,14 @@ class FlowChecks:
         mine.update(new)
 
     def changed(self, job_id: str, old: Seen | None, new: Seen) -> None:
-        """An act has changed a job."""
+        """Record that an operation has changed a job."""
         if is_member(job_id) or job_id in self.offered:
             self._changed.append((job_id, old, new))
 
-    # What must hold
+    # Invariants
 
     def after_act(self) -> None:
-        """The act is over, and all that it changed is known."""
+        """Check all changes of a finished operation."""
         if not self._changed:
             return
         changed, self._changed = self._changed, []
@@ -97,7 +101,7 @@ class FlowChecks:
         self._need(not missing, "{} was pushed without {}", flow, missing)
 
     def _anew(self, flow: str, job_id: str, was: JobState, *, gated: bool) -> None:
-        """A job that was over waits again: it asks for its keys after a retry, or has told of a failure."""
+        """Check that a finished job waits again only for its keys after a retry, or at or after an `always` step."""
         steps = self.flows[flow]
         names = {step_of(job_id)[0].partition("~")[2]}
         while more := {one for name in names for one in steps[name].after} - names:
@@ -107,10 +111,10 @@ class FlowChecks:
         self._begun.discard(job_id)
 
     def _begins(self, flow: str, name: str, ids: list[str]) -> None:
-        """Jobs that waited do so no more."""
+        """Check that these jobs may stop waiting."""
         steps = self.flows[flow]
         need, step = self._need, steps[name]
-        for job_id in ids:  # what has keys is let in for each attempt
+        for job_id in ids:  # a job with limit keys is admitted for each attempt
             need(job_id not in self._begun or self._rows[job_id].gated, "{} begins twice", job_id)
         first = self._begun.isdisjoint(step.ids) and not self._rows[ids[0]].gated  # which may have waited for its keys
         self._begun.update(ids)
@@ -128,7 +132,7 @@ class FlowChecks:
         need(not lost, "{} begins without what {} returned", ids, lost)
 
     def _ended(self, flow: str, state: JobState) -> None:
-        """The workflow's own job has another state."""
+        """Check a new state of the workflow's root job."""
         steps = self.flows[flow]
         states = [self._state(one) for step in steps.values() for one in step.ids]
         if state is S.CANCELLED:
@@ -144,7 +148,7 @@ class FlowChecks:
     # At the end
 
     def unsettled(self) -> Iterator[str]:
-        """What has not come to its end, and never will if it stays so."""
+        """Yield a description of each workflow that has not reached a consistent final state."""
         for flow, steps in self.flows.items():
             states = {self._state(one) for step in steps.values() for one in step.ids}
             root = self._state(flow)
@@ -163,14 +167,14 @@ class FlowChecks:
         return self._rows[job_id].state
 
     def _undone(self, steps: dict[str, Made], name: str) -> list[str]:
-        """Jobs that who waits for a step waits for; a step without jobs is done when those before it are."""
+        """Return the jobs that block a step's dependents. A step without jobs is done when its dependencies are."""
         step = steps[name]
         if not step.ids:
             return [one for before in step.after for one in self._undone(steps, before)]
         return [one for one in step.ids if self._state(one) is not S.COMPLETED]
 
     def _open(self, steps: dict[str, Made], name: str) -> list[str]:
-        """Jobs of a step that run, may run, or will: but for those that wait for something that failed."""
+        """Return a step's unfinished jobs, except those that wait for something that failed."""
         step = steps[name]
         if not step.ids:
             return [one for before in step.after for one in self._open(steps, before)]
@@ -180,13 +184,13 @@ class FlowChecks:
         return live
 
     def _all_before(self, steps: dict[str, Made], name: str) -> set[str]:
-        """The steps that one waits for, and where one of these was cancelled, those that it waited for."""
+        """Return a step's dependencies and, recursively, the dependencies of those that were cancelled."""
         after = steps[name].after
         cancelled = [one for one in after if S.CANCELLED in map(self._state, steps[one].ids)]
         return after.union(*(self._all_before(steps, one) for one in cancelled))
 
     def _failed(self, steps: dict[str, Made], name: str) -> bool:
-        """A step that will not be done, as things are."""
+        """Return True if a step can't complete in the current state."""
         step = steps[name]
         states = {self._state(one) for one in step.ids}
         if not states.isdisjoint({S.FAILED, S.CANCELLED}):

@@ -1,4 +1,4 @@
-"""Workflows of a simulation: what its producer pushes, and what a running job adds."""
+"""Simulated workflows, and the steps that running jobs add to them."""
 
 from __future__ import annotations
 
@@ -16,39 +16,39 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
 MOST: Final = 12
-"""Workflows of one simulation."""
+"""The maximum number of workflows in one simulation."""
 ADDS: Final = "adds"
 """The name of jobs that add steps while they run."""
 ADDED: Final = "more"
-"""Begins the names of these steps."""
+"""The prefix of the added steps' names."""
 KINDS: Final = ("ok",) * 12 + ("flaky",) * 5 + ("long", "once", "bad", "bad")
 
 
 def step(name: str, *after: str, jobs: int = 1, always: bool = False, many: bool = False, delay_s: float = 0.0,
          waits: bool = False) -> StepPlan:
-    """A step whose jobs begin at once if they wait for none."""
+    """Build a step. Its jobs begin at once if it has no dependencies."""
     at = At.WAITS if after or waits else At.OPEN
     return StepPlan(name, after, always, many or jobs != 1, delay_s, bytearray([at]) * jobs)
 
 
 def chord(rng: random.Random) -> list[StepPlan]:
-    """Many jobs, or none, and a callback."""
+    """Build a fan-out of zero or more jobs with a callback."""
     return [step("parts", jobs=rng.choice((0, 1, 3, 6)), many=True), step("total", "parts")]
 
 
 def chain(rng: random.Random) -> list[StepPlan]:
-    """One after the other; between two of them many."""
+    """Build a chain whose middle step may fan out."""
     return [step("a"), step("b", "a", jobs=rng.choice((1, 5)), delay_s=rng.choice((0.0, 1.0))), step("c", "b")]
 
 
 def nightly(_rng: random.Random) -> list[StepPlan]:
-    """Two branches, and what is done however they went."""
+    """Build two branches, followed by steps that run whatever their outcome."""
     return [step("a", jobs=2), step("b"), step("sum", "a"), step("tell", "a", "sum", "b", always=True),
             step("tidy", "tell", always=True)]
 
 
 def crawl(_rng: random.Random) -> list[StepPlan]:
-    """A job that adds steps; one waits for these, too."""
+    """Build a workflow whose first job adds steps, for which its dependent waits, too."""
     return [step("find"), step("side", "find"), step("last", "side", always=True)]
 
 
@@ -56,7 +56,7 @@ SHAPES: Final[tuple[Callable[[random.Random], list[StepPlan]], ...]] = (chord, c
 
 
 def jobs_of(flow: str, steps: Sequence[StepPlan], rng: random.Random) -> list[NewJob]:
-    """What a push of a workflow writes: its own job, and all others. Some have keys: these begin only when let in."""
+    """Build a workflow's root job and all its members. Some have limit keys, and begin only when admitted."""
     gated = {one.name for one in steps if one.name != "find" and rng.random() < 0.2}
     for one in steps:
         if one.name in gated:
@@ -76,7 +76,7 @@ def _job(flow: str, of: StepPlan, place: int, rng: random.Random, *, gated: bool
 
 
 def addition(job_id: str, rng: random.Random) -> tuple[list[StepPlan], list[NewJob], bytes]:
-    """What a running job adds: some of its attempts the same again, some another."""
+    """Build the steps that a running job adds. A later attempt may add the same steps or others."""
     name = f"{ADDED}{rng.randint(0, 1)}"
     steps = [step(name, jobs=2, waits=True), step(f"{name}-end", name)]
     flow = flow_of(job_id)

@@ -1,7 +1,7 @@
-"""A world of virtual time: calls that may be lost, late or doubled, processes that pause and die.
+"""A deterministic world with virtual time, where calls are lost, late or duplicated, and processes pause and die.
 
-An activity is a generator that yields what it waits for: `Sleep`, `Wait` (for a signal) or `Call`. The actors'
-code is no generator: it is begun as work, and waits by `World.wait`. One seed, one story.
+An activity is a generator that yields what it waits for: `Sleep`, `Wait` (for a signal) or `Call`. The actors' code is
+not a generator: it is started with `World.begin`, and blocks in `World.wait`.
 """
 
 from __future__ import annotations
@@ -26,25 +26,25 @@ WALL_AT_START_S = 1_750_000_000.0
 
 
 class Sleep(NamedTuple):
-    """Wait for this long."""
+    """A wait for a fixed time."""
 
     seconds: float
 
 
 class Wait(NamedTuple):
-    """Wait for a signal, or at most so long."""
+    """A wait for a signal, with a timeout."""
 
     signal: Signal
     seconds: float
 
 
 class Call(NamedTuple):
-    """Ask a server, and wait for the reply or StoreUnavailable.
+    """A request to a server, which ends in a reply or StoreUnavailable.
 
     Attributes:
-        name: of the act, for the checks and the story.
-        act: what the server does when the request arrives; once a copy.
-        about: what the checks need to know of the request.
+        name: The operation's name, for the checks and the trace.
+        act: The function that the server runs for each copy of the request that arrives.
+        about: The details of the request that the checks need.
     """
 
     server: Server
@@ -55,7 +55,7 @@ class Call(NamedTuple):
 
 
 class Signal:
-    """Wakes who waits; remembers one ring."""
+    """A signal that wakes its waiter, or stays set for the next one."""
 
     def __init__(self) -> None:
         self.rung = False
@@ -70,17 +70,17 @@ class Signal:
 
 
 class Process:
-    """What is paused and dies together."""
+    """A group of activities that pause and die together."""
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.alive = True
         self.paused = False
         self.deferred: list[Callable[[], None]] = []
-        self.waiting: list[Callable[[], None]] = []  # each lets work go on that waits
+        self.waiting: list[Callable[[], None]] = []  # callbacks that resume blocked work
 
     def do(self, action: Callable[[], None]) -> None:
-        """Now; after the pause; or never."""
+        """Run an action now, or after the pause. Drop it if the process is dead."""
         if self.paused and self.alive:
             self.deferred.append(action)
         elif self.alive:
@@ -101,7 +101,7 @@ class Process:
 
 @dataclass
 class Server:
-    """Something that is called: the store, or the cluster backend."""
+    """A simulated server: the store or the cluster backend."""
 
     name: str
     down: bool = False
@@ -110,7 +110,7 @@ class Server:
 
 
 class Network(NamedTuple):
-    """How bad the links are; probabilities for each message."""
+    """The probabilities of network faults, per message."""
 
     lost: float = 0.0
     doubled: float = 0.0
@@ -122,7 +122,7 @@ CALM = Network()
 
 
 class World:
-    """Time, links, chance, and the story so far."""
+    """The simulation's time, network, random source and trace (`story`)."""
 
     def __init__(self, seed: int, network: Network) -> None:
         self.seed = seed
@@ -131,7 +131,7 @@ class World:
         self.now = 0.0
         self.steps = 0
         self.story: list[tuple[float, str, str, Any]] = []
-        self.ambush: dict[Process, tuple[str, Callable[[], None]]] = {}  # what befalls it right after such a call
+        self.ambush: dict[Process, tuple[str, Callable[[], None]]] = {}  # a fault to follow the named call
         self.execute: Callable[[str, Call], Any] = lambda _caller, call: call.act()
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._count = 0
@@ -152,11 +152,11 @@ class World:
         heapq.heappush(self._agenda, (self.now + seconds, self._count, action))
 
     def timer(self, process: Process, seconds: float, action: Callable[[], None]) -> None:
-        """After so long, unless the process has died; when it goes on, if it is paused."""
+        """Run an action after a delay. A paused process defers it, and a dead one drops it."""
         self.after(seconds, lambda: process.do(action))
 
     def run_until(self, done: Callable[[], bool], limit_s: float) -> bool:
-        """Go on until done or for so long; whether it was done. That is asked after each act of a server."""
+        """Run until `done()` or for `limit_s`, and return `done()`. It is checked after each server operation."""
         end, asked = self.now + limit_s, -1
 
         def step() -> bool:
@@ -172,14 +172,14 @@ class World:
         return done()
 
     def tell(self, who: str, what: str, detail: Any = "") -> None:
-        """A line of the story."""
+        """Add an event to the trace."""
         self.story.append((self.now, who, what, detail))
 
     def chance(self, probability: float) -> bool:
         return probability > 0 and self.random.random() < probability
 
     def lag(self) -> float:
-        """How long a thread takes to wake: so messages between actors come in any order."""
+        """Draw a thread's wake-up delay, so that messages between actors arrive in varying order."""
         if self.chance(self.network.slow / 10):
             return self.random.uniform(0.001, 0.05)
         return self.random.random() * 0.0002
@@ -187,9 +187,9 @@ class World:
     # Work that waits
 
     def begin(self, process: Process, work: Callable[[], None]) -> None:
-        """Run code of the process that may `wait`, in a moment."""
+        """Schedule code of the process that may call `wait`."""
         def start() -> None:
-            if process.paused:  # by other work of this very instant
+            if process.paused:  # by other work at the same instant
                 self.begin(process, work)
             elif process.alive:
                 work()
@@ -197,10 +197,10 @@ class World:
         self.timer(process, self.lag(), lambda: self.threads.begin(start))
 
     def wait(self, process: Process, awaited: Sleep | Wait | Call) -> Any:
-        """From such code: what an activity does by `yield`. Returns the reply, or raises it.
+        """Block work started by `begin`, as `yield` blocks an activity. Return the reply, or raise it.
 
         Raises:
-            Died: Raised when the process dies meanwhile.
+            Died: The process died meanwhile.
         """
         seat, replies = self.threads.working, list[Any]()
         if seat is None:
@@ -316,7 +316,7 @@ class World:
 
 
 def readable(world: World, about: str = "", last: int = 120) -> str:
-    """The story's end, a line an event; before it all that is said of the jobs that `about` names."""
+    """Format the history of the jobs that `about` names, followed by the end of the trace."""
     lines = [f"{at:9.3f}  {who:<6} {what} {detail}".rstrip() for at, who, what, detail in world.story]
     parts = [f"seed {world.seed}, {world.steps} steps, {world.now:.1f} s: {about}"]
     for job_id in dict.fromkeys(re.findall(r"\b(?:j|w|k|siege|big|small)\d+|cron:\S+Z|\b0{12}f\w{19}", about)):
@@ -326,7 +326,7 @@ def readable(world: World, about: str = "", last: int = 120) -> str:
 
 
 def _only(line: str, job_id: str) -> str:
-    """Of an act on many jobs, the part on this one, and on those of this workflow."""
+    """Reduce a trace line on many jobs to the parts on this job and its workflow's members."""
     head, *others = line.split("; ")
     mine = [part for part in others if part.startswith((f"{job_id} ", f"{job_id}~"))]
     return f"{head.rsplit(' ', 2)[0]} {'; '.join(mine)}" if mine else head[:240]
