@@ -51,7 +51,7 @@ def _run_script(path: str, name: str) -> None:
         sys.path.insert(0, folder)
     spec = spec_from_file_location(name, file)
     if spec is None or spec.loader is None:
-        raise ImportError(f"{str(file)!r} is no Python file")
+        raise ImportError(f"{str(file)!r} is not a Python file")
     module = module_from_spec(spec)
     sys.modules[name] = module
     spec.loader.exec_module(module)

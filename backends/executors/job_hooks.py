@@ -102,7 +102,7 @@ class _Manager:
         self.is_async = hasattr(self._manager, "__aenter__")
         if not self.is_async and not hasattr(self._manager, "__enter__"):
             misfit = InvalidArgument(f"the around_job hook {name_of_hook(function)} returned "
-                                    f"{type(self._manager).__name__}, no context manager: it needs one yield, at which "
+                                    f"{type(self._manager).__name__}, not a context manager: it needs one yield, where "
                                      "the job runs")
             self._blame(misfit)
             raise misfit

@@ -61,7 +61,7 @@ _HANDLE: Final = Step.HANDLE
 _CHAIN_MAX: Final = 50
 _MESSAGE_MAX: Final = 1_000
 """The maximum characters of a job's error message when an explanation is appended."""
-_OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its child's memory limit")
+_OUT_OF_MEMORY: Final = ErrorRecord("MemoryError", "the job reached its worker process's memory limit")
 
 
 class Ending(NamedTuple):
@@ -259,7 +259,7 @@ class Run:
     def keep_small(self, value: object) -> bytes | None:
         """Encode the result without using the store. Return the bytes if they must go to `keep_large`."""
         if isinstance(value, _LAZY):
-            raise PermanentError(f"it returned a {type(value).__name__}, of which nothing has run: collect what it "
+            raise PermanentError(f"it returned a {type(value).__name__}, which was never iterated: collect what it "
                                  "yields, and return that")
         batch = self.batch
         if value is None or not batch.job.keeps_result or batch.job.step != _HANDLE or self.result is not None:
@@ -297,7 +297,7 @@ class Run:
             error = Unserialisable(f"{error.message}, or annotate the function with the type that it returns",
                                    cause=error)
         if is_member(self.job.id):
-            raise PermanentError("its work was done, but what it returned can't be kept for its workflow, and a retry "
+            raise PermanentError("its work was done, but its result can't be stored for its workflow, and a retry "
                                  f"does the work again: {in_a_line(error)}", cause=error) from error
         self.result = lost_result(error)
         self.note("job.result_lost", {"error": in_a_line(error)})
@@ -312,7 +312,7 @@ class Run:
         try:
             record = decode_error(self.job.error or b"")
         except CodecError:
-            record = ErrorRecord("Unknown", "what the job failed of can't be read")
+            record = ErrorRecord("Unknown", "the job's stored error can't be read")
         return FailedJobError(record.kind, record.message, record.traceback)
 
 

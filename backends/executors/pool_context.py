@@ -215,7 +215,7 @@ class PoolContext:
             if self.events is not None and poised:
                 self.events.on_poised(poised)
         except Exception:  # noqa: BLE001 - the actor may have crashed: that must not end the thread of all pools
-            _log.exception("who was told of %d ends failed", len(completed) + len(others))
+            _log.exception("the callback for %d finished jobs failed", len(completed) + len(others))
         finally:
             with self.lock:
                 self._delivering = False

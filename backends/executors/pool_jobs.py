@@ -204,7 +204,7 @@ class PoolJobs:
                 self.others.append(end)
                 return end.kind
             case _:
-                raise CodecError("not an end")
+                raise CodecError("not a job outcome")
 
     def accept_again(self, hands: Sequence[AssignedRange], cancelled: Iterable[Token] = ()) -> None:
         """Requeue unstarted jobs at the head, except for the `cancelled` ones among them."""
@@ -247,7 +247,7 @@ class PoolJobs:
                 "Timeout", f"the job ran longer than its timeout of {limit_s:g} s and its process was killed"),
             EndKind.CHILD_DIED: error_record("ChildDied", f"the job's process {how}"),
             EndKind.NEIGHBOUR_DIED: error_record("ChildDied", f"the process that it shared with other jobs {how}"),
-            EndKind.DISPLACED: error_record("ChildDied", "its process was killed for the sake of another job"),
+            EndKind.DISPLACED: error_record("ChildDied", "its process was killed to stop another job"),
             EndKind.INTERRUPTED: _INTERRUPTED,
         }.get(kind)
         end = RunEnd(entry.token, kind, error, duration_s=duration_s)
@@ -312,13 +312,13 @@ class PoolJobs:
 
 
 def _no_frame(job: TakenJob) -> ErrorRecord:
-    return error_record("CodecError", f"job {job.id!r} can't be handed to a child: it is too large or malformed")
+    return error_record("CodecError", f"job {job.id!r} can't be sent to a worker process: too large or malformed")
 
 
 def how_it_ended(status: int | None) -> str:
     """Describe a process's exit. A negative status is a signal."""
     if status is None:
-        return "ended with the template process"
+        return "ended with the fork server"
     if status >= _CRASH_CODES:
         return f"ended with exit status 0x{status:X}"
     if status >= 0:

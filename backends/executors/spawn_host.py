@@ -184,7 +184,7 @@ class SpawnHost(HostBase):
                 case [FromTemplate.FAILED, [str(kind), str(text), str(traceback)]]:
                     self._give_up(born, why_not_imported(kind, text, traceback))
                 case _:
-                    self._give_up(born, "its process said what makes no sense")
+                    self._give_up(born, "its process sent a malformed message")
 
     def _give_up(self, born: SpawnedProcess, why: str) -> None:
         """Kill a process whose import has failed. The reason is logged when it exits."""
@@ -196,7 +196,7 @@ class SpawnHost(HostBase):
             try:
                 self._specs = msgspec.convert(specs, tuple[JobSpec, ...])
             except msgspec.ValidationError as error:
-                self._give_up(born, f"what its jobs are can't be read: {error}")
+                self._give_up(born, f"its job definitions can't be read: {error}")
                 return
             self.up = True
             self._imported.set()

@@ -206,7 +206,7 @@ def _named(job: object) -> tuple[JobDefinition, dict[str, Any]]:
             found = registry.get(name)
             if found.target is job:
                 return found, {}
-    raise InvalidArgument(f"{job!r} names no job: give a job's class, function, instance or registered name")
+    raise InvalidArgument(f"{job!r} is not a job: give a job's class, function, instance or registered name")
 
 
 def _all(queue: Queue) -> list[PushedJob]:

@@ -131,7 +131,7 @@ def store_of(queue: Queue) -> RecordingStore:
     """
     store = queue.store
     if not isinstance(store, RecordingStore):
-        raise InvalidArgument(f"{queue!r} is no queue for tests: make one with callboard.testing.memory_queue() or "
+        raise InvalidArgument(f"{queue!r} is not a test queue: make one with callboard.testing.memory_queue() or "
                               "callboard.testing.inline()")
     return store
 

@@ -108,7 +108,7 @@ class StepCall(Checkpoint):
             if hasattr(value, "__await__"):
                 if hasattr(value, "close"):
                     value.close()
-                self.state.refuse(f"step {self.name!r} has an async function, of which nothing has run: write `await "
+                self.state.refuse(f"step {self.name!r} has an async function, which has not been run: write `await "
                                   "job.astep(...)` in an async job")
             returned(value)
 

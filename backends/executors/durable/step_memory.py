@@ -118,7 +118,7 @@ class StepMemory:
                     self.boxes[1:] = link.boxes
                 if saga:
                     if saga[0].version == refused:
-                        raise StaleToken(f"job {job_id} runs elsewhere by now")
+                        raise StaleToken(f"job {job_id} has been reassigned")
                     # Either this write or the leader's start of the compensations is refused.
                     refused = saga[0].version
                     change = Change([put_saga(job_id, SAGA_CHECK_MS, b"")], [Expect(SAGA, job_id, refused)],
@@ -207,8 +207,8 @@ class StepMemory:
                 before = len(self._pages), self._version
                 self._take_pages(store_of_jobs().notes([InList(STEP, self._job_id)]).notes[0])
                 if before == (len(self._pages), self._version):
-                    steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["what it did here"]
-                    raise StaleToken(f"job {self._job_id} runs elsewhere by now: {steps[-1]} is not kept")
+                    steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["this run's progress"]
+                    raise StaleToken(f"job {self._job_id} has been reassigned: {steps[-1]} is not stored")
             with self._lock:
                 self._kept.update(new)
                 self._new = {name: data for name, data in self._new.items() if new.get(name) is not data}

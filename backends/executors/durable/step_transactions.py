@@ -138,7 +138,7 @@ class Transaction:
         self.committed = steps_of(notes[0].data).get(self._call.name) if notes else None
 
     def _stale(self) -> StaleToken:
-        return StaleToken(f"job {self._job_id} runs elsewhere by now: step {self._call.name!r} is not run here")
+        return StaleToken(f"job {self._job_id} has been reassigned: step {self._call.name!r} is not run here")
 
 
 def in_transaction(function: Callable[..., Any], begin: Callable[[], Any]) -> Callable[..., Any]:

@@ -24,7 +24,7 @@ _CONTAINERS: Final[dict[str, Callable[[Any], object]]] = {"list": list, "tuple":
 
 
 def _refuse(value: object) -> NoReturn:
-    raise Unserialisable(f"a {type(value).__name__} is no plain data")
+    raise Unserialisable(f"a {type(value).__name__} is not plain data")
 
 
 def _unknown(_: object) -> NoReturn:

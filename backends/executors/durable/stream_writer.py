@@ -163,7 +163,7 @@ class StreamWriter:
             (notes,) = self.store.notes([ByIds(DATA, [stream_id(job_id)])]).notes
             head, version = head_in(notes[0].data if notes else None), notes[0].version if notes else ABSENT
             if version == self._version or head not in heads:
-                self.error = StaleToken(f"job {job_id} has ended or runs elsewhere: what it emits here is not stored")
+                self.error = StaleToken(f"job {job_id} has ended or was reassigned: what it emits here is not stored")
                 raise self.error
             self._sent = heads.index(head)
         with self._lock:

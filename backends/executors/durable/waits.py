@@ -185,7 +185,7 @@ def timeout_at_ms(timeout: object, now_ms: int, of: str) -> int | None:
 
 def stale(job_id: str) -> StaleToken:
     """Return the error of a run that may not wait any more."""
-    return StaleToken(f"job {job_id} runs elsewhere by now, or its workflow is gone: it can't wait here")
+    return StaleToken(f"job {job_id} has been reassigned, or its workflow is gone: it can't wait here")
 
 
 def whole_result(data: bytes) -> bytes:

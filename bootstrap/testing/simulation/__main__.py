@@ -13,8 +13,8 @@ from . import STEPS, Violation, simulate
 @click.command()
 @click.option("--seeds", default="0:200", show_default=True, metavar="FIRST:END", help="Which seeds to run.")
 @click.option("--steps", default=STEPS, show_default=True, type=click.IntRange(min=1),
-              help="Acts of store and lease in each, until everything is mended.")
-@click.option("--story", is_flag=True, help="Tell the last seed's story, too.")
+              help="Store and lease operations per seed before the faults stop.")
+@click.option("--story", is_flag=True, help="Also print the last seed's trace.")
 def main(seeds: str, steps: int, *, story: bool) -> None:
     """Run callboard on simulated nodes, with faults. If an invariant is violated, print the trace and exit with 1."""
     first, colon, end = seeds.partition(":")
@@ -31,7 +31,7 @@ def main(seeds: str, steps: int, *, story: bool) -> None:
     if story and done is not None:
         for at_s, who, what, detail in done.world.story:
             click.echo(f"{at_s:9.3f}  {who:<6} {what} {detail}".rstrip())
-    click.echo(f"{len(chosen):,} seeds of {steps:,} steps, every promise held ({time.perf_counter() - began_s:.1f} s)")
+    click.echo(f"{len(chosen):,} seeds of {steps:,} steps, all invariants held ({time.perf_counter() - began_s:.1f} s)")
 
 
 if __name__ == "__main__":
