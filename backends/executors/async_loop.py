@@ -93,7 +93,7 @@ class AsyncChild(ChildBase):
         self._busy: dict[int, Slot] = {}
         self._free: list[Slot] = []
         self._slots = 0
-        self._saying = False
+        self._report_pending = False
         self._ended = False
         self._threads: ThreadPoolExecutor | None = None
         self.channel.nudge = self._nudge
@@ -233,14 +233,14 @@ class AsyncChild(ChildBase):
         slot.run = slot.task = None
         if slot.number < self._slots:  # a job whose task was cancelled may go on in its thread, with its target
             self._free.append(slot if slot.is_async and not slot.limited else Slot(slot.number))
-        if not self._saying and (not self.waiting or self.account.due(batch.spent_ns, end_ns)):
-            self._saying = True
-            self._loop.call_soon(self._say)  # before the next job, which may block the loop
+        if not self._report_pending and (not self.waiting or self.account.due(batch.spent_ns, end_ns)):
+            self._report_pending = True
+            self._loop.call_soon(self._report_completed)  # before the next job, which may block the loop
         self._start()
 
-    def _say(self) -> None:
+    def _report_completed(self) -> None:
         """Report all jobs that completed in this iteration of the loop."""
-        self._saying = False
+        self._report_pending = False
         self.account.say()
 
     async def _guarded(self, slot: Slot, index: int, run: Run, context: Context) -> Ending | None:

@@ -20,7 +20,7 @@ from callboard.backends.executors.django_db import (
     watch_connections,
 )
 from callboard.backends.executors.job_hooks import Around
-from callboard.backends.executors.job_runner import Batch, Ending, Runs, in_a_line, say_timeout
+from callboard.backends.executors.job_runner import Batch, Ending, Runs, in_a_line, with_timeout_message
 from callboard.backends.executors.job_threads import follow_threads
 from callboard.backends.executors.lifecycle_hooks import HookFailed, print_cause, start_child, stop_child
 from callboard.backends.executors.process_state import surroundings
@@ -263,7 +263,7 @@ class ChildBase:
         """Flush a job's output, and return its outcome. `ending` is given if it raised."""
         if run.made is not None and self.output.finish(run.made.token):
             run.said = True
-        return run.ending() if ending is None else say_timeout(ending, run.batch.timeout_s)
+        return run.ending() if ending is None else with_timeout_message(ending, run.batch.timeout_s)
 
     def report(self, index: int, ending: Ending | bytes, duration_ns: int) -> None:
         """Report a result, or an outcome other than a plain completion. A small result is left for the node's poll."""

@@ -478,7 +478,7 @@ def timeout_message(timeout_s: float) -> str:
     return f"the job ran longer than its timeout of {timeout_s:g} s"
 
 
-def say_timeout(ending: Ending, timeout_s: float) -> Ending:
+def with_timeout_message(ending: Ending, timeout_s: float) -> Ending:
     """Add the timeout message, which an exception raised from another thread lacks."""
     if ending.error is None or ending.kind != EndKind.TIMED_OUT or ending.error.message:
         return ending

@@ -133,7 +133,7 @@ class ProcessState:
         if sys.stdout is not self._stdout or sys.stderr is not self._stderr:
             sys.stdout, sys.stderr = self._stdout, self._stderr
             if not (_is_whole(sys.stdout) and _is_whole(sys.stderr)):
-                return "sys.stdout or sys.stderr, which it closed or detached"
+                return "sys.stdout or sys.stderr, which it detached"
         return ""
 
     def after_job(self, _run: object = None) -> None:

@@ -47,7 +47,7 @@ def joined_by(open_connections: Callable[[], Sequence[Any]]) -> None:
         _frameworks.append(open_connections)
 
 
-def hear_rollback(connection: object, undo: Undo) -> None:
+def on_rollback(connection: object, undo: Undo) -> None:
     """Call `undo` if the transaction or savepoint of a push is rolled back.
 
     Args:

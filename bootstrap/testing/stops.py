@@ -12,7 +12,7 @@ from callboard.core.execution.stop_signal import put_up, stop_sign, take_down
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-_LOOKS_MAX = 1_000_000
+_CHECKS_MAX = 1_000_000
 
 
 @contextmanager
@@ -27,7 +27,7 @@ def stopping(after: int = 0) -> Generator[None]:
         InvalidArgument: `after` is not an integer from 0 to 1,000,000.
     """
     before = stop_sign()
-    put_up(_Looks(whole(after, "after", 0, _LOOKS_MAX)))
+    put_up(_Countdown(whole(after, "after", 0, _CHECKS_MAX)))
     try:
         yield
     finally:
@@ -36,7 +36,7 @@ def stopping(after: int = 0) -> Generator[None]:
             put_up(before)
 
 
-class _Looks:
+class _Countdown:
     """A `StopSignal` that is set after a number of checks."""
 
     def __init__(self, left: int) -> None:

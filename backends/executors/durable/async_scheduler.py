@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 _CHECK_S: Final = 0.05
 """The polling interval for tasks that are busy outside steps, since nothing signals that they are done."""
-_LOOK_S: Final = 0.5
+_POLL_S: Final = 0.5
 """The interval between reads of the store while the job waits and can't sleep."""
 _BACKGROUND_S: Final = 1.0
 """The longest time for which a task that nothing awaits delays the job."""
@@ -83,7 +83,7 @@ class Scheduler:
         self._driver: Task | None = None
         self._busy_since: dict[Task, float] = {}
         self._unwound: Sequence[Task] = ()
-        self._looked_s = 0.0
+        self._polled_s = 0.0
         self._skipped_calls = 0
         self._closing = False
 
@@ -176,7 +176,7 @@ class Scheduler:
                     timeout.fire()
 
     async def _pause(self) -> None:
-        timer = self._loop.call_later(_CHECK_S if not self._steps_run() else _LOOK_S, self._changed.set)
+        timer = self._loop.call_later(_CHECK_S if not self._steps_run() else _POLL_S, self._changed.set)
         try:
             await self._changed.wait()
         finally:
@@ -192,8 +192,8 @@ class Scheduler:
             heapq.heappop(self._ready)
         if self._new:
             await self._prepare()
-        elif self._is_time_to_look():
-            await self._state.until_back_async(partial(self._waits.look, [turn.wait for turn in self._waiting]))
+        elif self._is_time_to_poll():
+            await self._state.until_back_async(partial(self._waits.poll, [turn.wait for turn in self._waiting]))
             self._sort_waiting()
         elif self._ready:
             is_live, rank, _, _ = self._ready[0]
@@ -217,7 +217,7 @@ class Scheduler:
         if waits := [turn.wait for turn in turns if not isinstance(turn.wait, StepCall) or turn.wait.may_block]:
             await self._state.until_back_async(partial(self._waits.prepare, waits))
             if not self._waiting:
-                self._looked_s = self._loop.time()
+                self._polled_s = self._loop.time()
         self._sort(turns)
 
     def _sort(self, turns: Sequence[_Turn]) -> None:
@@ -235,17 +235,17 @@ class Scheduler:
         rank = rank if is_live else self._memory.numbers(memory.ORDER + outcome.key)
         heapq.heappush(self._ready, (is_live, rank, next(self._count), outcome))
 
-    def _is_time_to_look(self) -> bool:
+    def _is_time_to_poll(self) -> bool:
         timeouts = [one for one in self._named_timeouts() if one not in self._queued]
         if any(map(self._is_due, timeouts)):
             return True  # an outcome may have arrived before the deadline
-        if self._loop.time() - self._looked_s < _LOOK_S:
+        if self._loop.time() - self._polled_s < _POLL_S:
             return False
         self._waiting = [turn for turn in self._waiting if not turn.is_over]
         return bool(self._waiting) or any(one.until_ms for one in timeouts)
 
     def _sort_waiting(self) -> None:
-        self._looked_s = self._loop.time()
+        self._polled_s = self._loop.time()
         turns, self._waiting = [turn for turn in self._waiting if not turn.is_over], []
         self._sort(turns)
         for timeout in self._named_timeouts():
@@ -395,7 +395,7 @@ class Scheduler:
 
     async def _store_deadlines(self) -> list[Awaited]:
         if any(one.until_ms is None for one in self._named_timeouts()):
-            await self._state.until_back_async(partial(self._waits.look, []))
+            await self._state.until_back_async(partial(self._waits.poll, []))
         now_ms, deadlines = self._waits.seen.now_ms, list[Awaited]()
         for timeout in self._named_timeouts():
             timeout.until_ms = self._deadline_ms(timeout, now_ms)

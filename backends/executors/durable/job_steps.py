@@ -262,7 +262,7 @@ class JobSteps(RunState):
         if result is not None and self.entity is not None and (state := self.entity.changed()) is not None:
             self.entity.save(state, result())
         if self.memory.is_saga:
-            self.memory.tell_leader(returned=result is not None)
+            self.memory.notify_leader(returned=result is not None)
 
     def end(self, error: BaseException) -> None:
         """End a run that has failed or sleeps: wait for the steps in other threads, and store their results."""
@@ -306,7 +306,7 @@ class JobSteps(RunState):
     def _write_last(self) -> None:
         self._write_all()
         if self.memory.is_saga and self.sleeping is None:
-            self.memory.tell_leader(returned=False)
+            self.memory.notify_leader(returned=False)
 
     def _let_threads_end(self) -> None:
         with self.changed:

@@ -43,7 +43,7 @@ class JobWaits:
         self._job_id = state.context.job_id
         self._lock = threading.RLock()
         self._prefetched = False
-        self._said: int | None = None  # the number of stored AWAITS entries; None until this run has checked
+        self._stored_count: int | None = None  # the number of stored AWAITS entries; None until this run has checked
 
     def block(self, wait: Wait) -> None:
         """Return if the wait is over, else raise Asleep."""
@@ -70,7 +70,7 @@ class JobWaits:
                     self._state.refuse(f"{wait.name!r} would wait within the step {outer.name!r}, which would run "
                                        "again from its top: wait in the job, between two steps")
             if open_waits := [wait for wait in waits if not self._is_final(wait)]:
-                self.look(open_waits)
+                self.poll(open_waits)
 
     def _slept_within(self, wait: Wait) -> bool:
         inner = (wait.call.outer and wait.call.outer.inner) or ()
@@ -83,7 +83,7 @@ class JobWaits:
         is_read = all(event_id in self.seen.events for event_id in wait.event_ids()[:1])
         return wait.has_failed or (is_read and not wait.is_new and wait.rank(self.seen) is not None)
 
-    def look(self, waits: Sequence[Wait]) -> None:
+    def poll(self, waits: Sequence[Wait]) -> None:
         """Read the state of these waits, and begin the new ones."""
         with self._lock:
             ids = [event_id for wait in waits for event_id in wait.event_ids()]
@@ -107,11 +107,11 @@ class JobWaits:
             except Exception as error:  # noqa: BLE001 - it is the outcome of this wait, not of those beside it
                 wait.error = error
             else:
-                self._count_anew(wait.name)
+                self._reset_attempts(wait.name)
             wait.is_new = False
         self._memory.write()
 
-    def _count_anew(self, name: str) -> None:
+    def _reset_attempts(self, name: str) -> None:
         """Reset the attempt count if the job has progressed further than before.
 
         A job that names its waits by its attempt number has not progressed, and would otherwise be retried forever.
@@ -132,7 +132,7 @@ class JobWaits:
             if not wait.has_failed:
                 wait.take(self.seen)
             if self._state.sleeping is None:
-                self._unsay()
+                self._clear_awaited()
 
     def announce(self, waits: Sequence[Wait], more: Sequence[Awaited] = ()) -> None:
         """Store what the job waits for, then check again, since anything that arrived earlier woke nobody."""
@@ -148,7 +148,7 @@ class JobWaits:
                 self._memory.add(memory.AWAITED, pack_numbers(len(awaited)))
             self._memory.write()
             self._say(awaited)
-            self.look(waits)
+            self.poll(waits)
 
     def fall_asleep(self, awaited: Sequence[Awaited]) -> Sleeping:
         """Have the run end as a sleep, until the nearest deadline."""
@@ -158,11 +158,11 @@ class JobWaits:
         self._state.sleeping = sleeping = sleeping._replace(after_s=min(after_s, sleeping.after_s))
         return sleeping
 
-    def _unsay(self) -> None:
+    def _clear_awaited(self) -> None:
         """Delete the entries of an earlier sleep, which would wake the job needlessly."""
-        if self._said is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
-            self._said = 0
-        if self._said != 0:
+        if self._stored_count is None and not (self._memory.awaits_version or self._memory.knows(memory.AWAITED)):
+            self._stored_count = 0
+        if self._stored_count != 0:
             self._replace([])
 
     def _say(self, awaited: Sequence[Awaited]) -> None:
@@ -177,7 +177,7 @@ class JobWaits:
         job_id, run, store = self._job_id, self._memory.run, store_of_jobs()
         count = max(1, self._memory.numbers(memory.AWAITED)[0])
         drops = [Drop(AWAITS, events.awaits_id(job_id, number)) for number in range(count)]
-        self._said = count
+        self._stored_count = count
         while True:
             same = [Expect(AWAITS, job_id, self._memory.awaits_version)]
             # One change per mailbox, since a child or an ancestor may be gone.
@@ -185,7 +185,7 @@ class JobWaits:
                 Change([events.put_awaits(job_id, one, number, len(awaited))], same, run=run,
                        owner="" if one.box == job_id else one.box) for number, one in enumerate(awaited))])
             if noted.done[0]:
-                self._said = len(awaited)
+                self._stored_count = len(awaited)
                 self._memory.awaits_version = noted.version if any(noted.done[1:2]) else ABSENT
                 return all(done or one.box != self._memory.boxes[0]
                            for one, done in zip(awaited, noted.done[1:], strict=True))

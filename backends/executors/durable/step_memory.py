@@ -207,7 +207,7 @@ class StepMemory:
                 before = len(self._pages), self._version
                 self._take_pages(store_of_jobs().notes([InList(STEP, self._job_id)]).notes[0])
                 if before == (len(self._pages), self._version):
-                    steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["this run's progress"]
+                    steps = [f"its step {name!r}" for name in new if not name.startswith(OURS)] or ["its progress"]
                     raise StaleToken(f"job {self._job_id} has been reassigned: {steps[-1]} is not stored")
             with self._lock:
                 self._kept.update(new)
@@ -237,7 +237,7 @@ class StepMemory:
             reads_small_pages(view.info.version) for view in store_of_jobs().sessions())
         return not self._saw_old_node
 
-    def tell_leader(self, *, returned: bool) -> None:
+    def notify_leader(self, *, returned: bool) -> None:
         """Have the leader check a saga whose run is ending. It is not otherwise notified when a plain job ends."""
         put = put_saga(self._job_id, SAGA_CHECK_MS, RETURNED) if returned else put_saga(self._job_id, 0, b"")
         store_of_jobs().note([Change([put], run=self.run, rings=[] if returned else [TOPIC])])

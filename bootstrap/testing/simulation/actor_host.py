@@ -25,7 +25,7 @@ _LATER_S = 1e-6
 """The delay added to alarms. A node's clock is a sum of floats, and might otherwise fall short of the due time."""
 
 
-class Line:
+class SimulatedIoThread:
     """A replacement for `IoThread` that runs calls in order. Each call may block."""
 
     def __init__(self, world: World, process: Process, _name: str) -> None:
@@ -63,7 +63,7 @@ class ActorHost(Mailbox):
         self._alarm_s = math.inf
         self.now = actor.parts.clock.boot_s
         actor.actor_inbox = actor.actor_ref.actor_inbox = actor._mailbox = self
-        vars(actor)["io_thread"] = partial(Line, world, process)
+        vars(actor)["io_thread"] = partial(SimulatedIoThread, world, process)
         actor.parts.directory.add(actor.name, actor.actor_ref)
 
     def put(self, envelope: Envelope[Any], /) -> None:

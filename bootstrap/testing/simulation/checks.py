@@ -261,9 +261,9 @@ class Checks:
         if changed or name == "advance_gates":
             self._done = None
         self._touched.clear()
-        self.flows.after_act()
-        self.gates.after_act()
-        self.entities.after_act()
+        self.flows.after_operation()
+        self.gates.after_operation()
+        self.entities.after_operation()
         return changed
 
     def _held(self) -> None:
@@ -381,7 +381,7 @@ def _advanced(checks: Checks, old: Seen | None, new: Seen, about: Any, newest: T
     return rule(checks, old, new, about, newest, job_id)
 
 
-def _let_in(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
+def _admitted(_checks: Checks, old: Seen | None, new: Seen, *_: Any) -> bool:
     change = {(S.WAITING, S.READY), (S.READY, S.WAITING), (S.DELAYED, S.WAITING)}
     return old is not None and old.gated and (old.state, new.state) in change and _kept(old, new)
 
@@ -494,5 +494,5 @@ RULES: dict[str, Any] = {
     "push": _pushed, "promote_due": _promoted, "assign": _assigned, "take": _taken, "mark_started": _marked,
     "finish": _finished, "end_session": _released, "close_session": _released, "cancel": _cancelled,
     "pause": _withdrawn, "retry": _retried, "fire_ticks": _written, "add_steps": _written, "advance_flows": _advanced,
-    "advance_gates": _let_in, "note": _woken,
+    "advance_gates": _admitted, "note": _woken,
 }

@@ -70,7 +70,7 @@ class EntityChecks:
                   and one.order < own.order]
         self._need(not before, "{} overtakes {}", job_id, before)
 
-    def after_act(self) -> None:
+    def after_operation(self) -> None:
         """Check that a state is as it was, was cleared, or has one more entry: that of a run which counts."""
         for key in KEYS if self._numbers else ():
             old, new = self._states.get(key, []), state.read(self._store, key).get(RUNS, [])

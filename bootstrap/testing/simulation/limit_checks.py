@@ -59,15 +59,15 @@ class LimitChecks:
                 most = limited_jobs.MOST.get(key, 1_000)
                 self._need(len(self._held[key]) <= most, "{} run at once under {}", self._held[key], key)
         if old is not None and (old.state, new.state) == (S.WAITING, S.READY):
-            self._let_in(about)
+            self._admitted(about)
 
-    def _let_in(self, about: KeySpec) -> None:
+    def _admitted(self, about: KeySpec) -> None:
         if not about.keys and about.queue == "b" and about.tenant is not None:
             self._turn[about.tenant.name] += 1
 
-    def after_act(self) -> None:
+    def after_operation(self) -> None:
         """Check start permits and tenant fairness after an operation."""
-        self._leaves_hold()
+        self._check_permits()
         if not self._turn:
             return
         waiting = {tenant.name for job_id, about in self.about.items() if not about.keys and (tenant := about.tenant)
@@ -99,7 +99,7 @@ class LimitChecks:
         if self._runs.get(job_id) == token:
             del self._runs[job_id]
 
-    def _leaves_hold(self) -> None:
+    def _check_permits(self) -> None:
         """Check that no key has more start permits than its limit, whichever nodes die now."""
         notes = self._store._table.notes.of_kind(HOLDS)
         may = Counter(key for job_id, note in notes.items() if not note.place & USED

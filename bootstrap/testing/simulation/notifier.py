@@ -43,23 +43,23 @@ class SimulatedNotifier:
     def __init__(self, world: World) -> None:
         self.listener = Process("nobody")
         self._world = world
-        self._ears: dict[str, list[Listener]] = defaultdict(list)
+        self._listeners: dict[str, list[Listener]] = defaultdict(list)
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Listener:
-        ear = Listener(self.listener, callback)
-        self._ears[topic] = [*(one for one in self._ears[topic] if one.open), ear]
-        return ear
+        listener = Listener(self.listener, callback)
+        self._listeners[topic] = [*(one for one in self._listeners[topic] if one.open), listener]
+        return listener
 
     def topics(self) -> set[str]:
         """Return the topics that have listeners."""
-        return {topic for topic, ears in self._ears.items() if any(ear.open for ear in ears)}
+        return {topic for topic, listeners in self._listeners.items() if any(listener.open for listener in listeners)}
 
     def ring(self, topic: str) -> None:
         world = self._world
-        for ear in self._ears.get(topic, ()):
-            if ear.open and not world.chance(world.network.lost):
+        for listener in self._listeners.get(topic, ()):
+            if listener.open and not world.chance(world.network.lost):
                 late = world.chance(world.network.slow)
-                world.timer(ear.process, world.random.uniform(0, 3.0) if late else 0.001, ear.hear)
+                world.timer(listener.process, world.random.uniform(0, 3.0) if late else 0.001, listener.hear)
 
     def close(self) -> None:
         """Do nothing, as there is nothing to release."""

@@ -51,7 +51,7 @@ class WatchedSessionCache(SessionCache):
         return survey
 
 
-def before_act(node: NodeContext, hosted: ActorHost, name: str) -> None:
+def before_operation(node: NodeContext, hosted: ActorHost, name: str) -> None:
     """Check the lease at a leader's first call for a message, a session's end or a tick. Other calls may be late."""
     first, hosted.fresh = hosted.fresh, False
     term = cast("Leadership", hosted.actor)._term

@@ -74,7 +74,7 @@ class FlowChecks:
 
     # Invariants
 
-    def after_act(self) -> None:
+    def after_operation(self) -> None:
         """Check all changes of a finished operation."""
         if not self._changed:
             return
