@@ -28,4 +28,4 @@ def test_what_has_not_run_is_no_result(kind):
         assert (job.state, done) == ("completed", [1, 2])
     else:
         assert (job.state, job.attempts, done) == ("failed", 1, [])
-        assert f"returned a {kind}, of which nothing has run" in job.error
+        assert f"returned a {kind}, which was never iterated" in job.error

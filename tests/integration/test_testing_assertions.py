@@ -112,7 +112,7 @@ def test_a_misspelt_argument_or_job_can_t_pass(queue: callboard.Queue, check: An
         check(queue, assert_send, subjetc="x")
     with pytest.raises(UnknownJob, match="did you mean 'assert_send'"):
         check(queue, "assert_sendd")
-    with pytest.raises(InvalidArgument, match="names no job"):
+    with pytest.raises(InvalidArgument, match="is not a job"):
         check(queue, print)
 
 

@@ -18,7 +18,7 @@ from callboard import testing
 from callboard.core.registry import Registry, registry
 
 MODULES = ("client", "connections", "distributed.cluster", "failed", "healthcheck", "jobs", "queue", "scheduler",
-           "workflows")
+           "testing.assertions", "testing.clock", "testing.queues", "workflows")
 EXAMPLES = {found.name: found for module in MODULES
             for found in doctest.DocTestFinder().find(import_module(f"callboard.{module}"), globs={}) if found.examples}
 

@@ -137,7 +137,7 @@ def test_what_can_not_be_kept_fails_a_job_of_a_workflow_for_good(queue):
     queue.push(callboard.chain(row.bind(), day.bind()))
     (only,) = testing.drain(queue, delayed=True).runs
     assert (only.outcome, SEEN) == ("failed", ["ran"])
-    assert "can't be kept for its workflow" in only.error.message
+    assert "can't be stored for its workflow" in only.error.message
     assert "as it is annotated" in only.error.message
 
 
