@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from callboard.core.context import JobContext
 
+__all__ = ["instrument"]
+
 FLUSH_S: Final = 2.0
 """Timeout for the flush when a worker process exits. Shorter than the timeout of its stop hooks."""
 reported_elsewhere: Final[list[type]] = []

@@ -1,6 +1,6 @@
-"""`beat_schedule` on callboard's cron entries: each is a job of its own that pushes the task.
+"""`beat_schedule` as cron entries, each with its own job that pushes the task.
 
-So nodes keep them in the store as they start, and remove what the settings name no more.
+Nodes store the entries when they start, and remove those that are no longer in the settings.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _NAME_MAX: Final = 100
 _PROMPT_S: Final = 5
 """A tick pushed within this time is not late: the leader needs a moment to poll."""
 _CLEANUP: Final = "celery.backend_cleanup"
-"""Needs no entry: a store forgets old results by itself."""
+"""A task that needs no entry, because the store prunes old results itself."""
 MODULE: Final = "callboard.celery.beat"
 
 

@@ -75,7 +75,7 @@ class Signature(dict[str, Any]):
     def from_dict(cls, given: Mapping[str, Any], app: Any = None) -> Signature:
         """Rebuild a signature from its dict. Raises InvalidTaskError."""
         if not isinstance(given.get("task"), str):
-            raise InvalidTaskError(f"a signature names its task: {given!r}"[:300])
+            raise InvalidTaskError(f"a signature must name its task: {given!r}"[:300])
         kind = cls._kinds.get(str(given.get("subtask_type")), Signature)
         found = dict.__new__(kind)
         Signature.__init__(found, {"args": (), "kwargs": {}, "options": {}, "subtask_type": None, "immutable": False,
@@ -243,7 +243,7 @@ class Signature(dict[str, Any]):
 
     def stamp(self, *_: Any, **__: Any) -> Any:
         """Raise Unsupported: use `headers` instead of stamps."""
-        raise Unsupported("stamps can't be kept: give the push headers={...}, which the task finds in its request")
+        raise Unsupported("stamps are not supported: give the push headers={...}, which the task finds in its request")
 
     def __or__(self, other: Any) -> Any:
         """Chain two signatures: `this | that`."""
@@ -427,7 +427,7 @@ class group(_Whole, kind="group"):  # noqa: N801 - Celery's name
     def apply_async(self, args: Any = None, kwargs: Any = None, route_name: Any = None, **options: Any) -> Any:
         """Enqueue all tasks and return their `GroupResult`. Raises TypeError for links, as Celery does."""
         if options.get("link") is not None:
-            raise TypeError("a group takes no link=: what runs behind all of it is the body of a chord")
+            raise TypeError("a group takes no link=: to run a task after the whole group, use a chord")
         if options.get("link_error") is not None:
             raise TypeError("a group takes no link_error=: call its link_error(), which gives that to each task")
         return super().apply_async(args, kwargs, route_name, **options)
@@ -655,7 +655,7 @@ def _parts(tasks: Sequence[Any], app: Any) -> list[Any]:
         tasks = list(only) if hasattr(only, "__iter__") and not isinstance(only, str) else [only]
     for one in tasks:
         if not isinstance(one, dict) and not hasattr(one, "apply_async"):
-            raise InvalidTaskError(f"{one!r} is no signature: write task.s(...)")
+            raise InvalidTaskError(f"{one!r} is not a signature: write task.s(...)")
     return [signature(one, app=app) for one in tasks]
 
 

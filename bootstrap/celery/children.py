@@ -27,7 +27,7 @@ def keep_children(task: Any, request: Context) -> None:
         except PayloadTooLarge as error:  # store the error, which readers then get
             _keep(request, str(error))
     except QueueError as error:  # the task's work is done, so this must not fail it
-        _LOG.warning("the children of task %s are not kept: %s", request.id, error)
+        _LOG.warning("the children of task %s are not stored: %s", request.id, error)
 
 
 def _keep(request: Context, value: Any) -> None:

@@ -1,4 +1,4 @@
-"""The errbacks of a chord's body where its header fails: the body never begins, so a job of its own calls them."""
+"""The errbacks of a chord whose header fails. The body never starts, so a separate job calls them."""
 
 from __future__ import annotations
 

@@ -48,7 +48,7 @@ def say_of(task_id: str, state: str, meta: Any) -> None:
     said = {"state": state, "meta": _plain(meta), "ended_ms": None if record is None else record.finished_ms}
     by = job_here() if record is None else job_id
     if by is None or not result_meta.save_status(store, job_id, result_meta.STATE, said, by):
-        raise Unsupported(f"update_state(task_id={task_id!r}) can't be kept: no task has this id; push it first")
+        raise Unsupported(f"update_state(task_id={task_id!r}) can't be stored: no task has this id; push it first")
 
 
 def _plain(meta: Any) -> Any:

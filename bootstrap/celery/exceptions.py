@@ -1,4 +1,4 @@
-"""Errors by the names under which modules written for Celery catch them."""
+"""Exceptions under Celery's names."""
 
 from __future__ import annotations
 

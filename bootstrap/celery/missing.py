@@ -9,12 +9,12 @@ from typing import Any, Final
 
 _PACKAGE: Final = "callboard.celery"
 _HOOKS: Final = "use the signals worker_init and worker_process_init, or @callboard.on_node_start and on_child_start"
-_COMMANDS: Final = "the command line is callboard's: callboard node --app MODULE"
+_COMMANDS: Final = "Celery's command line is not available: callboard node --app MODULE"
 _NODES: Final = "callboard's nodes run the tasks"
 _SHARED: Final = "Celery 5 has no such module either: use shared_task"
 _STORE: Final = "results are in callboard's store: ask AsyncResult(id), or callboard.connect().job(id)"
 _WHY: Final = {
-    "__version__": "it has no version of Celery's: ask callboard.__version__",
+    "__version__": "there is no Celery version: use callboard.__version__",
     "app.amqp": "there is no broker: name a queue",
     "app.backends": _STORE,
     "app.control": "ask callboard.Client().status(), or use callboard's commands (callboard --help)",
@@ -26,7 +26,7 @@ _WHY: Final = {
     "backends": _STORE,
     "beat": "nodes fire the entries of beat_schedule; add others with callboard.Scheduler",
     "bin": _COMMANDS,
-    "bootsteps": f"a node is not made of steps: {_HOOKS}",
+    "bootsteps": f"a node has no bootsteps: {_HOOKS}",
     "concurrency": f"{_NODES}: choose how with --executor",
     "contrib.abortable": "stop a task that runs with AsyncResult(id).revoke(terminate=True)",
     "contrib.django": "each task has delay_on_commit(): take the base class out, or derive from Task",
@@ -37,14 +37,15 @@ _WHY: Final = {
     "events": "nodes have events of their own: callboard events",
     "fixups": "nodes set Django up by themselves",
     "loaders": "name the modules in the setting imports, or by autodiscover_tasks()",
-    "platforms": f"{_NODES}, and see to signals and processes themselves",
-    "security": "callboard seals and signs by keys of its own: see its manual, Security",
+    "platforms": f"{_NODES}, and manage signals and processes themselves",
+    "security": "callboard encrypts and signs with its own keys: see its manual, Security",
     "task": _SHARED,
-    "utils": "it is a helper of Celery's own: use Python's library, or write the few lines in your project",
-    "utils.time": "it is a helper of Celery's own: use datetime and zoneinfo; for pauses that grow, retry_backoff",
-    "worker": f"{_NODES}: a task's on_failure and on_retry, and the signals, tell what becomes of it",
+    "utils": "it is an internal helper of Celery: use Python's library, or write the few lines in your project",
+    "utils.time": "it is an internal helper of Celery: use datetime and zoneinfo; for exponential "
+                  "backoff, retry_backoff",
+    "worker": f"{_NODES}: a task's on_failure and on_retry, and the signals, report its outcome",
 }
-_ELSE: Final = ("it is not among what callboard keeps of Celery: do without it; the manual's page Moving says what "
+_ELSE: Final = ("callboard does not support this part of Celery: do without it; the manual's migration guide says what "
                 "works, and `callboard celery check` finds each such use")
 
 

@@ -55,7 +55,8 @@ def rate_of(given: object) -> float:
         rate = float(number) / _UNITS_S[unit or "s"]
         if rate == 0 or 1 / DELAY_MAX_S <= rate <= _RATE_MAX:
             return rate
-    raise ValueError(f"rate_limit={given!r} is no rate: write tasks per second, or as in '10/s', '100/m' or '5/h'")
+    raise ValueError(f"rate_limit={given!r} is not a valid rate: write tasks per second, or as in '10/s', '100/m' "
+                     "or '5/h'")
 
 
 def rate_key(task: Any) -> RateKey | None:

@@ -181,9 +181,9 @@ def add_to_chord(task: Any, sig: Any, *, lazy: bool) -> Any:
     if not request.chord:
         raise ValueError(f"task {request.id} is in no chord's header: add_to_chord() has nothing to add to")
     if lazy:
-        raise Unsupported("add_to_chord(lazy=True) can't be kept: what is added is pushed at once")
+        raise Unsupported("add_to_chord(lazy=True) is not supported: what is added is pushed at once")
     if "step" not in request.chord:
-        raise Unsupported("add_to_chord() can't be kept where the header has chains or chords: use self.replace()")
+        raise Unsupported("add_to_chord() is not supported where the header has chains or chords: use self.replace()")
     number = request.get("added_to_chord", 0)
     request.update(added_to_chord=number + 1)
     added = signature(sig, app=task.app, clone=True)

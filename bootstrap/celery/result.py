@@ -575,4 +575,4 @@ def result_from_tuple(r: Any, app: Any = None) -> Any:
         case [str(own), None]:
             return AsyncResult(own, app=app)
         case _:
-            raise CodecError(f"this is not what as_tuple() gives of a result: {r!r}"[:300])
+            raise CodecError(f"expected the value of a result's as_tuple(): {r!r}"[:300])

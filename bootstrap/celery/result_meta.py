@@ -49,7 +49,7 @@ def _packed(what: str, name: str, value: Any) -> bytes:
     text = json.dumps(value).encode()
     data = zlib.compress(text)
     if len(data) > PART_BYTES or len(text) > _TEXT_MAX_BYTES:
-        raise PayloadTooLarge(f"the {what} of {name} can't be kept: there is room for about 20,000 ids")
+        raise PayloadTooLarge(f"the {what} of {name} can't be stored: the limit is about 20,000 ids")
     return data
 
 
@@ -66,8 +66,8 @@ def load(store: JobStore, what: str, name: str) -> Any:
     try:
         return json.loads(zlib.decompressobj().decompress(found[0].data, _TEXT_MAX_BYTES)) if found else None
     except (zlib.error, ValueError, RecursionError) as error:
-        raise CodecError(f"what is kept as {what} of {name} can't be read: another program has written it, or it is "
-                         "sealed with another payload key") from error
+        raise CodecError(f"the stored {what} of {name} can't be read: another program has written it, or it is "
+                         "encrypted with another payload key") from error
 
 
 def drop(store: JobStore, what: str, name: str) -> None:

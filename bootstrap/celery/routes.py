@@ -62,7 +62,8 @@ def _router(route: Any) -> Callable[..., Any]:
     try:
         return partial(_look_up, dict([route] if _is_pair(route) else route))
     except (TypeError, ValueError) as error:
-        raise ImproperlyConfigured(f"task_routes has {route!r}, which is no dict, list of pairs or router") from error
+        raise ImproperlyConfigured(f"task_routes has {route!r}, which is not a dict, list of pairs "
+                                   "or router") from error
 
 
 @cache

@@ -96,8 +96,8 @@ class crontab:  # noqa: N801 - Celery's name
                  month_of_year: Any = "*", nowfun: Any = None, **_: Any) -> None:
         """Parse the fields, and keep their original values."""
         if nowfun is not None:
-            warnings.warn("crontab(nowfun=...) is not asked: all entries go by the app's timezone; for another one "
-                          "use callboard.job(cron=callboard.Cron(line, timezone=...))", NotKept, stacklevel=2)
+            warnings.warn("crontab(nowfun=...) is ignored: all entries use the app's timezone; for another one "
+                          "use callboard.job(cron=callboard.Cron(expression, timezone=...))", NotKept, stacklevel=2)
         self._orig_minute = minute
         self._orig_hour = hour
         self._orig_day_of_week = day_of_week
@@ -149,7 +149,7 @@ class solar:  # noqa: N801 - Celery's name
 
     def __init__(self, *_: Any, **__: Any) -> None:
         """Raise Unsupported."""
-        raise Unsupported(f"solar() schedules can't be kept: {REFUSED_CALLS['celery.schedules.solar']}")
+        raise Unsupported(f"solar() schedules are not supported: {REFUSED_CALLS['celery.schedules.solar']}")
 
 
 def maybe_schedule(when: Any, *_: Any, **__: Any) -> Any:
@@ -163,8 +163,8 @@ def maybe_schedule(when: Any, *_: Any, **__: Any) -> Any:
         return schedule(when)
     if isinstance(when, (schedule, crontab)):
         if hasattr(when, "is_due"):
-            raise Unsupported(f"{type(when).__name__}.is_due can't be kept, for nodes go by cron lines: let the task "
-                              "decide whether it has something to do")
+            raise Unsupported(f"{type(when).__name__}.is_due is not supported, because nodes use cron expressions: let "
+                              "the task decide whether it has something to do")
         return when
     raise InvalidSchedule(f"a beat entry's schedule is seconds, a timedelta, crontab() or schedule(), not {when!r}")
 

@@ -36,7 +36,7 @@ class Setting(NamedTuple):
 _STORE: Final = "jobs and results are in callboard's store (--store, CALLBOARD_STORE)"
 _NODE: Final = "it is a setting of callboard's nodes"
 _LOGS: Final = "nodes have logs of their own (--log-format, --log-file)"
-_KEY: Final = "callboard seals and signs by keys of its own: see its manual, Security"
+_KEY: Final = "callboard encrypts and signs with its own keys: see its manual, Security"
 _SERVICES: Final = ("arangodb", "azureblockblob", "cache", "cassandra", "cosmosdbsql", "couchbase", "database",
                     "dynamodb", "elasticsearch", "gcs", "mongodb", "redis", "s3")
 """Result backends: these read further settings than Celery lists."""
@@ -57,22 +57,23 @@ SETTINGS: Final = {setting.name: setting for setting in (
     Setting("worker_max_tasks_per_child", "works", "for a node that has no --recycle-jobs"),
     *(Setting(name, "moot", "plain data is all that is sent and accepted") for name in (
         "accept_content", "result_accept_content", "result_serializer", "event_serializer")),
-    Setting("beat_scheduler", "refused", "a scheduler of one's own, such as that of django-celery-beat, does not run: "
+    Setting("beat_scheduler", "refused", "a custom scheduler, such as that of django-celery-beat, does not run: "
             "write the entries into beat_schedule, or add them with callboard.Scheduler"),
     Setting("beat_*", "moot", "nodes fire the entries"),
-    Setting("broker_transport_options", "refused", "this is of a broker: take it out"),
+    Setting("broker_transport_options", "refused", "this applies only to a broker: remove it"),
     Setting("broker_*", "moot", _STORE),
     Setting("result_extended", "moot", "a job has its name and arguments anyway"),
-    Setting("result_backend_transport_options", "refused", "this is of a result backend: take it out"),
-    Setting("result_failure_expires", "differs", "what failed stays on the failed list"),
+    Setting("result_backend_transport_options", "refused", "this applies only to a result backend: remove it"),
+    Setting("result_failure_expires", "differs", "failed tasks are retained (callboard failed list)"),
     Setting("result_*", "moot", _STORE),
-    Setting("task_store_eager_result", "differs", "what ran eagerly is in no store"),
-    Setting("task_create_missing_queues", "differs", "a push to any queue is taken, also to one that is not declared"),
+    Setting("task_store_eager_result", "differs", "eager results are not stored"),
+    Setting("task_create_missing_queues", "differs", "a push to any queue is accepted, also to one that is "
+                                                     "not declared"),
     Setting("task_queue_max_priority", "moot", "priorities go from -100 to 100"),
     Setting("task_inherit_parent_priority", "differs", "a priority is not inherited"),
-    Setting("task_store_errors_even_if_ignored", "moot", "errors are kept"),
+    Setting("task_store_errors_even_if_ignored", "moot", "errors are always stored"),
     Setting("task_acks_late", "moot", "a task whose node dies runs again anyway"),
-    Setting("task_acks_on_failure_or_timeout", "moot", "what failed is on the failed list"),
+    Setting("task_acks_on_failure_or_timeout", "moot", "failed tasks are retained (callboard failed list)"),
     *(Setting(f"task_{name}_on_worker_lost", "works") for name in ("reject", "retry")),
     *(Setting(f"task_{name}", "moot", _STORE) for name in (
         "compression", "create_missing_queue_type", "create_missing_queue_exchange_type", "default_delivery_mode",
@@ -80,11 +81,11 @@ SETTINGS: Final = {setting.name: setting for setting in (
         "remote_tracebacks", "repr_maxlevels", "send_sent_event", "acks_on_failure", "acks_on_timeout",
         "allow_error_cb_on_chord_header")),
     Setting("event_*", "moot", "nodes have events of their own (callboard events)"),
-    Setting("worker_prefetch_multiplier", "moot", "nodes take as much as they run"),
+    Setting("worker_prefetch_multiplier", "moot", "nodes size their prefetch themselves"),
     Setting("worker_max_memory_per_child", "moot", f"{_NODE}: --recycle-rss-mb"),
     Setting("worker_pool", "moot", f"{_NODE}: --executor"),
     Setting("worker_direct", "differs", "a node has no queue of its own unless it is given one: --queue NAME"),
-    *(Setting(f"worker_{name}", "differs", "a node runs no classes of a worker's")
+    *(Setting(f"worker_{name}", "differs", "a node does not use Celery's worker classes")
       for name in ("agent", "autoscaler", "consumer", "timer")),
     Setting("worker_hijack_root_logger", "moot", _LOGS),
     Setting("worker_log_*", "moot", _LOGS),
@@ -160,25 +161,26 @@ def is_setting(name: str, namespace: str | None) -> bool:
 def problem_of(name: str, value: object) -> str:
     """Return the reason why this value of a setting is unsupported, or "" if it is supported."""
     if name in _SERIALIZERS and isinstance(value, str) and value.lower() in _REFUSED:
-        return f"{name}={value!r} can't be kept, for data from a store is never unpickled: send plain data, with 'json'"
+        return (f"{name}={value!r} is not supported, because data from a store is never unpickled: send plain data, "
+                "with 'json'")
     if name == "task_queues" and isinstance(value, (list, tuple, set)) and any(
             type(queue).__name__ == "Broadcast" for queue in value):  # pyright: ignore[reportUnknownVariableType, reportUnknownArgumentType]
-        return "task_queues can't be kept: there is no Broadcast: give each node a queue, and push to each"
+        return "task_queues is not supported: there is no Broadcast: give each node a queue, and push to each"
     setting = setting_of(name)
     if setting is None or setting.treatment != "refused" or not value or value == DEFAULTS.get(name):
         return ""
     if name.endswith("transport_options") and isinstance(value, dict):
         kept = sorted(str(one) for one in value if one not in _OF_CONNECTIONS)  # pyright: ignore[reportUnknownVariableType]
-        return f"{name} can't be kept: {', '.join(kept)}: {setting.note}" if kept else ""
-    return f"{name} can't be kept: {setting.note}"
+        return f"{name} is not supported: {', '.join(kept)}: {setting.note}" if kept else ""
+    return f"{name} is not supported: {setting.note}"
 
 
 def notice_of(name: str, value: object) -> str:
     """Describe how an accepted value behaves differently from Celery, or return ""."""
     if name == "result_backend" and isinstance(value, str) and value.startswith("django-db"):
-        return f"result_backend={value!r}: django-celery-results gets no rows, for {_STORE}"
+        return f"result_backend={value!r}: django-celery-results gets no rows, because {_STORE}"
     if name in _SERIALIZERS and isinstance(value, str) and value not in ("json", "application/json"):
-        return f"{name}={value!r} is not used: what can be sent is what 'json' takes"
+        return f"{name}={value!r} is not used: only values that 'json' accepts can be sent"
     setting = setting_of(name)
     if setting is None or setting.treatment != "differs" or (name in DEFAULTS and value == DEFAULTS[name]):
         return ""

@@ -147,7 +147,7 @@ def _reference(function: Receiver) -> Callable[[], Receiver | None]:
         return lambda: function
 
 
-_STOPS: Final = "a node tells its jobs' processes that they end, which is worker_process_shutdown"
+_STOPS: Final = "use worker_process_shutdown, which is sent in each worker process when it ends"
 _BEAT: Final = "there is no beat process: nodes fire the entries"
 _POOL: Final = "callboard has executors of its own (--executor)"
 
@@ -163,7 +163,7 @@ task_retry = Signal("task_retry", passed_on=True)
 task_failure = Signal("task_failure", passed_on=True)
 task_rejected = Signal("task_rejected")
 task_received = Signal("task_received")
-task_revoked = Signal("task_revoked", "a cancelled task does not run, and no process is told of it")
+task_revoked = Signal("task_revoked", "a cancelled task does not run, and no process is notified")
 task_unknown = Signal("task_unknown", "a task that a node does not know waits for one that does")
 task_internal_error = Signal("task_internal_error", "what a hook or signal raises is in the node's events")
 # A node and its processes
@@ -187,4 +187,4 @@ eventlet_pool_started = Signal("eventlet_pool_started", _POOL)
 eventlet_pool_preshutdown = Signal("eventlet_pool_preshutdown", _POOL)
 eventlet_pool_postshutdown = Signal("eventlet_pool_postshutdown", _POOL)
 eventlet_pool_apply = Signal("eventlet_pool_apply", _POOL)
-user_preload_options = Signal("user_preload_options", "the command line is callboard's")
+user_preload_options = Signal("user_preload_options", "Celery's command line is not available")

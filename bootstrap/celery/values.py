@@ -81,11 +81,11 @@ def _of_django(value: Any) -> Any:
     model: Any = getattr(sys.modules.get("django.db.models"), "Model", None)
     if model is not None and isinstance(value, model):  # also behind a lazy proxy, such as request.user
         if value.pk is None:
-            raise EncodeError(f"{quoted(value)} has no key yet, by which a node could read it: save it first")
+            raise EncodeError(f"{quoted(value)} has no primary key yet, by which a node could read it: save it first")
         return {"__type__": _ROW, "__value__": f"{value._meta.label_lower}:{value.pk}"}  # noqa: SLF001 - Django documents it
     if type(value).__module__ == "django.utils.functional":
         return str(value)
-    raise EncodeError(f"{type(value).__name__} is no plain data, and can't be sent to a node: {quoted(value)}; send "
+    raise EncodeError(f"{type(value).__name__} is not plain data, and can't be sent to a node: {quoted(value)}; send "
                          "what it is made of, such as an id")
 
 

@@ -122,7 +122,7 @@ class Flow:
     def pushed(self) -> None:
         """Store the mapping from task ids to jobs, and send the publish signals."""
         if self._jobs and not save(default_queue().store, self._id, TASK, self._jobs):
-            warnings.warn(f"the ids of the tasks of {self._id} can't be kept, as the store does not have it: push it "
+            warnings.warn(f"the ids of the tasks of {self._id} can't be stored, as the store does not have it: push it "
                           "outside of a transaction, or once that is committed", NotKept, stacklevel=4)
         for call in self._calls:
             call.tell()

@@ -15,7 +15,7 @@ from callboard.config.sources import Config
 @click.group("cluster", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
 @click.pass_context
 def cluster(ctx: click.Context) -> None:
-    """Change the cluster backend that a store obeys.
+    """Change the cluster backend that elects a store's leader.
 
     \b
       callboard cluster adopt --cluster redis://...
@@ -25,7 +25,7 @@ def cluster(ctx: click.Context) -> None:
 
 
 @cluster.command("adopt", epilog=EXIT_CODES)
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @store_options
 @json_option
 def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
@@ -56,9 +56,11 @@ def adopt(*, yes: bool, as_json: bool, **flags: Any) -> None:
     now = {"cluster_id": cluster_id, "backend": name}
     same = bool(fence.epoch) and before == now  # still sent: it admits terms of a backend that was reset
     if not yes and not same:
-        known = f"{before['backend']} {before['cluster_id']}" if fence.epoch else "nobody yet"
-        click.confirm(f"The store obeys {known}. Let it obey {name} {cluster_id} at {mask_url(url)} from now on?",
+        known = f"{before['backend']} {before['cluster_id']}" if fence.epoch else "no backend yet"
+        click.confirm(f"The store takes leaders from {known}. Switch to {name} {cluster_id} at {mask_url(url)} from "
+                      "now on?",
                       abort=True, err=True)
     client.order(AdoptCluster(cluster_id, name))
     since = "as before" if same else "from now on"
-    say_done(f"the store obeys {name} {cluster_id} {since}", {"before": before, "now": now}, as_json=as_json)
+    say_done(f"the store takes leaders from {name} "
+             f"{cluster_id} {since}", {"before": before, "now": now}, as_json=as_json)

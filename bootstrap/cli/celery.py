@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 @click.group("celery", cls=SubGroup, epilog=EXIT_CODES)
 def celery() -> None:
-    r"""Move from Celery: check what a project uses.
+    r"""Migrate from Celery: check what a project uses.
 
     \b
       callboard celery check proj
@@ -39,7 +39,7 @@ def check(path: str, *, as_json: bool) -> int:
       callboard celery check
       callboard celery check proj --json
 
-    Its code is read, not run, and no file is changed. The exit code is 1 where something can't be kept.
+    Its code is read, not run, and no file is changed. The exit code is 1 if something is not supported.
     """
     from callboard.celery.check.findings import with_problems  # noqa: PLC0415 - `callboard --help` needs none of it
     from callboard.celery.check.project import look_at  # noqa: PLC0415 - as above
@@ -61,13 +61,13 @@ def check(path: str, *, as_json: bool) -> int:
 
 
 def _say_all(found: Sequence[Finding]) -> None:
-    for treatment, heading in (("refused", "Can't be kept"), ("differs", "Differs")):
+    for treatment, heading in (("refused", "Not supported"), ("differs", "Differs")):
         if some := [one for one in found if one.treatment == treatment]:
             say(f"\n{heading}:")
             _say_each(some)
     if moot := dict.fromkeys(one.what for one in found if one.treatment == "moot"):
         say()
-        say(wrapped(printable(f"Not needed, and passed over: {', '.join(moot)}"), room(), 2))
+        say(wrapped(printable(f"Not needed, and ignored: {', '.join(moot)}"), room(), 2))
 
 
 def _say_each(found: Iterable[Finding]) -> None:

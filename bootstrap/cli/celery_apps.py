@@ -78,8 +78,8 @@ def disagreement(config: Config, of_django: str | None) -> str:
 def tell_if_overlooked(config: Config, specs: Iterable[JobSpec], warn: Callable[[str], None]) -> None:
     """Warn if a started node has Celery tasks although its app was not consulted for settings."""
     if any(spec.name == _OF_EACH_APP for spec in specs) and None in (config.get("queues"), config.get("store")):
-        warn("none of the modules of --app has the Celery app, so this node does not go by its task_default_queue and "
-             "task_queues, nor by Django's store: name that module too, as in --app proj.celery")
+        warn("none of the modules of --app has the Celery app, so this node does not use its task_default_queue and "
+             "task_queues, nor Django's store: name that module too, as in --app proj.celery")
 
 
 def speaks_of_celery(modules: Iterable[str]) -> bool:

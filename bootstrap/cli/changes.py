@@ -16,18 +16,18 @@ from callboard.core.text.printable import span
 
 @click.command("changes", epilog=EXIT_CODES)
 @click.option("--since", type=Seconds(0.0), default=KEPT_MS / 1000, metavar="SECONDS",
-              help="Only the changes of so long a time, such as 2h. Default: all that are kept, a week's.")
-@click.option("--about", metavar="NAME", help="Only the orders about this queue, key, node or cron entry.")
+              help="Only changes within this period, such as 2h. Default: all that are retained (one week).")
+@click.option("--about", metavar="NAME", help="Only admin commands about this queue, key, node or cron entry.")
 @store_options
 @json_option
 def changes(since: float, about: str | None, *, as_json: bool, **flags: Any) -> None:
-    """List what changed: deploys, orders and who gave them, leaders.
+    """List deploys, leader changes, and admin commands with their authors.
 
     \b
       callboard changes --since 2h
       callboard changes --about exports     who paused it?
 
-    The newest comes last, and each says what was before. They are read from the store: no node has to run.
+    The newest comes last, and each shows the previous value. They are read from the store: no node has to run.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     found = read_changes(client_of(Config(flags)).store)
     since_ms = min(since * 1000, KEPT_MS)

@@ -99,7 +99,7 @@ def say_raised(error: BaseException, *, debug: bool) -> int:
     from callboard.backends.executors.job_runner import describe  # noqa: PLC0415 - as in load
 
     if isinstance(error, BdbQuit):
-        hint("the debugger was left, and the job with it")
+        hint("the debugger was quit, which ended the job")
         return 1
     click.echo(printable_lines(describe(error).traceback), err=True, nl=False)
     if debug:

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
                                               "PostgreSQL that keeps their jobs.")
 @json_option
 def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
-    """Write an application's first files: jobs, settings, and what runs a node.
+    """Create starter files: jobs, settings and deployment.
 
     \b
       callboard init
@@ -41,8 +41,8 @@ def init(folder: str, *, module: str, compose: bool, as_json: bool) -> None:
     A file that is there already stays as it is.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     if not module.isidentifier() or module in sys.stdlib_module_names:
-        raise InvalidArgument(f"--module {module!r}: it has to be a name that Python can import, and none "
-                              "of its own modules")
+        raise InvalidArgument(f"--module {module!r}: it has to be a name that Python can import, and not one of "
+                              "Python's own modules")
     place = Path(folder).absolute()
     place.mkdir(parents=True, exist_ok=True)
     files = _Files(place)
@@ -158,13 +158,13 @@ def _say_next(place: Path, options: Sequence[str], *, compose: bool) -> None:
     if compose:
         lines += [("docker compose up --build --detach", "nodes, and their database"),
                   ("docker compose exec node callboard push greet --arg name=Ada", ""),
-                  ("docker compose exec node callboard events", "what it said")]
+                  ("docker compose exec node callboard events", "the job's output")]
     else:
-        lines += [(f"callboard node{app}", "runs jobs until Ctrl-C; --reload starts it anew when you save a file"),
+        lines += [(f"callboard node{app}", "runs jobs until Ctrl-C; --reload restarts it when you save a file"),
                   (f"callboard push greet --arg name=Ada{app}", "in another terminal"),
-                  ("callboard events", "what it said")]
+                  ("callboard events", "the job's output")]
         if WINDOWS:
-            lines.append(("callboard service install", "if a node shall start with the machine"))
+            lines.append(("callboard service install", "to start a node at boot"))
     wide = max(len(command) for command, _ in lines)
     say("Next:")
     for command, what in lines:

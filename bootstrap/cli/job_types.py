@@ -35,7 +35,7 @@ _OTHERS: Final = "(others)"
 @store_options
 @json_option
 def history(span: str, *, as_json: bool, **flags: Any) -> None:
-    """Show which job type eats the time, and how that was yesterday.
+    """Show run time by job type, compared with an earlier period.
 
     \b
       callboard history

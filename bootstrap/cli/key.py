@@ -27,14 +27,14 @@ if TYPE_CHECKING:
 @click.group("key", cls=SubGroup, invoke_without_command=True, epilog=EXIT_CODES)
 @click.pass_context
 def key(ctx: click.Context) -> None:
-    """See who waits for which key; stop a key in all queues, and start it again.
+    """List limit keys and their backlogs; stop or start a key in all queues.
 
     \b
       callboard key list
       callboard key stop stripe --for 30m --reason "503 from their side"
       callboard key start stripe
 
-    Jobs have keys by limit=KEY. `callboard limit --key` sets how many of them run.
+    A job gets a key with limit=KEY. `callboard limit --key` sets how many of them run.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     if ctx.invoked_subcommand is None:
         click.echo(ctx.get_help())
@@ -96,10 +96,11 @@ def _plain_tenant(one: TenantWait) -> dict[str, Any]:
 
 @key.command("stop", epilog=EXIT_CODES)
 @click.argument("name", metavar="KEY")
-@click.option("--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after so long: 90s, 30m, 2h.")
-@click.option("--until", metavar="WHEN", help="Start again then: 2030-01-31T14:30+01:00. Without an offset it is UTC, "
-              "with a warning.")
-@click.option("--reason", default="", metavar="TEXT", help="Why, for those who see it stopped.")
+@click.option("--for", "for_s", type=Seconds(0.001), metavar="TIME", help="Start again after this duration: 90s, "
+                                                                          "30m, 2h.")
+@click.option("--until", metavar="WHEN", help="Start again at this time: 2030-01-31T14:30+01:00. Without an offset it "
+              "is UTC, with a warning.")
+@click.option("--reason", default="", metavar="TEXT", help="The reason, which is shown with the stop.")
 @click.option("--replace", is_flag=True, help="Also replace a stop of this key that ends later, or has no end.")
 @store_options
 @json_option
@@ -122,7 +123,7 @@ def stop(name: str, *, for_s: float | None, until: str | None, reason: str, repl
     client.stop_key(name, until=end, reason=reason, replace=replace)
     uses = key_uses(client.store)
     view, waiting = uses.view(name), uses.behind(name)
-    told = "stopped no more" if view.stop is None else told_stop(view.stop, uses.waits.keys.now_ms)
+    told = "no longer stopped" if view.stop is None else told_stop(view.stop, uses.waits.keys.now_ms)
     say_done(f"{name} is {told}. Waiting for it: {count(waiting, 'job')}", _plain(view), as_json=as_json)
     if not (waiting or view.holding or view.limit or uses.waits.counted_ms):
         near = did_you_mean(name, [one.name for one in uses.views if one.name != name])
@@ -133,7 +134,7 @@ def _when(text: str) -> datetime:
     try:
         found = datetime.fromisoformat(text)
     except ValueError:
-        raise click.BadParameter(f"{text!r} is no instant: write 2030-01-31T14:30+01:00, or use --for 30m",
+        raise click.BadParameter(f"{text!r} is not a date and time: write 2030-01-31T14:30+01:00, or use --for 30m",
                                  param_hint="--until") from None
     if found.tzinfo is not None:
         return found

@@ -21,13 +21,13 @@ def limit_key(client: Client, *, key: str | None, running: int | None, rate: int
     if key is None and (given or per is not None or off):
         raise click.UsageError("name a queue, or a key with --key")
     if off and given:
-        raise click.UsageError("--off lifts the limits, so it goes with no other")
+        raise click.UsageError("--off removes the limits, so it takes no other option")
     if per is not None and rate is None:
-        raise click.UsageError("--per says within how many seconds --rate jobs begin: give both")
+        raise click.UsageError("--per is the period of --rate, in seconds: give both")
     if key is not None and (given or off):
         client.limit_key(key, running=running, rate=rate, per=per or 1.0)
     rows = [row for row in client.store.key_limits() if row.limit is not None and key in {None, row.key}]
-    none = f"{key}: one job at a time, unless a family of it has limits" if key else "no key has limits"
+    none = f"{key}: one job at a time, unless a matching key prefix has limits" if key else "no key has limits"
     told = "\n".join(map(_told, rows)) or none
     say_done(told, {row.key: _plain(row) for row in rows}, as_json=as_json)
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 @store_options
 @json_option
 def replay(job_id: str, *, debug: bool, trace: bool, as_json: bool, **flags: Any) -> int:
-    """Run a job of the store here and now, and write nothing back.
+    """Run a stored job in this process, without writing to the store.
 
     \b
       callboard replay 01893... --app myapp.jobs
@@ -86,7 +86,7 @@ def _row(store: JobStore, job_id: str) -> JobRecord:
         raise unknown(job_id)
     if row.line == debounce.LINE:
         raise NotFound(f"job {job_id} is still being debounced, so its arguments may change: replay it once it is due, "
-                       f"which `callboard why {job_id}` tells", job_id)
+                       f"which `callboard why {job_id}` shows", job_id)
     if row.name == FLOW_NAME:
         raise UsageError(f"job {job_id} is a workflow, which runs nothing itself: replay one of its steps, which "
                          f"`callboard job {job_id}` names")

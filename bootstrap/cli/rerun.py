@@ -19,14 +19,14 @@ from callboard.core.text.printable import printable
 @store_options
 @json_option
 def rerun(flow: str, step: str, *, as_json: bool, **flags: Any) -> None:
-    """Do a step of a workflow once more, and all that follows from it.
+    """Rerun a workflow step and all steps that depend on it.
 
     \b
       callboard rerun nightly-7 load
 
-    They run as if they never had. To go on after a failure, with what was done, there is `callboard failed retry`.
+    They run from scratch. To continue after a failure and keep completed work, use `callboard failed retry`.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     client_of(Config(flags)).queue.rerun(flow, step)
-    say_done(printable(f"step {step} of {flow} is to be done again, and what follows from it; "
-                       f"`callboard job {shlex.quote(flow)}` shows how far they are"),
+    say_done(printable(f"step {step} of {flow} will run again, with the steps that depend on it; "
+                       f"`callboard job {shlex.quote(flow)}` shows their progress"),
              {"id": flow, "step": step}, as_json=as_json)

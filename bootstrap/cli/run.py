@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 @json_option
 def run(name: str, *, texts: tuple[str, ...], jsons: tuple[str, ...], debug: bool, trace: bool, as_json: bool,
         **flags: Any) -> int:
-    """Run one job here and now, once, and print what it returned.
+    """Run a job once in this process and print its result.
 
     \b
       callboard run send_email --arg to=a@b --app myapp.jobs

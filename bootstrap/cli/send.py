@@ -18,7 +18,7 @@ ANSWERED = 4
 """The exit code if the event was already sent, or its wait has timed out."""
 
 
-@click.command("send", epilog=f"{EXIT_CODES} {ANSWERED}: it had its answer already.")
+@click.command("send", epilog=f"{EXIT_CODES} {ANSWERED}: the event was already sent, or its wait timed out.")
 @click.argument("job_id", metavar="ID")
 @click.argument("name")
 @click.argument("value", required=False, default="true")
@@ -53,9 +53,9 @@ def _value(text: str) -> Any:
         return json.loads(text, parse_constant=_no_number)
     except (ValueError, RecursionError) as error:
         why = error if isinstance(error, ValueError) else "it is nested too deeply"
-        raise InvalidArgument(f"the value {text[:60]!r} is no JSON: {why}. Write true, false, a number, or a text with "
-                              "quotes of its own, as in '\"yes\"'", cause=error) from error
+        raise InvalidArgument(f"the value {text[:60]!r} is not valid JSON: {why}. Write true, false, a number, or a "
+                              "text with quotes of its own, as in '\"yes\"'", cause=error) from error
 
 
 def _no_number(word: str) -> NoReturn:
-    raise ValueError(f"{word} is no number")
+    raise ValueError(f"{word} is not a number")

@@ -23,17 +23,17 @@ _NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
 
 def _checked(_ctx: click.Context, _option: click.Parameter, name: str) -> str:
     if not _NAME.fullmatch(name):
-        raise InvalidArgument(f"--name {name!r}: use up to 64 letters, digits, and . _ - behind the first")
+        raise InvalidArgument(f"--name {name!r}: use up to 64 letters, digits, and . _ - after the first")
     return name
 
 
 _name_option: Final = click.option("--name", default="callboard", show_default=True, metavar="NAME", callback=_checked,
-                                   help="Of the service.")
+                                   help="The service's name.")
 
 
 @click.group("service", cls=SubGroup, epilog=EXIT_CODES)
 def service() -> None:
-    """On Windows: have a node run as a service. It needs an administrator's terminal.
+    """Run a node as a Windows service. It needs an administrator's terminal.
 
     \b
       callboard service install
@@ -44,12 +44,12 @@ def service() -> None:
 @service.command("install", epilog=EXIT_CODES)
 @_name_option
 def install(name: str) -> None:
-    """Make a service that runs `callboard node` in this folder, as you, from the machine's start on.
+    """Install a service that runs `callboard node` in this folder, under your account, at boot.
 
     \b
       callboard service install
 
-    The node has the settings of the folder's callboard.toml, and logs to NAME.log there. To stop the service stops the
+    The node has the settings of the folder's callboard.toml, and logs to NAME.log there. Stopping the service stops the
     node as Ctrl-C does.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     here, folder = services(), Path.cwd()
@@ -67,7 +67,7 @@ def install(name: str) -> None:
 @service.command("remove", epilog=EXIT_CODES)
 @_name_option
 def remove(name: str) -> None:
-    """Stop the service, and remove it. Running jobs have their grace.
+    """Stop the service, and remove it. Running jobs get the grace period to finish.
 
     \b
       callboard service remove

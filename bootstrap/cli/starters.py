@@ -26,10 +26,10 @@ if __name__ == "__main__":
 '''
 
 _SETTINGS: Final = Template("""\
-# For the nodes, commands and programs in this folder. `callboard doctor` shows what holds, and where it comes from.
+# For the nodes, commands and programs in this folder. `callboard doctor` shows each value and its source.
 app = ["$module"]                    # modules that define jobs
-store = "sqlite:///callboard.db"  # where jobs are kept. An address with a password belongs into CALLBOARD_STORE
-queues = ["default:5"]            # NAME:SLOTS: how many jobs of a queue run side by side
+store = "sqlite:///callboard.db"  # where jobs are kept. An address with a password belongs in CALLBOARD_STORE
+queues = ["default:5"]            # NAME:SLOTS: how many jobs of a queue run at once
 """)
 
 _UNIT: Final = Template("""\
@@ -39,7 +39,7 @@ _UNIT: Final = Template("""\
 Description=callboard node
 Wants=network-online.target
 After=network-online.target
-# A store that is away for long must not end the tries to start again.
+# Keep restarting, however long the store is unavailable.
 StartLimitIntervalSec=0
 
 [Service]
@@ -49,15 +49,15 @@ WorkingDirectory=$folder
 # CALLBOARD_STORE=... and CALLBOARD_CLUSTER=..., with passwords: owner root, mode 0600. The file may be missing.
 EnvironmentFile=-/etc/callboard/node.env
 ExecStart=$program node --node-id %H $options--stop-grace 30 --log-format json
-# SIGTERM is for the node alone, which lets its children finish; what is left at the end is killed.
+# SIGTERM is for the node alone, which lets its worker processes finish; what is left at the end is killed.
 KillMode=mixed
 # A job that the kernel kills for memory is one lost run. By default, systemd would stop the whole node for it.
 OOMPolicy=continue
-# 30 s for what runs, and 20 s for the last answers, the session's end and the actors.
+# 30 s for running jobs, and 20 s to store their results, end the session and stop the actors.
 TimeoutStopSec=60
 Restart=on-failure
 RestartSec=2
-# 2: a setting is wrong, and the next start would say the same.
+# 2: a setting is wrong, and the next start would fail too.
 RestartPreventExitStatus=2
 # Where the node's socket is: `XDG_RUNTIME_DIR=/run/callboard callboard status`, as the same user.
 RuntimeDirectory=callboard
@@ -121,7 +121,7 @@ services:
     image: postgres:17
     environment:
       POSTGRES_USER: callboard
-      POSTGRES_PASSWORD: ${DB_PASSWORD:?it stands in .env}
+      POSTGRES_PASSWORD: ${DB_PASSWORD:?set it in .env}
     volumes:
       - db:/var/lib/postgresql/data
     healthcheck:

@@ -120,7 +120,7 @@ def reseal(*, as_json: bool, **flags: Any) -> int:
     \b
       callboard state reseal
 
-    Run it before you remove an old key. Jobs may run meanwhile. A state that no key opens stays as it is, and the
+    Run it before you remove an old key. Jobs may run meanwhile. A state that no key decrypts stays as it is, and the
     command fails.
     """  # noqa: D301 - \b is click's mark for a paragraph that stays as it is
     store, resealed, unreadable = client_of(Config(flags)).store, 0, list[str]()

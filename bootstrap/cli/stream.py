@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
 @click.command("stream", epilog=EXIT_CODES)
 @click.argument("job_id", metavar="ID")
-@click.option("--after", metavar="PIECE", help="Begin behind the piece with this id; --json shows the ids.")
-@click.option("--no-follow", is_flag=True, help="Print what is there, and end.")
+@click.option("--after", metavar="PIECE", help="Start after the piece with this id; --json shows the ids.")
+@click.option("--no-follow", is_flag=True, help="Print what was emitted so far, and exit.")
 @store_options
 @json_option
 def stream(job_id: str, after: str | None, *, no_follow: bool, as_json: bool, **flags: Any) -> int:
-    """Print what a job emits, as it comes.
+    """Follow the stream that a job emits.
 
     \b
       callboard stream chat:17

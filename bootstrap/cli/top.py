@@ -15,19 +15,19 @@ from callboard.core.errors import UsageError
 
 @click.command("top", epilog=EXIT_CODES)
 @click.option("--every", type=Seconds(0.2), metavar="SECONDS", default=2.0, show_default=True,
-              help="Read the store again so often.")
+              help="The refresh interval.")
 @store_options
 def top(*, every: float, **flags: Any) -> None:
-    """Watch queues in a terminal, and pause, scale and retry them by keys.
+    """Watch, pause, scale and retry queues in a terminal.
 
     \b
       callboard top
 
     \b
       up, down   choose a queue
-      p          pause it, or let it go on
+      p          pause or resume it
       + and -    slots on each node
-      r          retry its failed jobs, after a question
+      r          retry its failed jobs, after confirmation
       q          quit
 
     It needs prompt_toolkit: pip install prompt_toolkit. In a script, use `callboard status --json`.

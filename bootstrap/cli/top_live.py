@@ -146,7 +146,7 @@ class Top:
     def _retry(self, queue: QueueView) -> None:
         """Ask to retry the failed jobs shown. Jobs that fail after that are not included."""
         if not queue.failed:
-            self._said = f"no job of {queue.queue} is on the failed list"
+            self._said = f"{queue.queue} has no failed jobs"
             return
 
         asked = RetryAllFailed(queue.queue, None if self._snapshot is None else self._snapshot.now_ms)

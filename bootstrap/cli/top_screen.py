@@ -27,7 +27,7 @@ _NAME: Final = 14
 _NUMBERS: Final = (9, 7, 9, 5)
 _NEXT: Final = 16
 _LEAST: Final = 5
-"""Minutes in the smallest chart; without room for them there is none."""
+"""The minutes in the smallest chart. If they don't fit, no chart is drawn."""
 
 
 class Place(NamedTuple):

@@ -128,8 +128,8 @@ def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
         login = _before_host(rest)[0]
         if login.endswith(_MASK):
             raise InvalidArgument(f"this {scheme}:// address has {_MASK} in place of its password, as jobs find it in "
-                                  "their environment: what they start gets it whole if the node's setting job_secrets "
-                                  "names the variable")
+                                  "their environment: their subprocesses get the full address if the node's setting "
+                                  "job_secrets names the variable")
         if any(mark in login for mark in _ENDS_LOGIN):
             raise InvalidArgument(f"the user or password in a {scheme}:// address has a / ? # or @ in it: write them "
                                   "as %2F %3F %23 %40")
@@ -139,8 +139,8 @@ def service_of(url: str, what: Literal["store", "cluster"]) -> Service:
                             "sqlite:///FILE")
     near = " (did you mean 'mysql'?)" if scheme.startswith("mysql") else did_you_mean(scheme, known)
     services = ", etcd://, consul://, zookeeper://" if what == "cluster" else ""
-    raise UnknownOption(f"{mask_url(url)!r} is no {what} address{near}; use sqlite:///FILE, postgresql://, mariadb://, "
-                        f"mysql://, redis://{services} or memory://")
+    raise UnknownOption(f"{mask_url(url)!r} is not a {what} address{near}; use sqlite:///FILE, postgresql://, "
+                        f"mariadb://, mysql://, redis://{services} or memory://")
 
 
 def check_memory(store: str, cluster: str) -> None:
@@ -161,8 +161,8 @@ def sqlite_path(url: str) -> str:
     address, mark, query = split_table(url)[0].partition("?")
     path = address.removeprefix("sqlite://").removeprefix("/")
     if ":memory:" in path or "mode=memory" in query:
-        raise UnknownOption(f"{mask_url(url)!r}: SQLite's own memory is one connection's alone; for jobs in the "
-                            "memory of this process use memory://")
+        raise UnknownOption(f"{mask_url(url)!r}: an in-memory SQLite database is private to one connection; for jobs "
+                            "in the memory of this process use memory://")
     if not path or not url.startswith("sqlite:///"):
         raise UnknownOption(f"{mask_url(url)!r} names no file: use sqlite:///relative.db or sqlite:////absolute/path.db")
     if mark:

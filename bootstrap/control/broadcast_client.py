@@ -227,12 +227,12 @@ class BroadcastEvents:
                     raise
                 continue
             if not isinstance(answer, EventPage):
-                raise CodecError(f"{type(answer).__name__} came for a page of events")
+                raise CodecError(f"expected a page of events, got {type(answer).__name__}")
             return answer if self._sealing is None or not answer.sealed else self._opened(self._sealing, answer.sealed)
         raise AssertionError  # unreachable: the last try returns or raises
 
     def _opened(self, sealing: KeyFingerprints, sealed: bytes) -> EventPage:
         page = decode_message(sealing.open(sealed, SEALED_EVENTS, self._boot_id))
         if not isinstance(page, EventPage):
-            raise CodecError(f"{type(page).__name__} was sealed as a page of events")
+            raise CodecError(f"expected a page of events in the decoded reply, got {type(page).__name__}")
         return page

@@ -74,7 +74,7 @@ class AdminCommands:
         with suppress(QueueError):  # it is in force, and nodes find it in the store
             heard = self._tell(store, _told(order, by, answer.count))
         if not heard:
-            _LOG.info("order given: %s", order_event(order, by, answer.count))
+            _LOG.info("admin command: %s", order_event(order, by, answer.count))
         return answer
 
     def _tell(self, store: JobStore, given: OrderGiven) -> bool:
@@ -96,7 +96,7 @@ def carry_out(store: JobStore, order: Message, told: Told | None = None, *, by: 
     """Apply a command and record the change. Arguments as for `AdminCommands.give`; `sleep` as for `act_on`."""
     answer = obey(store, order, by or this_user(), _lost, told, sleep=sleep) if isinstance(order, ORDERS) else None
     if not isinstance(answer, Done):
-        raise InvalidArgument(f"{type(order).__name__} is no order; those are "
+        raise InvalidArgument(f"{type(order).__name__} is not an admin command; expected one of "
                               f"{', '.join(kind.__name__ for kind in ORDERS)}")
     if answer.text and (isinstance(order, (PurgeQueue, PurgeTenant)) or (isinstance(order, StopKey) and order.stopped)):
         _LOG.warning("%s", answer.text)  # their callers get only a number, or nothing
@@ -114,7 +114,7 @@ def entry_saved(store: JobStore, row: ScheduleRow, was: Sequence[ScheduleRow], b
 
 
 def _lost(error: QueueError) -> None:
-    _LOG.warning("the order holds, but is missing in the list of changes: %s", error)
+    _LOG.warning("the admin command took effect, but is missing in the list of changes: %s", error)
 
 
 def broadcasts_to(cluster: str, store: str) -> BroadcastClient:

@@ -86,7 +86,14 @@ class ZooKeeperClusterConfig:
 
 
 class RedisCluster(Cluster):
-    """A `Cluster` on Redis, made from a `RedisClusterConfig`."""
+    """A `Cluster` on Redis, made from a `RedisClusterConfig`.
+
+    Args:
+        config: The service's address and credentials, and this member's node id.
+
+    Raises:
+        UsageError: A setting is invalid.
+    """
 
     def __init__(self, config: RedisClusterConfig) -> None:
         """Validate the settings without connecting. Raises UsageError."""
@@ -96,7 +103,14 @@ class RedisCluster(Cluster):
 
 
 class EtcdCluster(Cluster):
-    """A `Cluster` on etcd, made from an `EtcdClusterConfig`."""
+    """A `Cluster` on etcd, made from an `EtcdClusterConfig`.
+
+    Args:
+        config: The service's address and credentials, and this member's node id.
+
+    Raises:
+        UsageError: A setting is invalid.
+    """
 
     def __init__(self, config: EtcdClusterConfig) -> None:
         """Validate the settings without connecting. Raises UsageError."""
@@ -105,7 +119,14 @@ class EtcdCluster(Cluster):
 
 
 class ConsulCluster(Cluster):
-    """A `Cluster` on Consul, made from a `ConsulClusterConfig`."""
+    """A `Cluster` on Consul, made from a `ConsulClusterConfig`.
+
+    Args:
+        config: The service's address and credentials, and this member's node id.
+
+    Raises:
+        UsageError: A setting is invalid.
+    """
 
     def __init__(self, config: ConsulClusterConfig) -> None:
         """Validate the settings without connecting. Raises UsageError."""
@@ -114,7 +135,14 @@ class ConsulCluster(Cluster):
 
 
 class ZooKeeperCluster(Cluster):
-    """A `Cluster` on ZooKeeper, made from a `ZooKeeperClusterConfig`."""
+    """A `Cluster` on ZooKeeper, made from a `ZooKeeperClusterConfig`.
+
+    Args:
+        config: The service's address and credentials, and this member's node id.
+
+    Raises:
+        UsageError: A setting is invalid.
+    """
 
     def __init__(self, config: ZooKeeperClusterConfig) -> None:
         """Validate the settings without connecting. Raises UsageError."""

@@ -90,7 +90,7 @@ class _ReadOnlyStore:
 
     def throttle(self, job_id: str, after_s: float) -> None:
         del job_id
-        self._left.tell(f"not held up: what else is under this job's keys, for {after_s:g} s")
+        self._left.tell(f"not delayed: other jobs with this job's keys, for {after_s:g} s")
 
     def _refuse_pushed(self, job_ids: Sequence[str]) -> None:
         for job in self._left.pushed:

@@ -31,7 +31,7 @@ def send(store: JobStore, job_id: str, name: str, value: object, connection: obj
                        f"it is enqueued. It is due {due}; send the event after that", job.id)
     if job is not None and job.body.startswith(SEALED):  # the first event wins: a later one could not repair it
         raise UsageError(f"the event {name!r} was not sent, as job {flow_of(job_id)} could not read it: this process "
-                         "has not the payload key that the job was pushed with, or has one and the job has none "
+                         "does not have the payload key that the job was pushed with, or has one and the job has none "
                          "(CALLBOARD_PAYLOAD_KEY)")
     if job is not None and job.id == job_id and connection is None and _woke(store, job, name, value):
         return True

@@ -1,4 +1,4 @@
-"""Building job records for a push, from a local definition or from the spec that a live node reports."""
+"""Building job ids and records for a push, from a local definition or from the spec that a live node reports."""
 
 from __future__ import annotations
 

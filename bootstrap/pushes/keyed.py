@@ -1,4 +1,4 @@
-"""Pushing jobs whose keys or tags are made of their arguments: each has options of its own."""
+"""Pushes of jobs whose keys or tags derive from their arguments, so that each has its own options."""
 
 from __future__ import annotations
 

@@ -40,7 +40,7 @@ def rerun(store: JobStore, flow_id: str, step: str) -> None:
     if plan is None or not plan.steps:
         raise _unknown(flow_id)
     if state is JobState.CANCELLED:
-        raise Conflict(f"workflow {flow_id} was cancelled, and stays so: push it anew", job=flow_id)
+        raise Conflict(f"workflow {flow_id} was cancelled, and stays so: push it again", job=flow_id)
     steps = following(plan, text(step, "a step's name"))
     if not steps:
         names = [one.family for one in plan.steps]
@@ -65,8 +65,8 @@ def _ended_jobs(store: JobStore, flow_id: str, steps: Sequence[StepPlan]) -> lis
     if other is None:
         return ids
     if store.job_states([other]).get(other, JobState.FORGOTTEN) is JobState.FORGOTTEN:
-        raise NotFound(f"job {other} is not kept any more, and can't be done once more: push the workflow anew", other)
-    raise Conflict(f"job {other} would be done once more, and is under way: wait for it, or `callboard cancel {other}` "
+        raise NotFound(f"job {other} is not kept any more, and can't be rerun: push the workflow again", other)
+    raise Conflict(f"job {other} would be rerun, and is under way: wait for it, or `callboard cancel {other}` "
                    "first", job=other)
 
 
@@ -76,7 +76,7 @@ def _drops(store: JobStore, flow_id: str, job_ids: Sequence[str]) -> Iterator[Dr
         names = stored.names_of(store, job_id)
         if stored.has_added(names):
             raise Conflict(f"job {job_id} has added jobs to the workflow, and would add them again: rerun what it has "
-                           "added, or push the workflow anew", job=job_id)
+                           "added, or push the workflow again", job=job_id)
         yield Drop(AWAITS, job_id)
         yield from (Drop(EVENT, event_id(flow_id, name.removeprefix(memory.EVENT))) for name in names
                     if name.startswith(memory.EVENT))

@@ -32,9 +32,9 @@ WRITE_S: Final = 10.0
 LINES_MAX: Final = 2_000
 """The maximum events buffered for one follower. Further ones are counted and dropped."""
 LINE_CHARS_MAX: Final = 64 << 10
-"""Limit of an event's JSON; of a longer one only the main fields are sent."""
+"""The size limit of an event's JSON. Longer events are sent with only their main fields."""
 OUT_LOW_BYTES: Final = 64 << 10
-"""Events are encoded when less than this waits to be sent."""
+"""The size of the send buffer below which more events are encoded."""
 _MAIN_FIELDS: Final = ("time", "level", "event", "actor", "node", "job")
 
 
@@ -169,7 +169,7 @@ class Connection:
         self.deadline_s = now_s + ANSWER_S
 
     def answer(self, message: Message, now_s: float) -> bool:
-        """Send an answer, or a refusal where it is too long; returns as write does."""
+        """Send an answer, or a refusal if it is too long. The result is that of `write`."""
         try:
             data = frame(message)
         except (PayloadTooLarge, Unserialisable) as error:

@@ -213,7 +213,7 @@ class ControlServer:
         try:
             new = self._socket.renewed()
         except (Unavailable, OSError) as error:  # tried again at the next check
-            self._emit("control.failed", error=f"the socket's file was removed, and can't be made anew: {error}"[:500])
+            self._emit("control.failed", error=f"the socket's file was removed, and can't be recreated: {error}"[:500])
             return
         if new is not None:
             self._selector.unregister(self._socket.listener)
@@ -264,7 +264,7 @@ class ControlServer:
             if len(self._connections) < CONNECTIONS_MAX:
                 return True
             if oldest.reading and oldest.rested_s == rested_s:
-                self._refuse("too slow, and others wait for the place")
+                self._refuse("too slow, and other clients are waiting")
                 self._drop(oldest)
                 return True
 
@@ -284,7 +284,7 @@ class ControlServer:
         elif not connection.read(now_s):
             self._drop(connection)
         elif connection.stream is not None and len(connection.buffer):
-            self._refuse("spoke while it was following events")
+            self._refuse("sent data while it was following events")
             self._drop(connection)
         else:
             self._next(connection)
@@ -354,7 +354,7 @@ class ControlServer:
             beat = isinstance(message, AskStatus) and message.beat
             self._ask(connection, message, now_s, HEARTBEAT if beat else DISPATCHER)
         else:
-            raise CodecError(f"{type(message).__name__} is no request")
+            raise CodecError(f"{type(message).__name__} is not a request")
 
     def _done(self, connection: Connection, alive: bool) -> None:  # noqa: FBT001 - what write and answer return
         if not alive:

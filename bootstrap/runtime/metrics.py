@@ -53,7 +53,7 @@ class NodeMetrics(Collector):
         """Yield all metric families."""
         parts = self._parts
         yield from _of_jobs(parts, self._specs)
-        slots = GaugeMetricFamily("callboard_node_slots", "Jobs that this node runs side by side", labels=["pool"])
+        slots = GaugeMetricFamily("callboard_node_slots", "Jobs that this node runs at once", labels=["pool"])
         busy = GaugeMetricFamily("callboard_node_busy_slots", "Slots of this node that run a job", labels=["pool"])
         for pool in list(parts.pools.values()):
             slots.add_metric([pool.report.name], pool.report.slots)

@@ -50,7 +50,7 @@ class Monitor(Listener):
         """Check only the node's own actors: a store outage is no reason to kill a node."""
         supervisor = self._parts.directory.ref(SUPERVISOR)
         if supervisor is None:
-            return said(HTTPStatus.OK, "it starts")
+            return said(HTTPStatus.OK, "it is starting")
         try:
             supervisor.ask(Hello("monitor"), timeout=ANSWER_S)
         except (pykka.ActorDeadError, pykka.Timeout):
@@ -63,7 +63,7 @@ class Monitor(Listener):
         if not self._stopping and parts.serving[0]:
             found = next((view for view in parts.store.sessions() if view.info.boot_id == parts.info.boot_id), None)
         if self._stopping:
-            why = "it stops, and takes nothing new"
+            why = "it is stopping, and takes nothing new"
         elif found is None:
             why = "it has no session with the store: it starts, or waits for the store"
         elif found.draining:

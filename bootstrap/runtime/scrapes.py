@@ -58,4 +58,4 @@ class StoreReading(Generic[T]):
     def _tell(self, why: str) -> None:
         if not self._away:
             self._away = True
-            _LOG.warning("/metrics is without the store's numbers until it answers again: %s", why)
+            _LOG.warning("/metrics omits the store's metrics until it answers again: %s", why)

@@ -1,4 +1,4 @@
-"""What a job runs by `JobContext.run`: always a workflow, for only of their ends does the leader hear."""
+"""Child jobs of `JobContext.run`. Each is pushed as a workflow, because the leader tracks only workflows' ends."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ if TYPE_CHECKING:
 
 
 def new_id() -> str:
-    """An id for it, by which the leader knows that a job waits."""
+    """Return a new child id. Its prefix shows the leader that a parent is waiting."""
     return CHILD + new_job_id()
 
 
 def check(what: object, called: str) -> None:
-    """Raise InvalidArgument for what can't be a child."""
+    """Raise InvalidArgument if `what` can't run as a child job."""
     if not _is_workflow(what) and (definition := bound_job(what).definition).options.unique is not None:
         raise InvalidArgument(f"{called} can't start {definition.name!r}, which is unique: another job may hold its "
                               "key; take `unique` off the job, and give it to the pushes that need it")
@@ -88,7 +88,7 @@ class _Linked(NamedTuple):
 
 def push(child_id: str, what: object, parent: JobContext, options: Mapping[str, Any],
          link: Callable[[str], None]) -> None:
-    """Push a child, unless it is there. `link` gets the name of its last step first. Raises as `Queue.push`."""
+    """Push a child, unless it exists. `link` gets the name of its last step first. Raises as `Queue.push`."""
     flow, given = _as_workflow(what, parent, options, "job.run")
     given["id"] = child_id
     Queue(store_of_jobs(), "", parent.queue).push(_Linked(flow, link, parent.serial), **given)

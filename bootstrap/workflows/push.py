@@ -132,7 +132,8 @@ def _apart(job: BoundJob, source_of: Callable[[StepResult], Source]) -> tuple[Bo
     for name, value in job.arguments.items():
         if sources := tuple((path, source_of(one)) for path, one in results_in(value)):
             inputs[name] = Input(sources, b"" if isinstance(value, StepResult) else encode_result(
-                with_results(value, lambda _: None), f"job {job.definition.name!r}: what {name} has beside result()"))
+                with_results(value, lambda _: None), f"job {job.definition.name!r}: the part of {name} other "
+                                                     "than result()"))
     if not inputs:
         return job, inputs
     if not inputs.keys().isdisjoint(list(job.arguments)[: job.by_place]):

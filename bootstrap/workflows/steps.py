@@ -24,7 +24,7 @@ _BY_NAME: Final = ('add each as a step of its own, flow.add("a", chain(...)), an
 
 @dataclass(frozen=True, slots=True)
 class AddedStep:
-    """A step as added to a workflow. See `core.workflows.flowplan.StepPlan`."""
+    """A step as added to a workflow. See `core.workflows.plan.StepPlan`."""
 
     name: str
     jobs: Sequence[BoundJob]
@@ -98,7 +98,7 @@ def _check_chain(name: str, place: int, steps: Sequence[AddedStep], first: Seque
     for at, step in enumerate(steps):
         if step.many or step.always or step.may_fail or (at and steps[at - 1].name not in step.after):
             raise InvalidArgument(f"step {name!r}: workflows in a list are chains of single jobs, without always= and "
-                                  f"may_fail=, and number {place} is none at its step {step.name!r}; {_BY_NAME}")
+                                  f"may_fail=, and number {place} is not, at its step {step.name!r}; {_BY_NAME}")
         if step.options != first[at].options:
             raise InvalidArgument(f"step {name!r}: chains in a list have the same options, and number {place} has "
                                   f"others at its step {step.name!r}; {_BY_NAME}")

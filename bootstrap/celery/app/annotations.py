@@ -1,4 +1,4 @@
-"""`task_annotations`: attributes and methods that the settings give to the classes of tasks."""
+"""`task_annotations`: settings that override attributes and methods of task classes."""
 
 from __future__ import annotations
 

@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 _SHORT: Final = {"backend": "result_backend", "broker": "broker_url"}
 """Arguments of an app that are settings."""
 _OWN_PARTS: Final = ("loader", "amqp", "events", "log", "control", "tasks")
-"""Arguments of an app that put a class of the project's in place of one of Celery's."""
+"""App arguments that replace one of Celery's classes with a custom one."""
 _NOT_SETTINGS: Final = frozenset({*_OWN_PARTS, "fixups", "autofinalize", "strict_typing", "changes"})
-_NO_BROKER: Final = "there is no broker: push with send_task, and ask callboard.Client().status() how things are"
+_NO_BROKER: Final = "there is no broker: push with send_task, and monitor with callboard.Client().status()"
 _NODES: Final = "nodes do that: callboard node --app MODULE"
 
 
@@ -85,8 +85,8 @@ class Celery:
     producer_or_acquire = Missing(_NO_BROKER)
     events = Missing("nodes have events of their own: callboard events --follow")
     loader = Missing("app.load_modules() imports the modules of tasks")
-    user_options = Missing("the command line is callboard's: read a variable of the environment")
-    setup_security = Missing("callboard seals and signs by keys of its own: see its manual, Security")
+    user_options = Missing("Celery's command line is not available: read an environment variable")
+    setup_security = Missing("callboard encrypts and signs with its own keys: see its manual, Security")
     steps = Missing("a node runs no bootsteps: use the signals worker_init and worker_process_init, or --monitor for "
                     "probes")
     Worker = Missing(_NODES)
@@ -416,7 +416,7 @@ class Celery:
     def start(self, argv: Any = None) -> NoReturn:
         """Raise Unsupported: start a worker with `callboard node`."""
         del argv
-        raise Unsupported("the command line is callboard's: callboard node --app MODULE")
+        raise Unsupported("Celery's command line is not available: callboard node --app MODULE")
 
     worker_main = start
 

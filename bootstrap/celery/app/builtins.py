@@ -1,4 +1,4 @@
-"""The tasks that each app has. Without them, one that is pushed by its name would wait for a node for ever."""
+"""The built-in tasks of every app. Without them, one that is pushed by name would be unroutable."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _backend_cleanup() -> None:
 
 def _part_of_a_canvas(*_: Any, **__: Any) -> NoReturn:
     """Raise Unsupported: the leader joins the steps of a canvas."""
-    raise Unsupported("this task is no part of a canvas here, for the leader joins its steps: push chain(...), "
+    raise Unsupported("this task is not used in a canvas here, because the leader joins its steps: push chain(...), "
                       "group(...) or chord(...)")
 
 

@@ -33,7 +33,7 @@ class Control:
 
     def revoke(self, task_id: Any, destination: Any = None, terminate: bool = False, signal: Any = None,  # noqa: FBT001, FBT002 - as users call it
                **_: Any) -> None:
-        """Cancel tasks by their ids; those that run only with `terminate`."""
+        """Cancel tasks by id. Running tasks are cancelled only with `terminate`."""
         del destination, signal
         for one in listed(task_id):
             AsyncResult(one, app=self._app).revoke(terminate=terminate)
@@ -64,7 +64,7 @@ class Control:
         changed.rate_limit = rate_limit or 0
         key, wished = rate_key(task), rate_key(changed)
         if destination or key is None or wished is None:
-            raise Unsupported(f"app.control.rate_limit can't be kept for {task_name}: it changes the rate of a task "
+            raise Unsupported(f"app.control.rate_limit is not supported for {task_name}: it changes the rate of a task "
                               "that has one, for all nodes; to add a rate or take it away, change the task")
         from callboard.control.commands import carry_out  # noqa: PLC0415 - keeps a producer's import fast
 
@@ -72,5 +72,5 @@ class Control:
 
     def __getattr__(self, name: str) -> NoReturn:
         """Raise Unsupported, with the remedy."""
-        raise NotThere(f"app.control.{name} can't be kept: "
+        raise NotThere(f"app.control.{name} is not supported: "
                        f"{_INSTEAD.get(name, 'callboard has commands (callboard --help), and callboard.Client')}")

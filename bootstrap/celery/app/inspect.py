@@ -77,7 +77,7 @@ class Inspect:
 
     def __getattr__(self, name: str) -> NoReturn:
         """Raise Unsupported, with the remedy."""
-        raise NotThere(f"app.control.inspect().{name} can't be kept: there are ping, active, reserved, scheduled, "
+        raise NotThere(f"app.control.inspect().{name} is not supported: there are ping, active, reserved, scheduled, "
                        "active_queues and stats; app.tasks has the tasks, and callboard.Client().status() more")
 
 

@@ -25,4 +25,4 @@ class Missing:
     def __get__(self, app: object, owner: type | None = None) -> Any:
         if app is None:
             return self
-        raise NotThere(f"app.{self._name} can't be kept: {self.instead}")
+        raise NotThere(f"app.{self._name} is not supported: {self.instead}")

@@ -491,7 +491,7 @@ class Task:
     @property
     def backend(self) -> NoReturn:
         """Unsupported, since there is no result backend. Reading it raises `Unsupported`."""
-        raise Unsupported(f"self.backend can't be kept: {NOT_OF_RUNS['backend']}")
+        raise Unsupported(f"self.backend is not supported: {NOT_OF_RUNS['backend']}")
 
     @property
     def __name__(self) -> str:  # pyright: ignore[reportIncompatibleVariableOverride]
@@ -559,5 +559,5 @@ def _changed(run: Any, request: Context, args: Any, kwargs: Any) -> dict[str, An
 
 def _tell_of_options(given: dict[str, Any]) -> None:
     if options := [name for name, value in given.items() if value is not None]:
-        warnings.warn(f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a task is tried again "
-                      "with the options of its push", NotKept, stacklevel=3)
+        warnings.warn(f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a retry uses the "
+                      "options of the original call", NotKept, stacklevel=3)

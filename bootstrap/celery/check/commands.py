@@ -26,19 +26,20 @@ _SWITCHES: Final = re.compile(r"--(beat|(task-)?events|quiet|no-color|detach|ski
 _SAME: Final = {"--include": "--app", "--logfile": "--log-file", "--max-tasks-per-child": "--recycle-jobs"}
 _NO_LIKE: Final = {
     "--time-limit": "set task_time_limit", "--soft-time-limit": "set task_soft_time_limit",
-    "--max-memory-per-child": "--recycle-rss-mb counts what a child grew by", "--autoscale": "see `callboard scale`",
-    "--exclude-queues": "name those to serve", "-X": "name those to serve", "--detach": "a node stays in front",
-    "--scheduler": "no scheduler of one's own runs", "-S": "no scheduler of one's own runs"}
+    "--max-memory-per-child": "--recycle-rss-mb counts a worker process's growth, not "
+                              "its size", "--autoscale": "see `callboard scale`",
+    "--exclude-queues": "name those to serve", "-X": "name those to serve", "--detach": "a node runs in the foreground",
+    "--scheduler": "custom schedulers do not run", "-S": "custom schedulers do not run"}
 _STATUS: Final = "write `callboard status`; for a health check, ask /live of `callboard node --monitor 9464`"
 _INSTEAD: Final = {
-    "beat": "take it out: nodes fire the entries of beat_schedule",
+    "beat": "remove it: nodes fire the entries of beat_schedule",
     "multi": "start each node by itself, with `callboard node --app MODULE`",
     "flower": "write `callboard web`", "events": "write `callboard events --follow`",
     "status": _STATUS, "inspect": _STATUS, "purge": "write `callboard purge QUEUE`",
     "control": "write `callboard pause`, `scale`, `limit`, `cancel` or `drain`",
     "call": "push from Python, with app.send_task(NAME)", "result": "write `callboard job ID`",
     "report": "write `callboard doctor`", "shell": "start Python, and import the app"}
-_OTHER: Final = "the command line is callboard's: `callboard node --app MODULE`, and see `callboard --help`"
+_OTHER: Final = "Celery's command line is not available: `callboard node --app MODULE`, and see `callboard --help`"
 
 
 def in_script(path: str, text: str, is_module: IsModule) -> Iterator[Finding]:

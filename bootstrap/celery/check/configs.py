@@ -67,7 +67,8 @@ class Configs:
             setting, problem = setting_of(name), problem_of(name, value)
             line = getattr(where, "lineno", 1)
             if problem and value is ...:
-                yield Finding(scope.source.path, line, "differs", said, f"only a run can tell its value; {problem}")
+                yield Finding(scope.source.path, line, "differs", said, "its value is known only at run "
+                                                                        f"time; {problem}")
             elif problem:
                 yield Finding(scope.source.path, line, "refused", said, problem)
             elif notice := notice_of(name, value):

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 _LEFT: Final = ("this is Celery itself, while other imports are changed: its tasks and signals are not callboard's; "
                 "write callboard.celery")
-_IN_STRING: Final = "a string names Celery itself, and a change of the imports passes it over: write callboard.{}"
+_IN_STRING: Final = "a string names Celery itself, and changing the imports misses it: write callboard.{}"
 _BY_NAME: Final = frozenset({"patch", "import_module", "__import__", "import_string", "importorskip"})
 _RUNNERS: Final = frozenset({"run", "call", "check_call", "check_output", "Popen", "system", "split", "sudo", "local"})
 _DOTTED: Final = re.compile(r"\w+([.:]\w+)*")

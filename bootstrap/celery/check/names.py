@@ -47,7 +47,7 @@ _GIVES: Final = {
     "signature": {**dict.fromkeys(_PUSHES, "outcome"), **dict.fromkeys(("set", "clone", "on_error"), "signature")},
     "group": {**dict.fromkeys(_PUSHES, "results"), **dict.fromkeys(("set", "clone", "on_error"), "group")},
 }
-"""By kind and method, the kind of what it returns."""
+"""The kind of each method's result, by the receiver's kind and the method's name."""
 _HOLDS: Final[dict[tuple[str, str], Thing]] = {
     ("task", "request"): Made("request"), ("task", "app"): _APP, ("signature", "app"): _APP, ("result", "app"): _APP,
     ("app", "current_task"): _TASK, ("app", "Task"): Named("celery.Task"), ("app", "task"): Maker(_TASK)}

@@ -13,12 +13,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _OWN: Final = "it imports Celery itself"
-_BOARD: Final = "it watches Celery's workers, and sees nothing of nodes: use the board, `callboard web`"
+_BOARD: Final = "it watches Celery's workers, and sees nothing of nodes: use the dashboard, `callboard web`"
 _METRICS: Final = "it watches Celery's workers, and sees nothing of nodes: read /metrics of `callboard node --monitor`"
 _ENTRIES: Final = "nodes don't fire its entries: write them into beat_schedule, or add them with callboard.Scheduler"
 _ONCE: Final = f"{_OWN}: copy it into the project with its imports changed, or write a job with unique=..."
 _COPY: Final = f"{_OWN}, so its tasks go to Celery: copy it into the project with its imports changed"
-_TRACES: Final = "it hooks into Celery, and hears nothing of nodes: use @callboard.around_job (see the manual, Hooks)"
+_TRACES: Final = "it hooks into Celery, and does not see nodes: use @callboard.around_job (see the manual, Hooks)"
 _SENTRY: Final = ("take CeleryIntegration out: after sentry_sdk.init, tasks that fail are reported without it; its "
                   "traces and monitors of beat entries are not made")
 _MAY: Final = "if it imports Celery itself, it goes on to talk to Celery: see whether it does"
@@ -28,7 +28,7 @@ _PACKAGES: Final = {one.name: one for one in (
             "admin with 'callboard.django' in INSTALLED_APPS"),
     Setting("django_celery_beat", "refused", "nodes don't fire the entries of its tables: with 'callboard.django' in "
             "INSTALLED_APPS, staff edits cron entries in the admin; or write them into beat_schedule"),
-    Setting("djcelery", "refused", "it is for Celery 3: take it out, and put 'callboard.django' into INSTALLED_APPS"),
+    Setting("djcelery", "refused", "it is for Celery 3: remove it, and put 'callboard.django' into INSTALLED_APPS"),
     Setting("celery_progress", "refused", "its views ask Celery's result backend: call self.update_state(meta="
             "{'current': 1, 'total': 9}) in the task, and answer with AsyncResult(id).info in a view of your own"),
     *(Setting(name, "refused", _BOARD) for name in ("flower", "django_celery_monitor")),
@@ -51,7 +51,7 @@ _PACKAGES: Final = {one.name: one for one in (
         "ddtrace.contrib.celery", "elasticapm.contrib.celery",
         "raven.contrib.celery", "scout_apm.celery", "bugsnag.celery", "django_structlog.celery",
         "django_guid.integrations.celery")),
-    *(Setting(name, "differs", "callboard does not ask kombu: arguments and results are plain data")
+    *(Setting(name, "differs", "callboard does not use kombu: arguments and results are plain data")
       for name in ("kombu.serialization", "kombu.utils.json.register_type")),
     Setting("kombu.common.Broadcast", "refused", "a task runs on one node, not on each: push it to a queue of each"),
 )}

@@ -107,7 +107,7 @@ def _read(path: Path, *, is_known: bool) -> bytes:
     """Read a file. One of unknown type is read only if it has a shebang: it could be an upload or a database."""
     if not stat.S_ISREG(path.stat().st_mode):  # a pipe would never end
         if is_known:
-            raise ValueError("it is no regular file")
+            raise ValueError("it is not a regular file")
         return b""
     with path.open("rb") as file:
         if not is_known and not file.peek().removeprefix(codecs.BOM_UTF8).startswith(b"#!"):

@@ -28,11 +28,11 @@ _CALLED: Final = {"outcome": "result", "results": "result", "group": "signature"
 _NOT_OURS: Final = re.compile(r"__.*|assert_.*|call_.*|called|.*mock.*|return_value|side_effect")
 """Python's own attributes, and those of the mock that a test has put in a task's place."""
 _NO_BACKEND: Final = "results are in callboard's store: ask AsyncResult(id), or callboard.connect().job(id)"
-_NO_REMEDY: Final = "do without it; the manual's page Moving says what there is"
+_NO_REMEDY: Final = "do without it; the manual's migration guide lists what is supported"
 _NO_HEADER: Final = "it is there only where the push gives a header of that name"
 _NO_STOP: Final = "the steps of a chain are stored before it starts, and this stops none: raise an error, or Ignore"
 _PLAIN_HEADER: Final = "it is refused if the header has chains or chords: there, use self.replace()"
-_NO_CODE: Final = "nodes go by cron lines: let the task decide whether it has something to do"
+_NO_CODE: Final = "nodes use cron expressions: let the task decide whether it has something to do"
 
 
 class Uses:
@@ -144,7 +144,7 @@ class Uses:
             yield Finding(path, line, "refused", f"{said}.{name}", members[0].refusal)
         elif not members and not _NOT_OURS.fullmatch(name) and (not holder.is_open or name == "backend"):
             note = _NO_HEADER if kind == "request" else _NO_BACKEND if name == "backend" else _NO_REMEDY
-            yield Finding(path, line, "refused", f"{said}.{name}", f"callboard's {kind} has no such thing: {note}")
+            yield Finding(path, line, "refused", f"{said}.{name}", f"callboard's {kind} does not have it: {note}")
 
     def _of_call(self, node: ast.Call, scope: Scope) -> Iterator[Finding]:
         if not node.keywords:
@@ -158,7 +158,7 @@ class Uses:
                 continue
             if functions and all(refuses(function, given.arg) for function in functions):
                 yield Finding(scope.source.path, given.lineno, "refused", f"{last_name(node.func)}({given.arg}=...)",
-                              "callboard's takes no such argument: take it out")
+                              "callboard takes no such argument: remove it")
             elif self._makes_task(node, scope):
                 yield from self._of_task_option(called, given.arg, given.value, scope)
             else:
@@ -171,7 +171,8 @@ class Uses:
             yield from _of_option(scope, value, TASK_OPTIONS[name], what)
         elif isinstance(called, Maker) and (similar := did_you_mean(name, TASK_OPTIONS)):  # others are the project's
             yield Finding(scope.source.path, value.lineno, "differs", what,
-                          f"it is no option{similar}: it becomes an attribute of the task, and has no other effect")
+                          f"it is not a task option{similar}: it becomes an attribute of the task, and has no "
+                          "other effect")
 
 
 def _of_call_option(called: Thing, name: str, given: ast.keyword, scope: Scope, *,
@@ -183,14 +184,14 @@ def _of_call_option(called: Thing, name: str, given: ast.keyword, scope: Scope, 
     if is_push or (kind and name in ("signature", "subtask")):
         yield from _of_option(scope, given.value, CALL_OPTIONS.get(key), what)
     if (kind, name, key) == ("task", "add_to_chord", "lazy") and value_of(given.value):
-        yield Finding(path, given.lineno, "refused", what, "what is added is pushed at once: take it out")
+        yield Finding(path, given.lineno, "refused", what, "what is added is pushed at once: remove it")
     if not is_passed_on or value_of(given.value) is None:
         return
     if is_push and key not in CALL_OPTIONS and key != "immutable":
-        yield Finding(path, given.lineno, "differs", what, f"it is no option of a call{did_you_mean(key, CALL_OPTIONS)}"
+        yield Finding(path, given.lineno, "differs", what, f"it is not a call option{did_you_mean(key, CALL_OPTIONS)}"
                       ", and has no effect: give the task arguments in kwargs=, and other data in headers=")
     elif name == "retry" and key != "headers":
-        yield Finding(path, given.lineno, "differs", what, "a task is tried again with the options of its push")
+        yield Finding(path, given.lineno, "differs", what, "a retry uses the options of the original call")
 
 
 def _of_option(scope: Scope, given: ast.expr, option: Setting | None, what: str) -> Iterator[Finding]:

@@ -24,7 +24,7 @@ class Made:
     """An app, a task, a request, a signature, a result, or a part of an app.
 
     Attributes:
-        kind: A key of `offered.samples()`, or a name such as `app.control`.
+        kind: A key of `supported_api.samples()`, or a name such as `app.control`.
         held: For a part of an app, its sample objects.
         is_open: True if unread code may give it more attributes.
         is_bound: True if a task's function receives the task.
