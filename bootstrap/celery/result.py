@@ -77,7 +77,7 @@ class AsyncResult:
         """The app whose settings apply."""
         return self._app or get_current_app()
 
-    def _look(self) -> Meta:
+    def _read_meta(self) -> Meta:
         if self._meta is None:
             found = look(default_queue(), self.id, tracks_start=bool(self.app.conf.task_track_started))
             if found.state not in states.READY_STATES:
@@ -143,9 +143,9 @@ class AsyncResult:
                 raise value from failed
         finally:
             if self._then:
-                self._look()
+                self._read_meta()
         if value == IGNORED:
-            value = self._look().result
+            value = self._read_meta().result
         if callback is not None:
             callback(self.id, value)
         return value
@@ -155,21 +155,21 @@ class AsyncResult:
     @property
     def state(self) -> str:
         """PENDING, STARTED, RETRY, SUCCESS, FAILURE, REVOKED, or a custom state."""
-        return self._look().state
+        return self._read_meta().state
 
     status = state
 
     @property
     def result(self) -> Any:
         """The task's return value, its exception, or the meta of its custom state."""
-        return self._look().result
+        return self._read_meta().result
 
     info = result
 
     @property
     def traceback(self) -> str | None:
         """The traceback of its last failure, as text."""
-        return self._look().traceback
+        return self._read_meta().traceback
 
     def ready(self) -> bool:
         """Return True if the task has ended."""
@@ -185,7 +185,7 @@ class AsyncResult:
 
     def maybe_throw(self, propagate: bool = True, callback: Any = None) -> Any:  # noqa: FBT001, FBT002 - as users call it
         """Raise the task's exception if it failed or was revoked. Otherwise return its result."""
-        meta = self._look()
+        meta = self._read_meta()
         if meta.state in states.PROPAGATE_STATES and propagate:
             raise meta.result
         if callback is not None:
@@ -195,7 +195,7 @@ class AsyncResult:
     maybe_reraise = maybe_throw
 
     def _view(self, name: str) -> Any:
-        view = self._look().view
+        view = self._read_meta().view
         return None if view is None else getattr(view, name)
 
     @property
@@ -363,7 +363,7 @@ class EagerResult(AsyncResult):
         super().__init__(id, task_name=name)
         self._meta = Meta(state, ret_value, traceback)
 
-    def _look(self) -> Meta:
+    def _read_meta(self) -> Meta:
         assert self._meta is not None  # noqa: S101 - set above
         return self._meta
 
@@ -376,7 +376,7 @@ class EagerResult(AsyncResult):
         """Return the task's result or raise its exception. Within a task, raises as `AsyncResult.get`."""
         del timeout
         check_may_wait(disabled=disable_sync_subtasks)
-        meta = self._look()
+        meta = self._read_meta()
         if meta.state in states.PROPAGATE_STATES:
             error = meta.result if isinstance(meta.result, BaseException) else RuntimeError(meta.result)
             if propagate:

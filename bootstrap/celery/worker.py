@@ -68,10 +68,10 @@ def begin_node() -> None:
     _set_up_logs()
     signals.worker_init.send(worker)
     signals.worker_ready.send(worker)
-    _tell_of_unread(app)
+    _warn_of_unread(app)
 
 
-def _tell_of_unread(app: Any) -> None:
+def _warn_of_unread(app: Any) -> None:
     if unread := sorted(name for name in app.conf.set_by_project() if setting_of(name) is None):
         _LOG.warning("callboard does not read these settings, which are not Celery settings: %s", ", ".join(unread))
     if "ddtrace" in sys.modules:

@@ -51,7 +51,7 @@ class Top:
 
     def run(self) -> None:
         """Run until the user quits. Raises StoreUnavailable if the first read fails."""
-        self._look()
+        self._poll()
         reader = threading.Thread(target=self._read, name="callboard-top", daemon=True)
         reader.start()
         try:
@@ -65,13 +65,13 @@ class Top:
             self._wake.wait(self._every_s)
             self._wake.clear()
             try:
-                self._look()
+                self._poll()
             except QueueError as error:  # keep the last figures until the store is back
                 self._said = error.message
             with suppress(RuntimeError):  # no event loop while the screen starts or exits
                 self._app.invalidate()
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._snapshot = read_snapshot(self._client, self._kept)
         names = names_of(self._snapshot)
         if self._chosen not in names:

@@ -126,11 +126,11 @@ class Following:
     def __iter__(self) -> Iterator[dict[str, Any]]:
         """Yield the retained events in time order, then live ones."""
         try:
-            self._look()
+            self._poll()
             yield from self._first()
             while True:
                 yield from (line for _, line in self._come(LOOK_AGAIN_S) if line is not None)
-                self._look()
+                self._poll()
         finally:
             self.close()
 
@@ -168,7 +168,7 @@ class Following:
                     self._lines.get_nowait()
                 thread.join(0.05)
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         self._threads = [thread for thread in self._threads if thread.is_alive()]
         try:
             found = self._find()

@@ -121,7 +121,7 @@ class _ReadOnlyStore:
               lengths_of: str = "") -> Found:
         found = self._inner.notes(asks, epoch, news_max=news_max, lengths_of=lengths_of)
         for page in (note for ask, notes in zip(asks, found.notes, strict=True) if ask.kind == STEP for note in notes):
-            self._tell_stored(page)
+            self._report_stored(page)
             self._notes.hold(Change([Drop(DATA, undone_id(page.line))]), 0)  # a compensated job can be replayed
         return self._notes.over(asks, found)
 
@@ -137,7 +137,7 @@ class _ReadOnlyStore:
             return False
         for write in change.writes:
             if isinstance(write, Put) and write.kind == STEP and isinstance(write.data, bytes):
-                self._tell_done(write.line, write.data)
+                self._report_done(write.line, write.data)
             elif not isinstance(write, Sweep) and write.kind == STATE:
                 self._left.tell(f"not saved: the state of {write.id!r}")
         for move in change.moves:
@@ -152,7 +152,7 @@ class _ReadOnlyStore:
 
     # Steps
 
-    def _tell_stored(self, page: KvEntry) -> None:
+    def _report_stored(self, page: KvEntry) -> None:
         for name in self._unseen(page.line, page.data):
             if name.startswith(ADDED):
                 self._left.tell(f"not added: step {name.removeprefix(ADDED)!r}, which an earlier attempt added to the "
@@ -160,7 +160,7 @@ class _ReadOnlyStore:
             elif not name.startswith(OURS):
                 self._left.tell(f"step {name!r} was done by an earlier attempt, and returns what it did then")
 
-    def _tell_done(self, job_id: str, page: bytes) -> None:
+    def _report_done(self, job_id: str, page: bytes) -> None:
         for name in self._unseen(job_id, page):
             if not name.startswith(OURS):  # an internal step's jobs are reported as pushes
                 self._left.steps.append(name)

@@ -77,12 +77,12 @@ class LogWriter:
 
     def _run(self) -> None:
         for event in iter(self._waiting.get, None):
-            self._tell_lost()
+            self._report_lost()
             if not self._put(event):
                 self._add_lost(1)
-        self._tell_lost()
+        self._report_lost()
 
-    def _tell_lost(self) -> None:
+    def _report_lost(self) -> None:
         if (lost := self._lost) and self._put(self._lost_event(lost)):
             self._add_lost(-lost)
 

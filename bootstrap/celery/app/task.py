@@ -401,7 +401,7 @@ class Task:
                 changed.get("args", request.args), changed.get("kwargs", request.kwargs), task_id=request.id,
                 link=request.callbacks, link_error=request.errbacks, headers=changed.get("headers", request.headers))
         else:
-            _tell_of_options(options)
+            _warn_of_options(options)
             if self.max_retries is not None and retries > self.max_retries:
                 changed["max_retries"] = limit
             if not throw:
@@ -557,7 +557,7 @@ def _changed(run: Any, request: Context, args: Any, kwargs: Any) -> dict[str, An
     return {"args": args, "kwargs": kwargs}
 
 
-def _tell_of_options(given: dict[str, Any]) -> None:
+def _warn_of_options(given: dict[str, Any]) -> None:
     if options := [name for name, value in given.items() if value is not None]:
         warnings.warn(f"retry({', '.join(f'{name}=...' for name in options)}) changes nothing: a retry uses the "
                       "options of the original call", NotKept, stacklevel=3)
