@@ -181,5 +181,5 @@ def test_a_sum_that_is_pushed_wrongly_says_how_it_is_meant():
         callboard.job(name="take")(app.take).push(1, queue="emails")
     with pytest.raises(InvalidArgument, match=r"runs a job's function here and now.*queue.push\(function.bind"):
         queue.push(app.plain(1))
-    with pytest.raises(InvalidArgument, match=r"coroutine is no job"):
+    with pytest.raises(InvalidArgument, match=r"coroutine is not a job"):
         queue.push(app.async_report([]))

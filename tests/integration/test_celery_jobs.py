@@ -146,7 +146,7 @@ def test_a_task_is_revoked():
     others = [tasks.add.apply_async((1, 2), countdown=60) for _ in range(2)]
     tasks.app.control.revoke([other.id for other in others])
     assert {other.state for other in others} == {"REVOKED"}
-    with pytest.raises(Unsupported, match="shutdown can't be kept"):
+    with pytest.raises(Unsupported, match="shutdown is not supported"):
         tasks.app.control.shutdown()
 
 

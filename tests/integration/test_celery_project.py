@@ -105,7 +105,7 @@ def test_a_django_project_moves_by_its_imports(place, more, file):
         client.queue.close()
     assert sorted(notes.read_text().split()) == ["asked", "committed", "night"]
     assert (place.folder / "callboard.db").exists() == (file == "callboard.db")
-    assert "none of Celery's: of_a_package" in str(node.events)
+    assert "not Celery settings: of_a_package" in str(node.events)
 
 
 @pytest.mark.slow

@@ -96,7 +96,7 @@ def test_a_rate_limit_spaces_the_starts(app, task, queue, clock, how):
 def test_rates_as_they_are_written(app, task, queue):
     assert [rate_of(one) for one in (None, 0, 3, "4", "0.5/s", "120/m", "36/h")] == [0, 0, 3, 4, 0.5, 2, 0.01]
     for wrong in ("10/d", "fast", -1, "nan"):
-        with pytest.raises(ValueError, match="is no rate"):
+        with pytest.raises(ValueError, match="is not a valid rate"):
             task(print, rate_limit=wrong)
     fast = task(print, rate_limit="100/s")
     key = rate_key(fast)
@@ -242,7 +242,7 @@ def test_a_result_that_is_no_plain_data_fails_its_task_where_there_is_a_backend(
     odd = task(lambda _: {1})
     assert ended(odd.delay()).state == "SUCCESS"
     app.conf.result_backend = "redis://nowhere"
-    with pytest.raises(EncodeError, match="set is no plain data"):
+    with pytest.raises(EncodeError, match="set is not plain data"):
         ended(odd.delay()).get()
 
 
@@ -315,9 +315,9 @@ def test_a_task_has_the_settings_as_attributes(app, task):
 
 
 def test_what_has_no_effect_is_named(task, queue):
-    with pytest.warns(NotKept, match=r"max_retry=...\) is no option.*max_retries"):
+    with pytest.warns(NotKept, match=r"max_retry=...\) is not a task option.*max_retries"):
         one = task(lambda _, *args: None, max_retry=3)
-    with pytest.warns(NotKept, match="contdown=... is no option of a call.*countdown"):
+    with pytest.warns(NotKept, match="contdown=... is not a call option.*countdown"):
         one.apply_async(contdown=3)
     with pytest.warns(NotKept, match="counts as 100"):
         assert queue.job(one.apply_async(priority=255).id).priority == 100

@@ -128,12 +128,12 @@ def test_orders_that_nobody_follows_are_taken_and_said_so(place, node):
     del node
     done = place.run("scale", "emials", "3")
     assert done.code == 0
-    assert "no live node serves queue 'emials' (did you mean 'emails'?); the order waits" in done.err
+    assert "no live node serves queue 'emials' (did you mean 'emails'?); the command waits" in done.err
     for order in (["pause", "emials"], ["resume", "emials"], ["limit", "emials", "--max-depth", "9"]):
         assert "no live node serves queue 'emials' (did you mean 'emails'?)" in place.run(*order).err
     assert place.run("limit", "emials").err == ""
     assert "no live node is named 'n9'" in place.run("scale", "emails", "3", "--node", "n9").err
-    assert "no live node is named 'n2'; the order waits" in place.run("drain", "n2").err
+    assert "no live node is named 'n2'; the command applies" in place.run("drain", "n2").err
     done = place.run("scale", "nowhere", "3", "--total")
     assert (done.code, done.out) == (1, "")
     assert "nobody to divide 3 slots among" in done.err

@@ -86,8 +86,8 @@ def test_an_event_is_sent_once_and_shown(place):
 def test_what_can_not_be_sent_is_said(place):
     job_id = push(place, "days_fulfil")
     for args, code, said in ((("nobody", "x"), 1, "no job has the id 'nobody'"),
-                             ((job_id, "x", "yes"), 2, "is no JSON"),
-                             ((job_id, "x", "NaN"), 2, "is no JSON"), ((job_id, "x", "[" * 100_000), 2, "too deeply"),
+                             ((job_id, "x", "yes"), 2, "valid JSON"),
+                             ((job_id, "x", "NaN"), 2, "valid JSON"), ((job_id, "x", "[" * 100_000), 2, "too deeply"),
                              ((job_id, ""), 2, "1 to 200 characters")):
         done = place.run("send", *args)
         assert (done.code, said in done.err, done.out) == (code, True, ""), done

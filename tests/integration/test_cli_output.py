@@ -78,4 +78,4 @@ def test_what_can_not_be_encoded_is_no_crash(place):
     for command in (("job",), ("failed", "show")):
         code, (said,) = to(place, "", *command, os.fsdecode(b"\xff"))
         assert code == 2
-        assert "'\\udcff' is no UTF-8" in said
+        assert "'\\udcff' is not valid UTF-8" in said

@@ -156,7 +156,7 @@ def test_under_a_debugger_it_stops_at_its_first_line(place, job, args, at, shown
     assert done.out.endswith(f"{shown}\n")
     assert "still waits for a node" in done.err
     assert place.run("run", job, *args, "--app", "bills", "--trace", stdin="q\n").err.endswith(
-        "the debugger was left, and the job with it\n")
+        "the debugger was quit, which ended the job\n")
 
 
 def test_where_it_raised(place):
@@ -174,7 +174,7 @@ def test_what_a_replay_can_not_do_is_said(place):
     assert not place.status()["queues"][0]["paused"]
     asked = place.ok("push", "replayed_throttled", "--app", "bills").strip()
     told = place.run("replay", asked, "--app", "bills")
-    assert "not held up: what else is under this job's keys, for 30 s" in told.err
+    assert "not delayed: other jobs with this job's keys, for 30 s" in told.err
     assert "Throttled" in told.err
     assert "no job has the id 'nope'" in place.run("replay", "nope", "--app", "bills").err
     told = place.run("replay", waits, "--app", "shop")

@@ -43,5 +43,5 @@ def test_another_node_leads_after_the_kill_and_no_job_is_lost(tmp_path, backend)
 def test_a_store_that_is_none_ends_it_with_one_line(tmp_path):
     with started("cluster", "--work", str(tmp_path), "--store", "gopher://x") as example:
         output = example.wait(2)
-    assert output.startswith("error: 'gopher://x' is no store address")
+    assert output.startswith("error: 'gopher://x' is not a store address")
     assert output.count("\n") == 1

@@ -46,7 +46,7 @@ def test_the_night_goes_on_without_one_of_50_parts_and_is_done_again_once_that_i
     place.env["CALLBOARD_STORE"] = f"sqlite:///{tmp_path}/jobs.db"
     wrong = place.run("rerun", flow_id, "shop")
     assert (wrong.code > 0, "'shop'" in wrong.err) == (True, True)
-    assert "is to be done again" in place.ok("rerun", flow_id, "shops")
+    assert "will run again" in place.ok("rerun", flow_id, "shops")
     with place.node("--executor", "thread", app="jobs"):
         eventually(lambda: (tmp_path / "report.txt").read_text() == f"{cents + 7:,} cents\n", 60, "the new report")
 

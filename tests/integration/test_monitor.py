@@ -213,7 +213,7 @@ def test_a_node_that_gets_no_jobs_is_not_ready_and_says_why(place):
         eventually(Path(f"{go}.started").exists, 20.0, "it runs")
         node.signal(signal.SIGTERM)
         eventually(lambda: ask(port, "/ready")[0] == 503, 20.0, "it takes nothing new")
-        assert "it stops" in ask(port, "/ready")[1]
+        assert "it is stopping" in ask(port, "/ready")[1]
         assert ask(port, "/live")[0] == 200
         go.touch()
 

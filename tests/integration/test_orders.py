@@ -163,7 +163,7 @@ def test_what_is_refused_leaves_no_event(place, node):
     client = place.client
     with pytest.raises(NotFound):
         client.failed.retry("nobody")
-    with pytest.raises(InvalidArgument, match="no order; those are Scale"):
+    with pytest.raises(InvalidArgument, match="not an admin command; expected one of Scale"):
         client.order(PushJobs(()))
     with pytest.raises(InvalidArgument, match="max_depth"):
         client.limit("later", max_depth=0)

@@ -273,7 +273,7 @@ def test_ticks_go_to_the_job_s_queue_with_its_policy(queue: callboard.Queue, clo
     ({"cron": "61 9 * * *"}, InvalidSchedule, "can't be read"),
     ({"cron": "0 0 30 2 *"}, InvalidSchedule, "never fires"),
     ({"cron": "@dayly"}, InvalidSchedule, "did you mean '@daily'"),
-    ({"job": "0 9 * * *", "cron": SchedProcess(1)}, InvalidArgument, "str is no job"),
+    ({"job": "0 9 * * *", "cron": SchedProcess(1)}, InvalidArgument, "str is not a job"),
     ({"timezone": "Europe/Berlinn"}, InvalidSchedule, "did you mean 'Europe/Berlin'"),
     ({"missed": "twice"}, InvalidSchedule, "policy"),
     ({"window": 0}, InvalidArgument, "window"),

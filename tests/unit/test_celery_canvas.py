@@ -104,7 +104,7 @@ def test_links_and_errors_of_a_chain_belong_to_its_last_task(t):
 def test_what_is_no_signature_says_so(t):
     with pytest.raises(InvalidTaskError, match=r"write task\.s"):
         group([len, len])
-    with pytest.raises(InvalidTaskError, match="names its task"):
+    with pytest.raises(InvalidTaskError, match="must name its task"):
         signature({"args": [1]})
     with pytest.raises(InvalidTaskError, match="needs a body"):
         chord([t.add.s(1, 1)])()

@@ -158,11 +158,11 @@ def test_a_node_is_what_a_worker_without_flags_would_be(app, settings, wished):
 
 
 def test_what_an_app_has_no_like_of_names_itself(app):
-    with pytest.raises(Unsupported, match=r"app.steps can't be kept.*bootsteps"):
+    with pytest.raises(Unsupported, match=r"app.steps is not supported.*bootsteps"):
         app.steps["worker"].add(object)
-    with pytest.raises(Unsupported, match=r"app.connection can't be kept"):
+    with pytest.raises(Unsupported, match=r"app.connection is not supported"):
         app.connection()
-    with pytest.raises(Unsupported, match=r"inspect\(\).revoked can't be kept"):
+    with pytest.raises(Unsupported, match=r"inspect\(\).revoked is not supported"):
         app.control.inspect().revoked()
     with pytest.warns(NotKept, match=r"Celery\(loader=...\)"):
         Celery("other", loader="own:Loader")
@@ -190,7 +190,7 @@ def test_the_rate_of_a_task_that_has_one_is_changed(app):
         limits = {row.key: row.limit for row in queue.store.key_limits()}
         assert limits[rate_key(slow).name] == limits[rate_key(fast).name]
         for name, rate, nodes in ((free.name, "1/m", None), (slow.name, 0, None), (slow.name, "1/m", ["n1"])):
-            with pytest.raises(Unsupported, match="rate_limit can't be kept"):
+            with pytest.raises(Unsupported, match="rate_limit is not supported"):
                 app.control.rate_limit(name, rate, destination=nodes)
 
 

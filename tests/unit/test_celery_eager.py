@@ -62,7 +62,7 @@ def test_a_call_runs_at_once_and_has_its_result(add):
 def test_arguments_are_checked_as_a_push_checks_them(add):
     with pytest.raises(TypeError, match="missing a required argument: 'x'"):
         add.delay()
-    with pytest.raises(Unserialisable, match="set is no plain data"):
+    with pytest.raises(Unserialisable, match="set is not plain data"):
         add.delay({1}, {2})
     assert add(3, 4) == 7, "a plain call"
 
@@ -244,7 +244,7 @@ def test_a_request_can_be_given_by_a_test(app):
     lambda app: app.task(serializer="pickle")(print), lambda app: shared_task(serializer="pickle")(print),
     lambda _: Celery("no", task_serializer="pickle", set_as_current=False)])
 def test_pickle_is_refused_when_the_module_loads(app, use):
-    with pytest.raises(Unsupported, match=r"='pickle' can't be kept.*'json'"):
+    with pytest.raises(Unsupported, match=r"='pickle' is not supported.*'json'"):
         use(app)
 
 

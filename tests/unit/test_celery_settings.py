@@ -59,9 +59,9 @@ def test_settings_are_read_when_they_are_first_needed_and_what_is_set_goes_first
     ("security_key", "/etc/key.pem", "Security"),
 ])
 def test_what_cant_be_kept_is_refused_by_name(name, value, said):
-    with pytest.raises(Unsupported, match=f"{name_now(name)}.*can't be kept.*{said}"):
+    with pytest.raises(Unsupported, match=f"{name_now(name)}.*is not supported.*{said}"):
         Settings()[name] = value
-    with pytest.raises(Unsupported, match="can't be kept"):
+    with pytest.raises(Unsupported, match="is not supported"):
         Settings(lambda: {name_now(name): value}).get("timezone")
 
 

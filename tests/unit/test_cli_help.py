@@ -30,6 +30,6 @@ def test_every_help_says_what_it_does_shows_an_example_and_the_exit_codes(path, 
     assert run([*path, "--help"]) == 0
     text = capsys.readouterr().out
     assert f"  callboard {' '.join(path)}" in text
-    assert "Exit codes: 0 done, 1 it failed, 2 it was called wrongly" in text
+    assert "Exit codes: 0 done, 1 it failed, 2 usage error" in text
     for parameter in command.params:
         assert isinstance(parameter, click.Argument) or parameter.help, f"{path}: {parameter.name} says nothing"

@@ -29,7 +29,7 @@ def test_a_service_that_keeps_no_jobs_is_no_store(scheme: str):
 
 @pytest.mark.parametrize("url", ["redis:u:canary@h", "consul:canary@h", "host=db password=canary"])
 def test_what_is_no_address_is_refused_without_showing_it(url: str):
-    with pytest.raises(UnknownOption, match="is no cluster address") as caught:
+    with pytest.raises(UnknownOption, match="is not a cluster address") as caught:
         service_of(url, "cluster")
     assert "canary" not in str(caught.value)
 
