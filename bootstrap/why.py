@@ -1,4 +1,4 @@
-"""Why a job waits, as its store and the nodes tell it: for commands and pages."""
+"""The reason a job waits, gathered from the store and the nodes for the CLI and the dashboard."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
 
 
 def reason_of(client: Client, row: JobRecord, history: History | None = None) -> Reason:
-    """What the job waits for, or that it does not wait; `history`: see `backlogs_s`. Raises StoreUnavailable."""
+    """Explain what a job waits for, if anything. See `backlogs_s` for `history`. Raises StoreUnavailable."""
     store = client.store
     (counts,) = store.counts([row.queue])
     shelves = store.shelves() if row.state is JobState.DELAYED and shelved(row.line) else UnroutableJobs()
@@ -60,7 +60,7 @@ def reason_of(client: Client, row: JobRecord, history: History | None = None) ->
     if row.state in LIVE and row.state is not JobState.WAITING and (holder := _turn_before(store, row)):  # a follower
         return reason._replace(code="serial", sentence=told_turn(serial_key(row.gate) or "", holder))
     if reason.code == "no_leader" and around.sessions:
-        with suppress(QueueError):  # the backend is away: the nodes tell of that
+        with suppress(QueueError):  # the cluster backend is unavailable: the nodes report that
             if trouble := client.trouble():
                 return reason._replace(sentence=trouble)
         return why(row, replace(around, stepped_down=_last_step_down(client)))
@@ -95,7 +95,7 @@ def _turn_before(store: JobStore, row: JobRecord) -> str:
 
 
 def _line_of(store: JobStore, row: JobRecord) -> WaitingJob | None:
-    """Where it waits to be let in. A workflow's job first waits for its step: it is in the line of steps then."""
+    """Return the job's position in an admission wait list. A workflow's job has none while it waits for its step."""
     if not row.line.startswith(FOR_GATE):
         return None
     first = store.in_line(row.line, BATCH)
@@ -107,10 +107,10 @@ def _line_of(store: JobStore, row: JobRecord) -> WaitingJob | None:
 
 
 def _last_step_down(client: Client) -> str:
-    """Only the nodes know why a term was refused, as by a store that obeys another cluster."""
+    """Ask the nodes why a leader last stepped down, such as a store led by another cluster. Only they know."""
     try:
         events = client.events(event="elector.stepped_down", last=1)
         return "".join(f"{event['node']} was elected, and stepped down at {event['time']}: {event['reason']}"
                        for event in events if "reason" in event)
-    except QueueError:  # none can be asked
+    except QueueError:  # no node can be reached
         return ""

@@ -1,4 +1,4 @@
-"""Waiting for what a job returned, for asyncio: apart from `results.py`, as only who awaits needs asyncio."""
+"""Awaiting job results. This is separate from `results.py` so that synchronous programs need not import asyncio."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ T = TypeVar("T")
 
 async def await_result(store: JobStore, job_id: str, timeout: float | timedelta | None,  # noqa: ASYNC109 - as in wait_result, for callers of both
                        step: AwaitedStep | None = None) -> Any:
-    """As wait_result, for asyncio: the loop goes on meanwhile, and no thread waits."""
+    """Wait like `wait_result`, without blocking the event loop or a thread."""
     deadline_s = deadline_of(timeout)
     record = await _await_end(store, job_id, deadline_s, timeout, step)
     return await _with_retries(store, deadline_s, partial(returned_by, store, record)) if step is None else step.value
@@ -43,7 +43,7 @@ async def await_result(store: JobStore, job_id: str, timeout: float | timedelta 
 
 async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,  # noqa: ASYNC109 - as above
                         return_exceptions: bool = False) -> list[Any]:
-    """As wait_results, in the same way."""
+    """Wait like `wait_results`, without blocking the event loop or a thread."""
     deadline_s = deadline_of(timeout)
     results: list[Any] = []
     for part in parts_of(job_ids):
@@ -56,7 +56,7 @@ async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float 
 
 async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
                      step: AwaitedStep | None = None) -> JobRecord:
-    """As wait_end."""
+    """Wait like `wait_end`."""
     loop, rung = asyncio.get_running_loop(), asyncio.Event()
     bells: list[Subscription] = []
     over = threading.Event()
@@ -84,7 +84,7 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
     finally:
         over.set()
         for bell in bells:
-            bell.close()  # at once, for it asks no server, and a thread might never come to it after a cancellation
+            bell.close()  # inline: it calls no server, and a thread might never run it after a cancellation
 
 
 async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:

@@ -1,4 +1,4 @@
-"""What waits in each queue, and how long that lasts by the history of the last minutes."""
+"""Each queue's backlog, and the time to clear it at the rate of the last minutes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Backlog(NamedTuple):
-    """What waits in a queue, and how that goes on; the attributes are those of `callboard.status.QueueView`."""
+    """A queue's backlog and forecast. The attributes are those of `callboard.status.QueueView`."""
 
     waits: Waits
     stopped: tuple[Stopped, ...] = ()
@@ -31,14 +31,14 @@ class Backlog(NamedTuple):
 
 def read_backlogs(store: JobStore, counts: Sequence[QueueCounts], counted: Sequence[WaitingCount],
                   hours: Mapping[str, Opening], history: History | None = None) -> dict[str, Backlog]:
-    """Of each queue in which something waits. Raises StoreUnavailable.
+    """Return the backlog of each queue that has waiting jobs. Raises StoreUnavailable.
 
     Args:
-        store: to read.
-        counts: of all queues.
-        counted: what `store.waiting()` said.
-        hours: of the queues that have some.
-        history: of the last minutes, by who has read them.
+        store: The store.
+        counts: The counts of all queues.
+        counted: The result of `store.waiting()`.
+        hours: The opening hours of the queues that have them.
+        history: The last minutes' statistics, if the caller has read them.
     """
     now_ms = store.store_now_ms()
     found = within_hours(read_waits(store, counts, now_ms, counted), hours)
@@ -64,13 +64,13 @@ def _stopped(store: JobStore, keys: Collection[str]) -> dict[str, Stopped]:
 
 def backlogs_s(store: JobStore, counts: Iterable[QueueCounts], now_ms: int, history: History | None = None,
                ) -> dict[str, float]:
-    """Seconds until a queue's ready jobs are gone, for each of which that can be told. Reads nothing where none is.
+    """Estimate the seconds to clear each queue's ready jobs, where possible. Nothing is read if none are ready.
 
     Args:
-        store: whose notes of the last minutes are read.
-        counts: of the queues.
-        now_ms: the store's clock.
-        history: of the last minutes, by who has read them.
+        store: The store to read statistics from.
+        counts: The queues' counts.
+        now_ms: The store's clock.
+        history: The last minutes' statistics, if the caller has read them.
     """
     waiting = {one.queue: one.ready for one in counts if one.ready and not one.paused}
     return {queue: minutes * 60 for queue, fast in _paces(store, waiting, now_ms, history).items()

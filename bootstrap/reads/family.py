@@ -55,7 +55,7 @@ def read_children(store: JobStore, job_id: str, limit: int = _ALL) -> tuple[list
     with suppress(CodecError):  # without the payload key, the links have to do
         for did in read_deeds(store, job_id):
             if child := did.begun.child:
-                known.pop(child, None)  # the memory has the exact order, and the children of earlier versions
+                known.pop(child, None)  # step records have the exact order, and the children of earlier versions
                 known[child] = ChildView(child, did.name, "completed" if did.done else "gone")
     for child, state in states_of(store, list(known)).items():
         if state is not JobState.FORGOTTEN:
@@ -94,7 +94,7 @@ def _records(store: JobStore, job_ids: Iterable[str]) -> dict[str, JobRecord]:
 
 
 def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:
-    """Return what helps each of these failed jobs, going by itself and its parents."""
+    """Return the way to recover each failed job, based on the job and its parents."""
     found = {job.id: Remedy(job) for job in jobs}
     reached = {job.id: job.id for job in jobs}
     for _ in range(_DEPTH_MAX):
@@ -113,7 +113,7 @@ def remedies(store: JobStore, jobs: Sequence[JobRecord]) -> dict[str, Remedy]:
 
 
 def remedy_of(store: JobStore, job: JobRecord) -> Remedy:
-    """Return what helps a job, going by its children too. One that was cancelled may have compensations."""
+    """Return the way to recover a job, considering its children too. A cancelled job may have compensations."""
     if job.state is not JobState.FAILED:
         undone = undone_by(store, [job.id]) if job.state is JobState.CANCELLED else {}
         return Remedy(job, job.id, undone[job.id]) if undone else Remedy(job)

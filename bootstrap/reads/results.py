@@ -1,4 +1,4 @@
-"""Waiting for what a job returned."""
+"""Waiting for job results."""
 
 from __future__ import annotations
 
@@ -32,11 +32,11 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
     Ended = list[tuple[str, JobRecord | None]]
-    """Jobs by their ids; None: the store does not know it."""
+    """Job ids with their records, or with None if the store has none."""
 
 _PART: Final = 100  # jobs in one read: each may carry a megabyte
 LOOK_S: Final = 1.0
-"""Between two looks that no bell asked for: bells are hints, and may be lost."""
+"""The poll interval. Notifications are only hints, and may be lost."""
 RETRY_S: Final = 0.25
 OUTAGE_MAX_S: Final = 60.0
 """A longer outage ends even a wait without a timeout: its cause may be a wrong password."""
@@ -65,7 +65,7 @@ class Outage:
 
     def pause_s(self, error: StoreUnavailable) -> float:
         """Return the pause before the next try, or raise the error if there is none."""
-        import logging  # noqa: PLC0415 - who only pushes needs none of it
+        import logging  # noqa: PLC0415 - keeps a producer's import fast
 
         from callboard.backends.store.refusals import StoreClosed  # noqa: PLC0415 - likewise
 
@@ -91,19 +91,19 @@ def with_retries(read: Callable[[], T], deadline_s: float) -> T:
 
 def wait_result(store: JobStore, job_id: str, timeout: float | timedelta | None,
                 step: AwaitedStep | None = None) -> Any:
-    """What the job returned, waited for.
+    """Wait for a job to finish and return its result.
 
     Args:
-        store: the job's store.
-        job_id: the job's id.
-        timeout: seconds or timedelta; None waits without an end, 0 only looks.
-        step: wait only for this, and return its value.
+        store: The job's store.
+        job_id: The job's id.
+        timeout: Seconds or a timedelta. None waits indefinitely, and 0 checks once.
+        step: Wait only for this step, and return its value.
 
     Raises:
-        NotFound: Raised when the store has no job of that id (any more).
-        JobFailed: Raised when it failed for good, or was cancelled.
-        ResultLost: Raised when it completed and its result is not kept, or not any more.
-        ResultTimeout: Raised when it has not ended in time.
+        NotFound: The store has no such job.
+        JobFailed: The job failed permanently or was cancelled.
+        ResultLost: The job completed, but its result was not stored or has expired.
+        ResultTimeout: The job did not finish in time.
     """
     deadline_s = deadline_of(timeout)
     record = wait_end(store, job_id, deadline_s, timeout, step=step)
@@ -120,7 +120,7 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
         StoreUnavailable: An outage lasted until the deadline, or for OUTAGE_MAX_S.
     """
     rung = threading.Event()
-    bell = store.listen(f"job-{job_id}", rung.set)  # before the look, so that no end falls between the two
+    bell = store.listen(f"job-{job_id}", rung.set)  # before the first check, so that no completion is missed
     try:
         while True:
             record, is_over = with_retries(partial(check, store, job_id, step), deadline_s)
@@ -143,7 +143,7 @@ def check(store: JobStore, job_id: str, step: AwaitedStep | None) -> tuple[JobRe
 
 def wait_results(store: JobStore, job_ids: Iterable[str], timeout: float | timedelta | None, *,
                  return_exceptions: bool = False) -> list[Any]:
-    """What these jobs returned, in their order; waits until all of them have ended. See `Queue.results`."""
+    """Wait for all jobs to finish and return their results in order. See `Queue.results`."""
     deadline_s = deadline_of(timeout)
     results: list[Any] = []
     for part in parts_of(job_ids):
@@ -155,19 +155,19 @@ def wait_results(store: JobStore, job_ids: Iterable[str], timeout: float | timed
 
 
 def parts_of(job_ids: Iterable[str]) -> list[list[str]]:
-    """As many as are looked at together."""
+    """Split ids into batches that are read together."""
     ids = list(job_ids)
     return [ids[start : start + _PART] for start in range(0, len(ids), _PART)]
 
 
 def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
-    """These jobs, if all have ended; else the id of the last that has not: by its end most others have ended, too."""
-    # The last one by itself: whoever waits is woken as jobs end, and a hundred records would hold up the next ones.
+    """Return the jobs if all have finished, else the id of the last unfinished one, which tends to finish last."""
+    # Check the last one alone first: this runs as jobs finish, and reading a hundred records would delay the rest.
     if len(job_ids) > 1 and any(record.state in LIVE for record in store.records(job_ids[-1:])):
         return job_ids[-1]
     known = {record.id: record for record in store.records(job_ids)}
     if missing := [job_id for job_id in job_ids if job_id not in known]:
-        from callboard.core.kv.debounce import record_of  # noqa: PLC0415 - as in look
+        from callboard.core.kv.debounce import record_of  # noqa: PLC0415 - keeps a producer's import fast
 
         known |= {job_id: one for job_id in missing if (one := record_of(store, job_id, store.job)) is not None}
     live = next((job_id for job_id in reversed(job_ids) if job_id in known and known[job_id].state in LIVE), None)
@@ -175,7 +175,7 @@ def ended_of(store: JobStore, job_ids: list[str]) -> str | Ended:
 
 
 def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) -> list[Any]:
-    """What these jobs returned, or the errors of those that did not if that is wanted. Raises as `Queue.results`."""
+    """Return the results of finished jobs, optionally with errors in their place. Raises as `Queue.results`."""
     results: list[Any] = []
     now_ms = store.store_now_ms()
     for job_id, record in ended:
@@ -189,10 +189,10 @@ def returned_by_each(store: JobStore, ended: Ended, *, return_exceptions: bool) 
 
 
 def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -> Any:
-    """What an ended job or workflow returned. Raises JobFailed and ResultLost as `wait_result`."""
+    """Return a finished job's or workflow's result. Raises JobFailed and ResultLost as `wait_result`."""
     if record.name != FLOW_NAME:
         return result_of(store, record, store.store_now_ms() if now_ms is None else now_ms)
-    from callboard.reads.workflows import cause_of, flow_result  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.reads.workflows import cause_of, flow_result  # noqa: PLC0415 - keeps a producer's import fast
 
     if record.state is JobState.COMPLETED:
         return flow_result(store, record)
@@ -202,13 +202,13 @@ def returned_by(store: JobStore, record: JobRecord, now_ms: int | None = None) -
 
 
 def result_of(store: JobStore, record: JobRecord, now_ms: int) -> Any:
-    """What an ended job returned that is no workflow. Raises as `returned_by`."""
+    """Return the result of a finished job that is not a workflow. Raises as `returned_by`."""
     if record.state is not JobState.COMPLETED:
         raise _failure(record)
     if record.result_until_ms is None:
         raise ResultLost(f"job {record.id} completed and keeps no result: it was pushed with result_ttl=0", record.id)
     if record.result is not None:
-        from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - who only pushes needs none of it
+        from callboard.core.execution.result_types import returned_in  # noqa: PLC0415 - keeps a producer's import fast
 
         return returned_in(store, record.result)
     if now_ms >= record.result_until_ms:
@@ -218,10 +218,10 @@ def result_of(store: JobStore, record: JobRecord, now_ms: int) -> Any:
 
 
 def look(store: JobStore, job_id: str) -> JobRecord:
-    """The job now. Raises NotFound."""
+    """Return the job's current record. Raises NotFound."""
     record = store.await_end(job_id)
     if record is None:
-        from callboard.core.kv.debounce import record_of  # noqa: PLC0415 - who only pushes needs none of it
+        from callboard.core.kv.debounce import record_of  # noqa: PLC0415 - keeps a producer's import fast
 
         if (record := record_of(store, job_id, store.await_end)) is None:
             raise unknown(job_id)
@@ -229,7 +229,7 @@ def look(store: JobStore, job_id: str) -> JobRecord:
 
 
 def unknown(job_id: str) -> NotFound:
-    """What is raised for an id that the store does not know."""
+    """Return the error for an unknown job id."""
     return NotFound(f"no job has the id {job_id!r}: it was never pushed here, or was pruned, purged or forgotten",
                     job_id)
 
@@ -242,14 +242,14 @@ def _failure(record: JobRecord) -> JobFailed:
         error = None
     if error is None:
         return JobFailed(f"job {record.id} ({record.name}) {what}", record.id)
-    said = printable_lines(error.message)  # who does not catch it shows it on a terminal
+    said = printable_lines(error.message)  # if uncaught, it is printed to a terminal
     return JobFailed(f"job {record.id} ({record.name}) {what}: {error.kind}: {said}", record.id,
                      kind=error.kind, traceback=error.traceback)
 
 
 def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
     """Return a workflow's error, cause first. The job's id in it leads from a failed parent to its child."""
-    from callboard.core.monitoring.causes import error_of  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.monitoring.causes import error_of  # noqa: PLC0415 - keeps a producer's import fast
 
     steps, error = error_of(flow), error_of(cause)
     said = error.message if error.kind == "JobFailed" else ": ".join(filter(None, (error.kind, error.message)))
@@ -261,11 +261,11 @@ def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
 
 
 def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedStep | None = None) -> ResultTimeout:
-    """What is raised when the time is over. Reads the store."""
-    from callboard.core.kv.opening_hours import openings  # noqa: PLC0415 - time zones, which who only pushes does not need
+    """Return the timeout error. This reads the store."""
+    from callboard.core.kv.opening_hours import openings  # noqa: PLC0415 - producers need no time zones
 
     state = record.state.name.lower()
-    with suppress(QueueError):  # the timeout is what the caller has to hear of
+    with suppress(QueueError):  # the timeout is the error that matters
         hours = openings(store, [record.queue]).get(record.queue)
         if hours is not None and hours.closed and record.state is not JobState.RUNNING:
             state += f", and queue {record.queue} is {hours.told(record.queue)}"
@@ -276,5 +276,5 @@ def too_late(store: JobStore, record: JobRecord, timeout: object, step: AwaitedS
 
 
 def deadline_of(timeout: float | timedelta | None) -> float:
-    """An instant of time.monotonic."""
+    """Convert a timeout to a `time.monotonic` deadline."""
     return float("inf") if timeout is None else time.monotonic() + seconds(timeout, "timeout")

@@ -1,4 +1,4 @@
-"""Jobs that are asleep, and what each waits for, as the store tells it."""
+"""Store queries for sleeping jobs and the things they wait for."""
 
 from __future__ import annotations
 
@@ -34,19 +34,19 @@ if TYPE_CHECKING:
     from callboard.core.workflows.plan import StepPlan
 
 LOOKED_AT_MAX: Final = 200
-"""Of a workflow's jobs that are under way, and as many of those that wait for its events."""
+"""The maximum active jobs read per workflow, and likewise jobs that wait for its events."""
 _OF_A_STEP_MAX: Final = 20
-_WAITS_MAX: Final = 50  # of each job of a workflow
+_WAITS_MAX: Final = 50  # per job of a workflow
 _BOXES_MAX: Final = 100  # in one read
 
 
 def sleeper_of(store: JobStore, job: JobRecord) -> Sleeper | None:
-    """None: it is not asleep."""
+    """Return a job's waits, or None if it is not asleep."""
     return _sleepers(store, [job], all_awaited_by(store, [job.id], AWAITED_MAX))[0] if is_asleep(job) else None
 
 
 def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[Sleeper]:
-    """Some jobs of these steps of a workflow that are asleep: of those that say the same within a step, the first."""
+    """Sample the sleeping jobs of these workflow steps: the first for each distinct set of waits in a step."""
     going = {step.name: step for step in steps if step.count(At.OPEN, At.AGAIN)}
     if not going:
         return []
@@ -64,7 +64,7 @@ def sleepers_in(store: JobStore, flow: str, steps: Iterable[StepPlan]) -> list[S
 
 
 def step_name_of(job_id: str) -> str:
-    """The step that a workflow's job is in."""
+    """Return the name of the step that a workflow's job belongs to."""
     return job_id.partition(MEMBER)[2].partition(MEMBER)[0]
 
 

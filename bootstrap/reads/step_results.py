@@ -1,4 +1,4 @@
-"""`queue.result(id, step=)`: the result of one step, while its job or workflow goes on."""
+"""`queue.result(id, step=)`: the result of one step, while its job or workflow is still running."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class StepResult:
     """The wait for one step. `value` is there once `is_there` has returned True."""
 
     def __init__(self, store: JobStore, name: str) -> None:
-        """Read nothing yet. Raises InvalidArgument."""
+        """Validate the step's name without reading the store. Raises InvalidArgument."""
         self._store, self.name = store, step_name(name)
         self._is_watched = False
         self.value: Any = None

@@ -32,14 +32,14 @@ if TYPE_CHECKING:
 
 _POLL_MIN_S: Final = 1 / 32
 _READERS_MAX: Final = 100
-"""Of one request."""
+"""The maximum readers that share one store request."""
 
 
 class Reader:
     """One reader of one stream. The store is read for it only while it waits for a page."""
 
     def __init__(self, store: JobStore, job_id: str, after: str | None, timeout: float | timedelta | None) -> None:
-        """Read nothing yet. Raises InvalidArgument."""
+        """Validate the arguments without reading the store. Raises InvalidArgument."""
         if not job_id.isprintable():  # it would fail the request that other readers share
             raise unknown(job_id)
         self.store, self.job_id, self.topic = store, job_id, topic_of(job_id)
@@ -62,8 +62,8 @@ class Reader:
             hub.leave(self)
 
     async def apieces(self) -> AsyncGenerator[Piece]:
-        """Do the same in an event loop."""
-        from asyncio import wrap_future  # noqa: PLC0415 - who awaits this has it
+        """Yield the pieces asynchronously until the job has ended."""
+        from asyncio import wrap_future  # noqa: PLC0415 - async callers have imported it already
 
         hub = _hubs.join(self)
         try:

@@ -1,4 +1,4 @@
-"""Who may look and give orders, and which requests are believed."""
+"""Dashboard roles, security headers, and checks of a request's host and origin."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ HEADERS: Final = {
     "Referrer-Policy": "same-origin",
     "Cross-Origin-Opener-Policy": "same-origin",
 }
-"""Of every answer. No page has a script or a style of its own in it."""
+"""Headers of every response. No page has an inline script or style."""
 
 
 class Role(IntEnum):
-    """What a person may do; each role may also do what those before it may."""
+    """A user's permission level. Each role includes the lower ones."""
 
     READ = 0
     OPERATE = 1  # retry, run, cancel, pause, scale, drain
@@ -33,7 +33,7 @@ class Role(IntEnum):
 
     @property
     def said(self) -> str:
-        """For a page."""
+        """The role's label on a page."""
         return ("read only", "operator", "operator")[self]
 
 
@@ -41,15 +41,15 @@ ROLES: Final = {role.name.lower(): role for role in Role}
 
 
 class RefusedError(Exception):
-    """Who asks may not look at this; the text says why."""
+    """A denied request. The message gives the reason."""
 
 
 class Person(NamedTuple):
-    """Who looks.
+    """A dashboard user.
 
     Attributes:
-        sees: also what is in jobs: arguments, results, what they said.
-        masks: names of the arguments that he does not see even so.
+        sees: True if the user may see job payloads: arguments, results and output.
+        masks: Names of arguments that are masked even then.
     """
 
     name: str
@@ -59,29 +59,29 @@ class Person(NamedTuple):
 
 
 def role_of(word: str) -> Role:
-    """The role of a word. Raises UnknownOption."""
+    """Parse a role name. Raises UnknownOption."""
     if word not in ROLES:
         raise UnknownOption(f"there is no role {word!r}{did_you_mean(word, ROLES)}; use {', '.join(ROLES)}")
     return ROLES[word]
 
 
 def host_of(host: str) -> str:
-    """The name in a Host header, without its port."""
+    """Return the name in a Host header, without its port."""
     name, colon, port = host.strip().lower().rpartition(":")
     return name if colon and port.isdecimal() else host.strip().lower()
 
 
 def is_served(host: str, hosts: Collection[str]) -> bool:
-    """Whether a request is for us: a stranger's name that leads here would let his page read ours. None: any is.
+    """Return True if the Host header is allowed. An empty `hosts` allows any.
 
-    An address is no name that leads here.
+    This prevents DNS rebinding, which needs a name, so IP addresses are always allowed.
     """
     name = host_of(host)
     return not hosts or name in hosts or is_address(name.strip("[]"))
 
 
 def is_address(host: str) -> bool:
-    """Whether it is an IP address."""
+    """Return True for an IP address."""
     try:
         ip_address(host)
     except ValueError:
@@ -90,21 +90,21 @@ def is_address(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether only this machine reaches it."""
+    """Return True if only this machine can reach the host."""
     return host == "localhost" or (is_address(host) and ip_address(host).is_loopback)
 
 
 def host_typed(text: str) -> str:
-    """A host as people write it: its name, with its port if it has one; the address of a page does, too."""
+    """Return the host and its port, if any, from a configured host or URL."""
     return urlsplit(text if "://" in text else f"//{text}").netloc.lower()
 
 
 def is_ours(headers: Mapping[str, str], hosts: Collection[str] = ()) -> bool:
-    """Whether an order comes from a page of ours: browsers say from where a request comes, and no page can lie.
+    """Return True for a same-origin request. This CSRF check uses headers that pages can't forge.
 
     Args:
-        headers: the request's.
-        hosts: by which browsers call us, too, where the Host header does not say so.
+        headers: The request's headers.
+        hosts: Public hosts of the dashboard to accept besides the Host header.
     """
     site = headers.get("sec-fetch-site")
     if site is not None:
@@ -118,7 +118,7 @@ def is_ours(headers: Mapping[str, str], hosts: Collection[str] = ()) -> bool:
 
 
 def not_ours(headers: Mapping[str, str], what: str) -> str:
-    """Why that was refused. Behind a proxy that changes the Host header, our own pages look like a stranger's."""
+    """Explain a failed origin check. A proxy that rewrites the Host header makes our own pages fail it."""
     origin = headers.get("origin", "")
     if headers.get("sec-fetch-site") is not None or "://" not in origin:
         return f"{what} on the board's own pages"

@@ -1,4 +1,4 @@
-"""The ASGI application: routes, and the rules that hold for every request."""
+"""The dashboard's ASGI application: routes, static files, and checks that apply to every request."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ if TYPE_CHECKING:
 
 _KINDS: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 _OF_ALL: Final = ("board", "axis", "jobtypes")
-"""Names of what each page has."""
+"""Base names of the styles and scripts that every page loads."""
 PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]] = {
     "": ("Board", "board.html", board.page),
     "queue": ("Queues", "queue.html", queues.page),
@@ -76,64 +76,68 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]
     "job": ("", "job.html", job_detail.page),
     "workflow": ("", "workflow.html", workflow.page),
 }
-"""By path: the name in the row of pages, its template, and what that shows."""
+"""Pages by path: the navigation label, the template, and the function that builds its variables."""
 FORM_MAX_BYTES: Final = 64 << 10
 _CACHED_S: Final = 3_600
 _NO_HOST: Final = ("no such host is served here: {!r}. If browsers call the board so, add it to its hosts (--host). If "
                    "a proxy changed the Host header, have it pass on the browser's; in nginx: "
                    "proxy_set_header Host $http_host;")
 _CONFLICT: Final = "it has run again since, or another job holds its unique key"
-"""The store names that key, which is made of arguments."""
+"""A replacement for the store's message, which reveals a unique key derived from arguments."""
 _STATUS: Final = {NotFound: 404, InvalidArgument: 400, Unavailable: 503}
 
 
 class Files:
-    """Read once.
+    """The static files, read once.
 
     Attributes:
-        version: changes with any of them, and stands in their links, so that browsers may keep them.
+        version: A hash of all files. It is part of their URLs, so that browsers can cache them.
     """
 
     def __init__(self) -> None:
-        """Read them."""
+        """Load the files from the package."""
         found = sorted((files("callboard.web") / "static").iterdir(), key=lambda one: one.name)
         self._bytes = {one.name: one.read_bytes() for one in found if PurePosixPath(one.name).suffix in _KINDS}
         self.version = hashlib.sha256(b"".join(self._bytes.values())).hexdigest()[:12]
 
     def get(self, name: str) -> tuple[bytes, str] | None:
-        """A file and its media type; None where there is no such one."""
+        """Return a file's content and media type, or None if it does not exist."""
         return (self._bytes[name], _KINDS[PurePosixPath(name).suffix]) if name in self._bytes else None
 
     def of(self, template: str, suffix: str) -> list[str]:
-        """The names of a page's styles (`.css`) or scripts (`.js`): those of all pages, then its own."""
+        """Return the names of a page's styles (`.css`) or scripts (`.js`), shared ones first."""
         names = dict.fromkeys(f"{stem}{suffix}" for stem in (*_OF_ALL, PurePosixPath(template).stem))
         return [name for name in names if name in self._bytes]
 
 
-def app(  # noqa: PLR0913 - the board's settings, each by its name
+def app(  # noqa: PLR0913 - one keyword per setting
     store: str = DEFAULT_STORE, cluster: str | None = None, *, login: Login, hosts: Collection[str] = (),
     cluster_key: str | None = None, arguments: str = "read", masks: Collection[str] = (), name: str | None = None,
     colour: str | None = None,
 ) -> Starlette:
-    """The operators' pages, to be mounted into an application of your own, or served by themselves.
+    """Create the web dashboard, to mount in your own application or serve by itself.
 
     Args:
-        store: the cluster's store, as for `callboard.Client`.
-        cluster: its cluster backend, if it is not the store's own database.
-        cluster_key: the key of the nodes' messages, if they have one.
-        login: from a request (Starlette's) to who he is and what he may do: a name, and "read", "operate" or "delete".
-            None refuses him. It may be async; else it is called in a thread, where it may wait.
-        hosts: names by which it may be called, such as "board.example.org"; a request for another one is refused. None
-            given: the application around it sees to that. One with a port ("board.example.org:8080") says where
-            browsers find it, too, behind a proxy that changes the Host header.
-        arguments: the least role that sees what is in jobs: arguments, results, what they printed and why they failed.
-        masks: names of arguments and headers whose values no page shows, such as "iban" or "card_*", beside those of
-            passwords, secrets and tokens.
-        name: of the installation, such as "production", 40 characters at most: on each page, and in each question.
-        colour: at the top of each page: "green" (None), "red", "amber", "blue", "violet" or "grey".
+        store: The store's address, as for `callboard.Client`.
+        cluster: The cluster backend's address, if it is not the store's own database.
+        login: A function that takes a Starlette request and returns a user name and a role ("read", "operate" or
+            "delete"), or None to deny access. It may be async. Otherwise it runs in a thread and may block.
+        hosts: Allowed host names, such as "board.example.org". If empty, the enclosing application must check them. A
+            host with a port ("board.example.org:8080") is also accepted as the origin of forms, which is needed behind
+            a proxy that rewrites the Host header.
+        cluster_key: The key that authenticates the nodes' messages, if they use one.
+        arguments: The lowest role that may see job arguments, results, output and error messages.
+        masks: Names of arguments and headers to mask on every page, such as "iban" or "card_*". Passwords, secrets and
+            tokens are always masked.
+        name: The installation's name, such as "production", shown on every page and confirmation. At most 40
+            characters.
+        colour: The header's colour: "green" (the default), "red", "amber", "blue", "violet" or "grey".
+
+    Returns:
+        An ASGI application.
 
     Raises:
-        UsageError: Raised when an address, the role, the name or the colour is wrong.
+        UsageError: An address, the role, the name or the colour is invalid.
     """
     seeing, installation = role_of(arguments), installation_of(name, colour)
     client = Client(store, cluster, cluster_key=cluster_key)
@@ -141,19 +145,19 @@ def app(  # noqa: PLR0913 - the board's settings, each by its name
 
 
 class Site:
-    """The pages of one cluster."""
+    """The dashboard of one cluster."""
 
     def __init__(self, client: Client, login: Login, passwords: Passwords | None = None, *,
                  seeing: Role = Role.READ, masks: Collection[str] = (), installation: Installation = UNNAMED) -> None:
-        """Nothing is read before somebody looks.
+        """Set up the dashboard. The store is not read until the first request.
 
         Args:
-            client: of the cluster.
-            login: see `app`.
-            passwords: who is not known may sign in.
-            seeing: the least role that sees what is in jobs.
-            masks: see `app`.
-            installation: its name and colour.
+            client: The cluster's client.
+            login: See `app`.
+            passwords: If given, unauthenticated users can sign in with a password.
+            seeing: The lowest role that may see job payloads.
+            masks: See `app`.
+            installation: The name and colour in the header.
         """
         self._installation = installation
         self._client = client
@@ -170,7 +174,7 @@ class Site:
         self._files = Files()
 
     def application(self, hosts: Collection[str]) -> Starlette:
-        """With its rules around it."""
+        """Build the ASGI application with its middleware."""
         typed = frozenset(host_typed(host) for host in hosts)
         names = frozenset(host_of(host) for host in typed)
         self._hosts = typed - names  # those with a port
@@ -190,14 +194,14 @@ class Site:
         return Response(found[0], media_type=found[1], headers={"Cache-Control": f"public, max-age={_CACHED_S}"})
 
     def _ask_login(self, request: Request) -> Any:
-        """No request of Django's is around it, which would close this thread's connections when they have broken."""
+        """Call `login`. This is outside Django's request cycle, so broken connections must be closed here."""
         if not uses_django():
             return self._login(request)
         with django_connections(request):
             return self._login(request)
 
     async def _who(self, request: Request) -> Person | None:
-        found = await run_in_threadpool(self._ask_login, request)  # which may read a database
+        found = await run_in_threadpool(self._ask_login, request)  # it may query a database
         who = await found if inspect.isawaitable(found) else found
         if who is None:
             return None
@@ -205,13 +209,13 @@ class Site:
         return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._seeing, masks=self._masks)
 
     def _stranger(self, request: Request, query: Mapping[str, str]) -> Response:
-        """Ask who he is, and keep in mind what he wanted."""
+        """Redirect an unauthenticated user to the sign-in page, remembering the requested page."""
         if self._passwords is None:
             raise RefusedError("you may not look at this")
         return RedirectResponse(Links.of(request).page("sign-in", **query), 303)
 
     def _check_ours(self, request: Request, what: str) -> None:
-        """Refuse what comes from a page of somebody else's. Raises RefusedError."""
+        """Raise RefusedError for a cross-origin request."""
         if not is_ours(request.headers, (*self._hosts, *RequestOrigin.of(request.scope).hosts)):
             raise RefusedError(not_ours(request.headers, what))
 
@@ -223,12 +227,12 @@ class Site:
                     request: Request) -> Response:
         person = await self._who(request)
         if person is None:
-            page = "jobs" if path in KINDS else path  # a file would leave the page for signing in as it is
+            page = "jobs" if path in KINDS else path  # a download would leave the sign-in page on screen
             return self._stranger(request, asked_for(page, request.query_params))
         return await run_in_threadpool(answer, path, request, self._look(request, person))
 
     def _answer(self, path: str, request: Request, look: PageContext) -> Response:
-        """The page, or that it is what the browser has."""
+        """Return the page, or 304 if the browser's copy is current."""
         key = (path, str(request.query_params), look.person, look.times.name, look.times.is_his, look.to.root)
         try:
             body = look.reads.get(key, lambda: self._draw(path, look))
@@ -238,13 +242,13 @@ class Site:
             return self._failed(look, error)
         mark = hashlib.sha256(body).hexdigest()[:32]
         headers = {"ETag": f'"{mark}"', "Cache-Control": "private, no-cache"}
-        # A proxy that packs the page changes its mark: nginx to W/"mark", Apache and Caddy to "mark-gzip".
+        # Compressing proxies change the ETag: nginx to W/"mark", Apache and Caddy to "mark-gzip".
         if mark in request.headers.get("if-none-match", ""):
             return Response(status_code=304, headers=headers)
         return Response(body, media_type="text/html", headers=headers)
 
     def _export(self, kind: str, _: Request, look: PageContext) -> Response:
-        """What matches, as a file."""
+        """Return the matching jobs as a download."""
         try:
             parts = export(look, kind)
         except QueueError as error:
@@ -273,7 +277,7 @@ class Site:
         return Response(body, status, media_type="text/html", headers={"Cache-Control": "no-store"})
 
     async def _ask_name(self, request: Request, place: str | None = None) -> Response:
-        """`place`: where he wanted to go who gave a wrong password."""
+        """Show the sign-in form. After a wrong password, `place` is the page that the user asked for."""
         wrong, query = place is not None, request.query_params
         body = self._render("signin.html", self._look(request, ANYBODY), title="Sign in", wrong=wrong,
                             place=query.get("to", "") if place is None else place, late=query.get("late") == "yes")
@@ -300,7 +304,7 @@ class Site:
         return answer
 
     async def _order(self, request: Request) -> Response:
-        """Orders are given by pages of ours alone, and by who may."""
+        """Run an admin command if the request is same-origin and the user is authorised."""
         self._check_ours(request, "orders are given")
         person = await self._who(request)
         fields = await _form(request)
@@ -327,12 +331,12 @@ class Site:
 
 
 def _may_give(look: PageContext, order: str) -> bool:
-    """Each button asks this, so no page can offer what would be refused."""
+    """Return True if the user may run the command. Every button checks this, so none offers what would be denied."""
     return look.may(order_of({"order": order}).role)
 
 
 def _back(to: Links, fields: Mapping[str, str]) -> str:
-    """The page on which an order was given; the first one where that can't be told."""
+    """Return the page that a command came from, or the home page if that is unknown."""
     try:
         return order_of(fields).back(to, fields)
     except QueueError:
@@ -340,9 +344,9 @@ def _back(to: Links, fields: Mapping[str, str]) -> str:
 
 
 def _cookie(request: Request, to: Links) -> dict[str, Any]:
-    """How a browser keeps the cookie: for the board's path, and for TLS alone where he came by it.
+    """Return the cookie's attributes: the dashboard's path, and `secure` if the user came over TLS.
 
-    Where the path is not known, it is the one that the browser sees.
+    If the path is unknown, the browser's default applies.
     """
     secure = request.url.scheme == "https" or request.headers.get("origin", "").startswith("https://")
     path = None if to.root.startswith(".") else to.root or "/"
@@ -350,12 +354,12 @@ def _cookie(request: Request, to: Links) -> dict[str, Any]:
 
 
 def _refused(_: Request, why: Exception) -> Response:
-    """In words: a wrong file of users lets nobody in, and who looks after the board reads here what is wrong."""
+    """Return the reason as plain text, so that an administrator can see what is wrong with a broken users file."""
     return PlainTextResponse(str(why), 503 if isinstance(why, UsersFileError) else 403)
 
 
 async def _form(request: Request) -> dict[str, str]:
-    """What a form sent; nothing of what is too long."""
+    """Parse a form's fields. An oversized body gives none."""
     body = b""
     async for part in request.stream():
         body += part
@@ -368,15 +372,15 @@ async def _form(request: Request) -> dict[str, str]:
 
 
 class Rules:
-    """What holds for every request: a name that is served, and headers that keep browsers from doing more."""
+    """Middleware that checks the Host header and adds security headers."""
 
     def __init__(self, app: ASGIApp, hosts: Collection[str]) -> None:
-        """`hosts`: the names; none: any."""
+        """Wrap an application. An empty `hosts` allows any host."""
         self._app = app
         self._hosts = hosts
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, or refuse."""
+        """Pass the request on, or reject it."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return

@@ -1,4 +1,4 @@
-"""The board's door, where callboard itself serves it: who of those that send requests is believed."""
+"""Trusted-proxy handling for the dashboard when callboard serves it itself."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
 
 class Authenticator:
-    """Believes the proxies that were named, and nobody else: neither a user's name, nor a scheme, a host or a path.
+    """Middleware that accepts a forwarded user, scheme, host or path only from trusted proxies.
 
-    Pages lie side by side, so links need no path where none is known: `./jobs` is right below any.
+    All pages are siblings, so relative links such as `./jobs` work if the base path is unknown.
     """
 
     def __init__(self, app: ASGIApp, proxies: Proxies, path: str, pages: Collection[str]) -> None:
-        """`path`: the one below which browsers find the board, by `path_of`; empty: as the proxy says, or any."""
+        """Wrap an application. `path` is the base path from `path_of`; if empty, the proxy's is used, if any."""
         self._app, self._proxies, self._path, self._pages = app, proxies, path, pages
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Pass a request on, with what is known of it."""
+        """Pass a request on with its `RequestOrigin`."""
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return

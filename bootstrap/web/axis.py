@@ -1,4 +1,4 @@
-"""Changes as marks on an axis of time, and the way from any minute to the page Changes."""
+"""Change markers on time axes, and links from any minute to the Changes page."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 GAP: Final = 7.5
-"""The least distance between two marks, in percent: a mark's width on the narrowest axis. Nearer changes share one."""
+"""The minimum distance between markers in percent: their width on the narrowest axis. Closer changes share one."""
 ORDERS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORM: Final = "%Y-%m-%dT%H:%MZ"
@@ -32,29 +32,29 @@ _MARKS: Final = Markup('<svg class="marks" data-first="{}" data-last="{}" data-t
 
 
 def changes_since(look: PageContext, first_ms: int) -> Changes:
-    """Read once for all who look. Raises StoreUnavailable."""
+    """Return the changes since a time, read once for all viewers. Raises StoreUnavailable."""
     first_ms = max(0, first_ms - first_ms % MINUTE_MS)
     return look.reads.get(("changes", first_ms), lambda: read_changes(look.client.store, first_ms))
 
 
 def link_to(look: PageContext, minute: int, **query: str) -> str:
-    """The page Changes at a minute. It names that in UTC, so it is the same one for a colleague elsewhere."""
+    """Return the URL of the Changes page at a minute. It uses UTC, so it can be shared across time zones."""
     return look.to.page("changes", at=(_EPOCH + timedelta(minutes=minute)).strftime(_FORM), **query)
 
 
 def minute_in(text: str) -> int:
-    """The minute that a link names, as `link_to` does, or in milliseconds since 1970. Raises InvalidArgument."""
+    """Parse a minute in the format of `link_to`, or in epoch milliseconds. Raises InvalidArgument."""
     if _MS.fullmatch(text):
         return int(text) // MINUTE_MS
     with suppress(ValueError, OverflowError):
-        found = datetime.fromisoformat(text.replace(" ", "+"))  # a plus in an address arrives as a blank
+        found = datetime.fromisoformat(text.replace(" ", "+"))  # a plus in a URL arrives as a space
         if found.tzinfo is not None and found >= _EPOCH:
             return (found - _EPOCH) // timedelta(minutes=1)
     raise InvalidArgument(f"{quoted(text)} is no minute: write it with its zone, as 2026-03-01T14:05Z")
 
 
 def sign_of(one: Changed) -> tuple[str, str]:
-    """A change's letter, and its class in the style sheet."""
+    """Return a change's letter and CSS class."""
     if one.what == LEADER:
         return "L", "leader"
     text, kind = (str(one.fields.get("version")), "deploy") if one.what == DEPLOY else (one.by, "order")
@@ -62,13 +62,13 @@ def sign_of(one: Changed) -> tuple[str, str]:
 
 
 def marks(look: PageContext, first_ms: int, last_ms: int, cause: Changed | None = None) -> Markup:
-    """The changes of an axis, each a link. The script makes all `.past` cells of its table lead to their minutes.
+    """Draw the changes on an axis as links. The script also links the table's `.past` cells to their minutes.
 
     Args:
-        look: of the page.
-        first_ms: its begin.
-        last_ms: its end. What came in the minute after that stands there, too.
-        cause: the change that is drawn red.
+        look: The page's context.
+        first_ms: The start of the axis.
+        last_ms: Its end. Changes in the following minute are drawn there too.
+        cause: The change to draw in red.
     """
     width_ms = max(1, last_ms - first_ms)
     shown = [one for one in changes_since(look, first_ms).changes if first_ms <= one.at_ms < last_ms + MINUTE_MS]
@@ -76,7 +76,7 @@ def marks(look: PageContext, first_ms: int, last_ms: int, cause: Changed | None 
     for one in sorted(shown, key=lambda one: (one != cause, one.what != DEPLOY, one.what == LEADER, -one.at_ms)):
         at = min(100.0, (one.at_ms - first_ms) / width_ms * 100)
         distance, nearest = min(((abs(place - at), place) for place in places), default=(GAP, at))
-        places.setdefault(nearest if distance < GAP else at, []).append(one)  # the weightiest came first
+        places.setdefault(nearest if distance < GAP else at, []).append(one)  # the most significant comes first
     drawn: list[Markup] = []
     for at, some in sorted(places.items()):
         one = some[0]
@@ -91,13 +91,13 @@ def marks(look: PageContext, first_ms: int, last_ms: int, cause: Changed | None 
 
 
 def marks_of_minutes(look: PageContext, now_ms: int, minutes: int) -> Markup:
-    """Of an axis that shows the last whole minutes."""
+    """Draw the markers for an axis that shows the last complete minutes."""
     last_ms = now_ms - now_ms % MINUTE_MS
     return marks(look, last_ms - minutes * MINUTE_MS, last_ms)
 
 
 def orders_about(look: PageContext, queue: str) -> list[tuple[str, str, str]]:
-    """When, who and what of a queue's last orders, the newest first; who paused or resumed it is always among them."""
+    """Return time, user and text of a queue's latest commands, newest first, including the last pause or resume."""
     about = [one for one in reversed(changes_since(look, 0).changes) if one.fields.get("queue") == queue]
     pause = next((one for one in about if one.what == "SetPaused"), None)
     return [(look.times.day(one.at_ms, look.now.now_ms), words.parts[0], words._replace(who="", about="it").text)

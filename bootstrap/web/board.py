@@ -1,4 +1,4 @@
-"""The board: what was, what is, and what comes, a line for each queue."""
+"""The overview page: history, current state and forecast, with one row per queue."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ if TYPE_CHECKING:
     from callboard.web.snapshot import Snapshot
 
 ROWS_MAX: Final = 200
-"""Queues on the board; the busiest."""
+"""The maximum queues shown. The busiest are chosen."""
 WANTS_MAX: Final = 20
 _RATE_MINUTES: Final = 5
 _NOTHING: Final = Markup()
 
 
 class Row(NamedTuple):
-    """One line of the board."""
+    """A row of the overview."""
 
     name: str
     waiting: str = ""
@@ -56,7 +56,7 @@ class Row(NamedTuple):
 
 
 class Want(NamedTuple):
-    """One line of what needs a person; `orders` stand in the place of the link `act`."""
+    """An item that needs attention. Buttons in `orders` replace the link `act`."""
 
     what: str
     text: str
@@ -68,7 +68,7 @@ class Want(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows."""
+    """Return the template's variables."""
     snapshot = look.now
     reasons = reasons_of(snapshot)
     queues = _shown(snapshot.status.queues)
@@ -83,7 +83,7 @@ def _shown(queues: Sequence[QueueView]) -> list[QueueView]:
 
 
 def _urgent(look: PageContext) -> list[Want]:
-    """Causes of failures that can't wait."""
+    """Return the urgent failure causes."""
     groups, href = look.now.failed.urgent, look.to.page("failures")
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
                   "Look", href, "fail",
@@ -115,7 +115,7 @@ def _rate(completed: Sequence[int]) -> str:
 
 
 def _all(snapshot: Snapshot) -> Row:
-    """All queues as one."""
+    """Return the row of totals."""
     lines, status = list(snapshot.history.queues.values()), snapshot.status
     completed = [sum(column) for column in zip(*(line.completed for line in lines), strict=True)]
     failed = [sum(column) for column in zip(*(line.failed for line in lines), strict=True)]
@@ -126,7 +126,7 @@ def _all(snapshot: Snapshot) -> Row:
 
 
 def _longest(snapshot: Snapshot) -> Row:
-    """The longest wait of all queues."""
+    """Return the row with the longest wait in any queue."""
     first_ms = min(snapshot.first_ms.values(), default=None)
     lines = list(snapshot.history.queues.values())
     columns = zip(*(line.wait_s for line in lines), strict=True)
@@ -152,7 +152,7 @@ def _row(look: PageContext, queue: QueueView, reason: Stuck | None) -> Row:
 
 
 def _coming(look: PageContext, queue: QueueView, due: Sequence[float], fires: Sequence[tuple[float, str]]) -> str:
-    """In a few words what comes next in a queue."""
+    """Summarise what happens next in a queue."""
     if queue.waits.keys:
         return queue.apart[-1]
     if fires and (not due or fires[0][0] <= due[0]):

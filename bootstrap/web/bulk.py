@@ -1,4 +1,4 @@
-"""Orders about many jobs: carried out one after the other, while whoever gave them goes on looking."""
+"""Bulk admin commands, run one at a time in the background."""
 
 from __future__ import annotations
 
@@ -18,22 +18,23 @@ if TYPE_CHECKING:
     from callboard.core.messages import Done, Message
 
 SOON_S: Final = 1.0
-"""Who gave the order waits so long for its end."""
+"""The time a request waits for its task to finish."""
 NEWS_S: Final = 60.0
-"""How long it is told what became of an order."""
+"""The time a finished task's outcome stays on the pages."""
 _KEPT_MAX: Final = 5
 
 
 @dataclass(slots=True)
 class Task:
-    """One order about many jobs.
+    """One bulk action.
 
     Attributes:
-        title: what is done, such as "Retry".
-        total, given: jobs that it is about, and those of which it was carried out.
-        refused: why others were not, and how many.
-        over: nothing more comes.
-        told_s: until when pages tell of it, by a clock that only grows.
+        title: The action, such as "Retry".
+        total: The number of jobs it targets.
+        given: The number of jobs it was applied to.
+        refused: Counts of the other jobs, by reason.
+        over: Set when the task has finished.
+        told_s: The monotonic time until which pages show it.
     """
 
     title: str
@@ -46,28 +47,28 @@ class Task:
 
     @property
     def said(self) -> str:
-        """For a page."""
+        """The progress text for a page."""
         done = f"{self.title}: {self.given:,} of {self.total:,} done"
         most = "".join(f"; {times:,} refused: {why}" for why, times in self.refused.most_common(1))
         return f"{done}{most}{'' if self.over.is_set() else ' so far'}."
 
 
 class Tasks:
-    """What was ordered about many jobs, one task at a time."""
+    """A runner of bulk actions, one at a time."""
 
     def __init__(self, order: Callable[[Message, str], Done], ended: Callable[[], None]) -> None:
-        """`order` carries out one message for somebody; `ended` is called after each task."""
+        """Store the callbacks: `order` runs one command for a user, and `ended` is called after each task."""
         self._order = order
         self._ended = ended
         self._turn = threading.Lock()
         self._tasks: list[Task] = []
 
     def start(self, title: str, by: str, orders: Sequence[tuple[Message, int]]) -> Task:
-        """Begin, and wait a moment for the end; `orders`: each with the number of its jobs."""
+        """Start a task and wait briefly for it. `orders` pairs each command with its number of jobs."""
         return self.begin(Task(title, by, sum(jobs for _, jobs in orders)), orders)
 
     def begin(self, task: Task, orders: Iterable[tuple[Message, int]]) -> Task:
-        """The same with orders that are made as it goes on, which may read the store."""
+        """Start a task whose commands are generated lazily, which may read the store, and wait briefly for it."""
         self._tasks = [*self._tasks, task][-_KEPT_MAX:]
         threading.Thread(target=self._carry_out, args=(task, orders), name="callboard-orders", daemon=True).start()
         task.over.wait(SOON_S)
@@ -88,7 +89,7 @@ class Tasks:
                         break
                     except QueueError as error:
                         task.refused[type(error).__name__] += jobs
-        except QueueError as error:  # the next order could not be made
+        except QueueError as error:  # the next command could not be generated
             task.refused[error.message] += task.total - task.given - task.refused.total()
         finally:
             task.told_s = time.monotonic() + NEWS_S
@@ -96,5 +97,5 @@ class Tasks:
             self._ended()
 
     def news(self) -> list[Task]:
-        """Those that go on, or ended just now."""
+        """Return the running and recently finished tasks."""
         return [task for task in self._tasks if task.told_s > time.monotonic()]

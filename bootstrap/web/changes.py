@@ -1,4 +1,4 @@
-"""What broke at a minute, what changed just before, and the way back."""
+"""The Changes page: an anomaly, the changes that preceded it, and buttons to undo them."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _BEGAN: Final = {Sort.FAILS: "{} began to fail", Sort.SLOWS: "{} became slow", S
 
 
 class Line(NamedTuple):
-    """A change in a list; `words`: as `ChangeText.parts`."""
+    """A listed change. `words` is its `ChangeText.parts`."""
 
     letter: str
     kind: str
@@ -53,11 +53,11 @@ class Line(NamedTuple):
 
 
 class Then(NamedTuple):
-    """What the page is about.
+    """The moment that the page examines.
 
     Attributes:
-        minute: when the trouble began, else the one that was asked for; None: neither.
-        period: the finest one that tells of it.
+        minute: The start of the anomaly, else the requested minute, else None.
+        period: The finest-grained period that shows it.
     """
 
     minute: int | None
@@ -65,7 +65,11 @@ class Then(NamedTuple):
     period: Period
 
     def during(self) -> tuple[Rollup, Rollup, int, int]:
-        """The steps of the trouble, or the minute's, or all: as one, the same of the time before, first and last."""
+        """Sum the steps of the anomaly, else of the minute, else of the whole period.
+
+        Returns:
+            The sum, the same sum for the baseline period, and the indexes of the first and last step.
+        """
         period, one = self.period, self.trouble
         minutes = (one.first, one.last) if one else (period.first, period.last) if self.minute is None else (
             self.minute, self.minute)
@@ -74,7 +78,7 @@ class Then(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows. Raises InvalidArgument and NotFound for a wrong minute."""
+    """Return the template's variables. Raises InvalidArgument or NotFound for a bad minute."""
     now_ms, asked = look.now.now_ms, _asked(look)
     kept = _kept(now_ms // MINUTE_MS, asked)
     shown = _around(look, scale_of(look) if scale_of(look) in kept else kept[0], asked)
@@ -107,7 +111,7 @@ def page(look: PageContext) -> dict[str, Any]:
 
 
 def _axis(look: PageContext, shown: Period, minute: int | None) -> dict[str, Any]:
-    """Where a minute is, in percent; and the times above the lines, but for one that its flag would cover."""
+    """Return a minute's position in percent and the axis labels, omitting any that its flag would cover."""
     minutes, form = shown.scale.steps * shown.scale.step_minutes, "%H:%M" if shown.scale is HOUR else "%a %H:%M"
     x = None if minute is None else max(0.0, min(100.0, (minute - shown.first) / minutes * 100))
     ticks = ["" if x is not None and -_FLAG_PERCENT < x - 100 * tick / TICKS < _FLAG_PERCENT + _TICK_PERCENT else
@@ -116,7 +120,7 @@ def _axis(look: PageContext, shown: Period, minute: int | None) -> dict[str, Any
 
 
 def _asked(look: PageContext) -> int | None:
-    """The minute in the address; one that is to come is the one that goes on."""
+    """Return the minute in the URL, capped at the current one."""
     if not look.query.get("at"):
         return None
     minute, now_ms = minute_in(look.query["at"]), look.now.now_ms
@@ -127,21 +131,21 @@ def _asked(look: PageContext) -> int | None:
 
 
 def _kept(now_minute: int, minute: int | None) -> list[Scale]:
-    """The scales in which the history still has a minute, the finest first."""
+    """Return the scales whose history still covers a minute, finest first."""
     finest = HOUR if minute is None else finest_at(minute, now_minute)
     return [one for one in SCALES.values() if one.step_minutes >= finest.step_minutes]
 
 
 def _around(look: PageContext, scale: Scale, minute: int | None) -> Period:
-    """The period that has a minute at the begin of its last quarter, or that ends now."""
+    """Return the period whose last quarter starts at a minute, or the one that ends now."""
     last = None if minute is None else (minute // scale.step_minutes + scale.steps // TICKS) * scale.step_minutes - 1
     return period_of(look, scale, None if last is None or last >= look.now.now_ms // MINUTE_MS - 1 else last)
 
 
 def _then(look: PageContext, shown: Period, asked: int | None) -> Then:
-    """A minute is looked at most closely. Where that shows nothing, what is shown may have an older trouble."""
+    """Find the anomaly at a minute on the finest scale, or else an older one in the displayed period."""
     if asked is None:
-        # A short trouble is lost in long steps.
+        # Coarse steps hide short anomalies.
         periods = [period_of(look, one) for one in SCALES.values() if one.step_minutes <= shown.scale.step_minutes]
         found = [(trouble, period) for period in periods if (trouble := trouble_at(period, None)) is not None]
         if not found:
@@ -157,7 +161,7 @@ def _then(look: PageContext, shown: Period, asked: int | None) -> Then:
 
 
 def _closely(look: PageContext, found: Then) -> Then:
-    """The same trouble in finer steps, as far as those are kept and show it."""
+    """Locate the same anomaly on the finest retained scale that shows it."""
     for scale in reversed(_kept(look.now.now_ms // MINUTE_MS, found.minute)):
         coarse = found.period.scale.step_minutes
         if found.trouble is not None and scale.step_minutes < coarse:
@@ -199,7 +203,7 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
 
 
 def _apart(change: Changed, minute: int) -> str:
-    """How long before a minute a change came; empty: it did not."""
+    """Format the time from a change to a later minute. Return "" if the change was not earlier."""
     minutes = minute - change.at_ms // MINUTE_MS
     if minutes >= _MINUTES_SAID_MAX:
         return span(minutes * MINUTE_MS)
@@ -207,7 +211,7 @@ def _apart(change: Changed, minute: int) -> str:
 
 
 def _under(then: Then) -> str:
-    """The numbers of the time that the sentence is about."""
+    """Return the subheading, with figures for the time that the headline describes."""
     focus, (now, before, first, last) = Focus(then.period, then.trouble), then.during()
     if not now.minutes:
         return "Nodes note each minute when it is over."
@@ -229,7 +233,7 @@ def _under(then: Then) -> str:
 
 
 class _Lines:
-    """Makes lines of changes."""
+    """A builder of rows for changes."""
 
     def __init__(self, look: PageContext, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
         self._look = look

@@ -1,9 +1,9 @@
-"""The buttons: what each asks, who may press it, and the order that it gives.
+"""The dashboard's buttons: their confirmations, required roles and admin commands.
 
-A page draws a button from its `Ask`, and the server makes the same one again of what the button sent. So an order is
-asked about in the same words with and without the script.
+A page renders a button from its `Ask`, and the server rebuilds that from the submitted fields, so the confirmation is
+the same with and without JavaScript.
 
-A page that has orders of its own hands them to `bring`, once, where its module is loaded.
+A module with commands of its own passes them to `bring` once, at import.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ ANSWERS: Final = {"yes": True, "no": False}
 
 
 def retry_the_rest(look: PageContext, key: str, until_ms: int, jobs: int) -> None:
-    """So many at most, of those that had failed for the cause of this key by then. They are looked for meanwhile."""
+    """Retry up to `jobs` jobs that failed with cause `key` by `until_ms`. They are searched for as the task runs."""
     store = look.client.store
     parts = failed_for(store, key, min(until_ms, store.store_now_ms()), jobs)
     task, seen = Task("Retry", look.person.name, jobs), set[str]()
@@ -57,7 +57,7 @@ def retry_the_rest(look: PageContext, key: str, until_ms: int, jobs: int) -> Non
             tops = {one.retry.id: one.retry for one in remedies(store, failed).values()}
             found = [job for job in tops.values() if job.id not in seen]
             seen.update(tops)
-            task.total -= len(failed) - len(found)  # one retry of a parent does for all its children
+            task.total -= len(failed) - len(found)  # retrying a parent covers all its children
             for at in range(0, len(found), FORGET_MAX):
                 some = found[at : at + FORGET_MAX]
                 yield RetryJobs(tuple(job.id for job in some), tuple(job.token for job in some)), len(some)
@@ -69,12 +69,12 @@ class Ask(NamedTuple):
     """A button.
 
     Attributes:
-        order: its key in ORDERS.
-        label: what it says.
-        question: what is asked before it is done; empty: nothing.
-        fields: what it sends beside that.
-        typed: a number that has to be typed first, as the order can't be taken back.
-        tone: `fail` for what destroys, `main` for what is most likely wanted.
+        order: Its key in ORDERS.
+        label: Its text.
+        question: The confirmation prompt. Empty if none is needed.
+        fields: The other form fields that it submits.
+        typed: A number that the user must type to confirm an irreversible command.
+        tone: `fail` for a destructive action, `main` for the primary one.
     """
 
     order: str
@@ -87,13 +87,13 @@ class Ask(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """An order that a page can give.
+    """An admin command that a page can offer.
 
     Attributes:
-        role: who may give it.
-        ask: the button, by its fields.
-        act: gives the order.
-        back: the page that is shown then.
+        role: The required role.
+        ask: Builds the button from its fields.
+        act: Runs the command.
+        back: Returns the URL to show afterwards.
     """
 
     role: Role
@@ -103,14 +103,14 @@ class Command:
 
 
 def field(fields: Fields, name: str) -> str:
-    """A field that must be there. Raises InvalidArgument."""
+    """Return a required field. Raises InvalidArgument."""
     if not fields.get(name):
         raise InvalidArgument(f"the order lacks its {name}")
     return fields[name]
 
 
 def number_in(fields: Fields, name: str) -> int:
-    """A field that must be a whole number. Raises InvalidArgument."""
+    """Return a required field as a whole number. Raises InvalidArgument."""
     text = field(fields, name).replace(",", "").strip()
     if not text.isascii() or not text.isdecimal():
         raise InvalidArgument(f"{name.replace('_', ' ')} must be a whole number, not {text[:60]!r}")
@@ -118,13 +118,13 @@ def number_in(fields: Fields, name: str) -> int:
 
 
 def _jobs(fields: Fields) -> str:
-    """How many it is about, in words."""
+    """Format the number of affected jobs."""
     number = number_in(fields, "jobs")
     return f"{number:,} job{'s' * (number != 1)}"
 
 
 def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields], None]:
-    """The act that gives one order, in the name of who pressed the button."""
+    """Return an action that sends one command on behalf of the user."""
     return lambda look, fields: look.order(message(fields))
 
 
@@ -145,7 +145,7 @@ def _purge(fields: Fields) -> Ask:
 
 
 def _limits(fields: Fields) -> Message:
-    """The queue's aging stays as it was."""
+    """Build the command that sets a queue's maximum depth and preserves its aging."""
     depth = number_in(fields, "max_depth") if fields.get("max_depth", "").strip() else None
     aging = fields.get("aging_s", "")
     try:
@@ -188,7 +188,7 @@ def _run_now(look: PageContext, fields: Fields) -> None:
     look.client.run_entry(field(fields, "entry"), by=look.person.name)
 
 
-# Failures by their cause
+# Failures by cause
 
 
 def _group(look: PageContext, fields: Fields) -> Group:
@@ -205,7 +205,7 @@ def _retry_one(fields: Fields) -> Ask:
 
 
 def _try(look: PageContext, fields: Fields) -> None:
-    """The newest one: its arguments are the likeliest to be of use still."""
+    """Retry the group's newest job, whose arguments are the most likely to be valid still."""
     group = _group(look, fields)
     newest, now_ms = group.known.newest, look.client.store.store_now_ms()
     job = group.remedy.retry
@@ -219,12 +219,12 @@ def _retry_cause(fields: Fields) -> Ask:
 
 
 def _retry_others(look: PageContext, fields: Fields) -> None:
-    """Those that had failed when the button was drawn."""
+    """Retry the jobs that had failed when the button was rendered."""
     retry_the_rest(look, _group(look, fields).key, number_in(fields, "until"), number_in(fields, "jobs"))
 
 
 def to_page(page: str) -> Callable[[Links, Fields], str]:
-    """The way back to a page, by its path."""
+    """Return a `Command.back` function for a fixed page."""
     return lambda to, _: to.page(page)
 
 
@@ -232,12 +232,12 @@ def to_page(page: str) -> Callable[[Links, Fields], str]:
 
 
 def step_label(name: str) -> str:
-    """Return a step's name for a sentence. Those that callboard gives would read as plain words."""
+    """Return a step's name for a sentence. Generated names are quoted, or they would read as plain words."""
     return f"step “{name}”" if name in {"job", "jobs"} else name
 
 
 def _retry_step(fields: Fields) -> Ask:
-    """Of one step, or of all that failed."""
+    """Build the button that retries one step or all failed steps."""
     step, steps = fields.get("step", ""), number_in(fields, "steps")
     what = step_label(step) or f"{steps:,} steps"
     question = f"Retry {what}? What waits for {'it' if steps == 1 else 'them'} goes on when that is done."
@@ -267,7 +267,7 @@ def _answer(fields: Fields) -> Ask:
 
 
 def _send(look: PageContext, fields: Fields) -> None:
-    """Only what the job waits for now: a page may be days old."""
+    """Send an event only if the job still waits for it: the page may be days old."""
     job_id, name, store = field(fields, "job"), field(fields, "event"), look.client.store
     job = store.job(job_id)
     if job is None:
@@ -283,11 +283,11 @@ def _to_asker(to: Links, fields: Fields) -> str:
     return _to_flow(to, fields) if fields.get("flow") else to.job(field(fields, "job"))
 
 
-# Jobs: one, those that are ticked, or all that match
+# Jobs: one, the selected ones, or all that match
 
 
 def _of_jobs(order: str, label: str, question: str, tone: str, *, typed: bool = False) -> Callable[[Fields], Ask]:
-    """A button for jobs; `question` has a place for what they are."""
+    """Return a builder of buttons for jobs. `question` has a placeholder for their description."""
 
     def ask(fields: Fields) -> Ask:
         ids = field(fields, "id").split() if fields.get("id") else []
@@ -349,14 +349,14 @@ ORDERS: Final[dict[str, Command]] = {
 
 
 def bring(orders: Mapping[str, Command]) -> None:
-    """Add a module's orders to ORDERS, by the names that their buttons send. No name is given twice."""
+    """Register a module's commands in ORDERS under the names that their buttons submit. Names must be unique."""
     if taken := sorted(ORDERS.keys() & orders.keys()):
         raise ValueError(f"there are orders named {', '.join(taken)} already: choose other names")
     ORDERS.update(orders)
 
 
 def order_of(fields: Fields) -> Command:
-    """The order that a button sent. Raises NotFound."""
+    """Return the command that a button submitted. Raises NotFound."""
     name = fields.get("order", "")
     if name not in ORDERS:
         raise NotFound(f"there is no order {name[:60]!r}")
@@ -364,7 +364,7 @@ def order_of(fields: Fields) -> Command:
 
 
 def is_sure(ask: Ask, fields: Fields) -> bool:
-    """Whether somebody said yes, and typed the number where that is asked."""
+    """Return True if the user has given any required confirmation, including the typed number."""
     if not ask.question:
         return True
     typed = "".join(filter(str.isdecimal, fields.get("typed", "")))

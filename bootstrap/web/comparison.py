@@ -1,4 +1,4 @@
-"""The lines of the page Changes: what a job type, a queue or all did, with the day before as a dotted line."""
+"""Charts on the Changes page: a job type, a queue or all jobs, compared with a baseline such as yesterday."""
 
 from __future__ import annotations
 
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
     from callboard.core.monitoring.runs import JobKey, Runs
 
 SAME_SHARE: Final = 0.2
-"""A smaller difference is none."""
+"""Smaller relative differences are ignored."""
 SLOWER: Final = 2
 _UNKNOWN: Final = "?"
 
 
 def last_steps(scale: Scale) -> int:
-    """The numbers beside a line are of so many steps at its end."""
+    """Return the number of final steps that the figures beside a chart cover."""
     return 5 if scale.step_minutes == 1 else 2
 
 
 class Row(NamedTuple):
-    """One line; `tone` is the class of what is `said` beside it."""
+    """A chart row. `tone` is the CSS class of the comment `said`."""
 
     name: str
     note: str
@@ -44,10 +44,10 @@ class Row(NamedTuple):
 
 
 class Focus:
-    """What a trouble is about; without one, everything."""
+    """The jobs that an anomaly affects, or all jobs if there is none."""
 
     def __init__(self, period: Period, trouble: Anomaly | None) -> None:
-        """Of this period."""
+        """Focus on an anomaly within a period."""
         self._period = period
         self._trouble = trouble
         self._last = last_steps(period.scale)
@@ -58,17 +58,17 @@ class Focus:
         return one is None or (key[1] == one.name if one.name else key[0] in one.queues)
 
     def runs(self, step: Rollup, *, others: bool = False) -> Runs:
-        """Its runs, or all but those."""
+        """Return the runs in focus or, with `others`, all the rest."""
         return all_runs(runs for key, runs in step.jobs.items() if self._has(key) is not others)
 
     def waiting(self, step: Rollup) -> int | None:
-        """Jobs that waited in its queues; None: no leader was there to count them."""
+        """Count the jobs that waited in the affected queues. Return None if no leader counted them."""
         one = self._trouble
         return sum(seen.ready for queue, seen in step.waiting.items()
                    if one is None or queue in one.queues) if step.led else None
 
     def growth(self, first: int, last: int) -> float:
-        """How many more waited with each minute, between two steps; 0 for long steps, which have only their most."""
+        """Return backlog growth per minute between two steps, or 0 for coarse steps, which store only a maximum."""
         if self._period.scale.step_minutes > 1:
             return 0.0
         known = [(at, jobs) for at in range(max(0, first), last + 1)
@@ -77,7 +77,7 @@ class Focus:
         return (known[-1][1] - known[0][1]) / minutes if minutes else 0.0
 
     def rows(self) -> list[Row]:
-        """Its lines, and one for all the rest."""
+        """Return the rows for the jobs in focus, and one for all others."""
         found = [self._finished("Finished", f"{self.name}, a minute" if self.name else "a minute", others=False),
                  self._takes(), self._waiting()]
         rest = {key: runs.ended for key, runs in self._period.total.jobs.items() if not self._has(key)}
@@ -87,7 +87,7 @@ class Focus:
         return found
 
     def _lines(self, value: Callable[[Rollup], float | None]) -> tuple[list[float | None], list[float | None]]:
-        """Of each step, and of the one that it is compared with; None where nothing is known."""
+        """Return the values of the period's steps and of the baseline's, with None for missing data."""
         now, before = ([value(step) if step.minutes else None for step in steps]
                        for steps in (self._period.steps, self._period.before))
         return now, before

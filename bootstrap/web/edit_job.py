@@ -1,4 +1,4 @@
-"""A job that has ended, edited and run again: a new job with other arguments. The old one stays as it is."""
+"""Rerunning a finished job with edited arguments, as a new job. The original is unchanged."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 
 ORDER: Final = "run-edited"
 ROLE: Final = Role.DELETE
-"""The highest one: who may give any arguments can have a job do what no program meant."""
+"""The highest role, because arbitrary arguments can make a job do things that no program intended."""
 TEXTS_MAX_BYTES: Final = 16 << 10
-"""All arguments that can be edited: a form sends up to three bytes for each, and has a limit."""
+"""The total size of editable arguments. URL encoding can triple it, and forms have a size limit."""
 FROM: Final = "edited-from"
-"""The header of the new job that names the old one."""
+"""The new job's header that holds the original's id."""
 _FIELD: Final = "argument."
 _LOG: Final = logging.getLogger("callboard.orders")
 
@@ -47,8 +47,8 @@ class Argument(NamedTuple):
     """An argument in the form.
 
     Attributes:
-        field: what the form calls it; empty: it can't be edited, and stays as it is.
-        kind: `text`, `JSON`, or why it can't be edited.
+        field: The form field's name. Empty if the argument is read-only.
+        kind: `text`, `JSON`, or the reason it can't be edited.
     """
 
     name: str
@@ -58,7 +58,7 @@ class Argument(NamedTuple):
 
 
 def refusal(look: PageContext, job: JobRecord) -> str:
-    """Why he can't edit this job; empty: he can."""
+    """Return the reason the user can't edit this job, or "" if they can."""
     if not (look.may(ROLE) and look.person.sees):
         return f"to edit a job needs the role {ROLE.name.lower()}"
     if is_member(job.id) or is_flow(job):
@@ -73,13 +73,13 @@ def refusal(look: PageContext, job: JobRecord) -> str:
 
 
 def arguments_of(look: PageContext, job: JobRecord) -> list[Argument]:
-    """The form's fields, of a job that he can edit."""
+    """Return the form fields of an editable job."""
     room_bytes, found = TEXTS_MAX_BYTES, list[Argument]()
     body = _made_of(read_body(job.body))
     secret = look.masks.mask_arguments(job, body.arguments)
     for name, value in body.arguments.items():
         text, kind = ("", "masked") if name in secret else _typed(value, body.unset.get(name))
-        size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # a browser ends lines with two
+        size_bytes = len(f"{_FIELD}{name}{text}".encode()) + text.count("\n")  # browsers send CRLF
         if kind in {"text", "JSON"} and size_bytes > room_bytes:
             kind = "too long"
         if kind in {"text", "JSON"} and name.isprintable():
@@ -92,12 +92,12 @@ def arguments_of(look: PageContext, job: JobRecord) -> list[Argument]:
 
 
 def _made_of(body: Body) -> Body:
-    """Of a class that changes its fields when it is made: what it was made with, or it would change them twice."""
+    """Return the constructor's original arguments, so that a class that transforms them does not do so twice."""
     return body.first or body
 
 
 def _typed(value: Any, unset: object) -> tuple[str, str]:
-    """As it is edited, if it would come back as it is."""
+    """Return a value's editable text and kind, provided that it survives a round trip."""
     if isinstance(value, str) and value.replace("\n", "").isprintable():
         return value, "text"
     if not is_deep(value):
@@ -120,12 +120,12 @@ def _read(one: Argument, typed: str) -> Any:
 
 
 def ask(fields: Mapping[str, str]) -> Ask:
-    """The form's button: to fill in the form is question enough."""
+    """Build the submit button. Filling in the form is confirmation enough."""
     return Ask(ORDER, "Run as a new job", "", {name: field(fields, name) for name in ("job", "drawn")}, tone="main")
 
 
 def _new_id(fields: Mapping[str, str]) -> str:
-    """The same for a form that is sent twice."""
+    """Derive the new job's id from the form, so that a double submit is idempotent."""
     said = sorted((name, text) for name, text in fields.items() if name in {"job", "drawn"} or name.startswith(_FIELD))
     return f"edited-{hashlib.sha256(json.dumps(said).encode()).hexdigest()[:24]}"
 
@@ -146,12 +146,12 @@ def _run(look: PageContext, fields: Mapping[str, str]) -> None:
     _LOG.info("job %s was edited, and pushed as %s, by %s", job.id, new_id, look.person.name)
     try:
         record(look.client.store, Changed("RunEdited", job.queue, look.person.name, number=1))
-    except QueueError as error:  # the job is pushed all the same
+    except QueueError as error:  # the push has still succeeded
         _LOG.warning("that %s was pushed is not kept among the changes: %s", new_id, error.message)
 
 
 def _options(look: PageContext, job: JobRecord, body: Body) -> dict[str, Any]:
-    """What the store knows of the old push. Keys and tags that were made of its arguments are made anew."""
+    """Return the original's stored options, except keys and tags derived from arguments, which are recomputed."""
     headers = {**body.options.get("headers", {}), FROM: job.id}
     if len(headers) > HEADERS_MAX:
         del headers[FROM]
@@ -163,10 +163,10 @@ def _options(look: PageContext, job: JobRecord, body: Body) -> dict[str, Any]:
 
 
 def _made_of_arguments(look: PageContext, name: str, body: Body) -> JobOptions:
-    """Raises UnknownJob."""
+    """Return the options that the job's definition derives from its arguments. Raises UnknownJob."""
     spec = look.client.job_spec(name) if registry.find(name) is None else registry.spec(name)
     if (patterns := patterns_in(spec.options, JobOptions())) is not None:
-        with suppress(InvalidArgument):  # then the old push gave its own
+        with suppress(InvalidArgument):  # the original push must have set them explicitly
             return filled(name, patterns, body, spec.key_defaults)
     return JobOptions()
 

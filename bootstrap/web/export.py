@@ -1,4 +1,4 @@
-"""Jobs that match what was typed, as a file for a spreadsheet or a program."""
+"""Export of search results as CSV or JSON."""
 
 from __future__ import annotations
 
@@ -21,27 +21,27 @@ if TYPE_CHECKING:
 
 KINDS: Final = {"csv": "text/csv", "json": "application/json"}
 _SLICE: Final = 100
-"""Jobs that are read at a time: each may carry a megabyte."""
+"""Jobs per read: each may carry a megabyte."""
 _SIGNS: Final = "=+\\-@\uff1d\uff0b\uff0d\uff20"
-"""A spreadsheet takes a text that begins so for a formula; the last ones are wide, as in Japanese."""
+"""Characters that start a spreadsheet formula, including their full-width forms."""
 _FORMULA: Final = re.compile(rf'^(?=[\t\r\n])|(?:^|(?<=[;\t\r\n]))(?=[ "]*[{_SIGNS}])')
-"""Where one would begin. A spreadsheet that parts cells at semicolons overlooks our quotes, so also within a text."""
+"""Positions where a formula could start, also inside a text: spreadsheets that split at `;` ignore our quotes."""
 _FORMULA_IN_JSON: Final = re.compile(rf';(?=[ "]*[{_SIGNS}])')
 _CELL_MAX: Final = 32_000
-"""Excel's cells hold 32,767 characters, and what is more runs into the next row."""
+"""An Excel cell holds 32,767 characters, and the excess spills into the next row."""
 _UTF_8: Final = "\ufeff"
-"""Without this at its beginning, Excel reads a file in the code page of its Windows."""
+"""The byte order mark. Without it, Excel assumes the Windows code page."""
 _FIELDS: Final = ("id", "name", "queue", "state", "arguments", "tags", "priority", "attempts", "max_attempts", "losses",
                   "error_kind", "error", "result", "pushed_at", "due_at", "started_at", "finished_at", "node")
 
 
 def export(look: PageContext, kind: str) -> Iterator[str]:
-    """The file, a part at a time. All that is found is found before the first part. Raises QueueError."""
+    """Return the file in chunks. The search finishes before the first chunk. Raises QueueError."""
     ids = [one.id for one in find(look, look.query.get("q", ""), looks_s=math.inf).targets]
     rows = _read(look, ids)
     if kind != "csv":
         return _json(rows)
-    if look.times.is_his:  # a browser asks
+    if look.times.is_his:  # the request comes from a browser
         return _csv((*_FIELDS, "zone"), (_for_a_person(row, look.times) for row in rows))
     return _csv(_FIELDS, ([_cell(value) for value in _plain(row).values()] for row in rows))
 
@@ -83,7 +83,7 @@ def _csv(names: Sequence[str], rows: Iterator[list[Any]]) -> Iterator[str]:
 
 
 def _for_a_person(row: dict[str, Any], times: Times) -> list[Any]:
-    """Instants by his clock, as a spreadsheet knows them, and no more than fits into a cell."""
+    """Format a row for a spreadsheet, with times in the user's zone and texts truncated to fit a cell."""
     cells = [times.at(value.timestamp() * 1_000, "%Y-%m-%d %H:%M:%S") if name.endswith("_at") and value is not None
              else _cell(value) for name, value in row.items()]
     return [*(f"{cell[:_CELL_MAX]} (cut here: the JSON file has all)" if isinstance(cell, str) and len(cell) > _CELL_MAX
@@ -91,15 +91,15 @@ def _for_a_person(row: dict[str, Any], times: Times) -> list[Any]:
 
 
 def _plain(row: dict[str, Any]) -> dict[str, Any]:
-    """Instants as every reader knows them."""
+    """Format a row's times as ISO 8601."""
     return {name: value.isoformat() if name.endswith("_at") and value is not None else value
             for name, value in row.items()}
 
 
 def _cell(value: Any) -> Any:
-    """Users' text stays text in a spreadsheet, too."""
+    """Escape a value so that a spreadsheet does not treat it as a formula."""
     if value is None or isinstance(value, int):
         return value
     if isinstance(value, str):
         return _FORMULA.sub("'", storable(value))
-    return _FORMULA.sub("'", _FORMULA_IN_JSON.sub(r"\\u003b", storable(json_text(value))))  # which is the same JSON
+    return _FORMULA.sub("'", _FORMULA_IN_JSON.sub(r"\\u003b", storable(json_text(value))))  # equivalent JSON

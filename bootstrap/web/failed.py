@@ -1,4 +1,4 @@
-"""The failed list by causes, for those who look: the leader's count, brought up to date in this process."""
+"""Failed jobs grouped by cause: the leader's counts, brought up to date in this process."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 PAGES_MAX: Final = 6
-"""Pages of the list that a look waits for. Where the count is further behind, a thread goes on with it."""
+"""Pages of failed jobs that a request waits for. A background thread counts any others."""
 GROUPS_MAX: Final = 100
-"""Causes that are looked at: those with the most jobs, and as many of the newest."""
+"""The number of largest causes that are examined, and likewise of the most recent ones."""
 PAST_MINUTES: Final = causes.PAST_MINUTES
 _OLD_MS: Final = 60_000
-"""When nobody has looked for so long, the leader's count is the newer one."""
+"""After this long without a request, the leader's counts are assumed to be newer."""
 _log: Final = logging.getLogger("callboard.web")
 
 
@@ -39,10 +39,10 @@ class Group(NamedTuple):
     """Failed jobs of one cause.
 
     Attributes:
-        known: what the list says of them.
-        remedy: what helps the newest one.
-        tried: what became of the job that was retried first: "waits", "works" or "failed"; empty: none was.
-        doubt: how its number is told, with a place for it: while the list is being counted, that is not sure.
+        known: Their counts and newest failure.
+        remedy: The way to recover the newest job.
+        tried: The outcome of a trial retry: "waits", "works" or "failed". Empty if there was none.
+        doubt: A format string for the count, which is approximate while counting is in progress.
     """
 
     known: Known
@@ -52,35 +52,35 @@ class Group(NamedTuple):
 
     @property
     def cause(self) -> Cause:
-        """Why they failed."""
+        """The cause of the failures."""
         return self.known.cause
 
     @property
     def key(self) -> str:
-        """Names it in an order; says nothing of what its jobs said."""
+        """The group's id in commands. It reveals nothing of the error messages."""
         return self.cause.key
 
     @property
     def number(self) -> str:
-        """How many they are, for a person."""
+        """The job count for display."""
         return self.doubt.format(f"{self.known.jobs:,}")
 
     @property
     def urgent(self) -> bool:
-        """Whether a person is to look now: a process died within the hour, or many jobs failed at once."""
+        """True if a process died in the last hour, or many jobs failed at once."""
         return burst(self.known.minutes) or (self.cause.kind in DIED and any(self.known.minutes))
 
 
 class Failed(NamedTuple):
-    """What is known of the failed list.
+    """A summary of the failed jobs.
 
     Attributes:
-        groups: those with the most jobs first.
-        reasons: how many causes there are, also those that are not among the groups.
-        seen: jobs of it that were counted.
-        whole: those are all; else it is being counted.
-        rare: jobs of causes that are too many and too rare to be told apart, or that can't be read.
-        parents: parent jobs and workflows that only repeat a failure of another group, and so are in none.
+        groups: The groups, largest first.
+        reasons: The number of causes, including those not in `groups`.
+        seen: The number of jobs counted.
+        whole: False while counting is in progress.
+        rare: Jobs that are unreadable, or whose causes are too many and too rare to track.
+        parents: Parent jobs and workflows that only repeat another group's failure, and so are in no group.
     """
 
     groups: tuple[Group, ...]
@@ -92,20 +92,20 @@ class Failed(NamedTuple):
 
     @property
     def urgent(self) -> list[Group]:
-        """Causes at which a person is to look now."""
+        """The groups that need attention now."""
         return [group for group in self.groups if group.urgent]
 
 
 class Failures:
-    """A look reads the list's head, which says that nothing is new; and more only of what came or went."""
+    """An incremental counter of failed jobs. It reads the head of their list, and beyond that only what changed."""
 
     def __init__(self) -> None:
-        """Nothing was read yet."""
+        """Start empty."""
         self._lock = threading.Lock()
         self._counted = Counted()
         self._so_far: Counted | None = None  # while a thread counts
         self._looked_ms: int | None = None
-        self._believes = True  # the leader
+        self._believes = True  # use the leader's counts
         self._gone: set[str] = set()
         self._sums: tuple[Counted | None, dict[str, Count]] = (None, {})
         self._newest: dict[tuple[str, int], JobRecord] = {}
@@ -113,7 +113,7 @@ class Failures:
         self._repeats: dict[str, bool] = {}  # by job id, until the list changes
 
     def read(self, store: JobStore, failed: int, now_ms: int) -> Failed:
-        """Look at the list, on which the store has just counted so many. Raises StoreUnavailable."""
+        """Update and return the summary. `failed` is the store's current total. Raises StoreUnavailable."""
         with self._lock:
             found = self._read(store, failed, now_ms)
             if self._believes and self._so_far is None and any(one.key not in self._sums[1] for one in found.groups):
@@ -177,7 +177,7 @@ class Failures:
                 self._counted, self._so_far = found, None
 
     def _groups(self, store: JobStore, sums: Mapping[str, Count], now_ms: int) -> list[Known]:
-        """Each with what its newest job said, which is read once."""
+        """Return the groups, each with the error of its newest job, which is read once."""
         most = nlargest(GROUPS_MAX, sums, key=lambda key: sums[key].jobs)
         last = nlargest(GROUPS_MAX, sums, key=lambda key: sums[key].newest_ms)
         counts = {(sums[key].newest, sums[key].newest_ms): sums[key] for key in (*most, *last)}
@@ -193,7 +193,7 @@ class Failures:
         record = records.get(job_id)
         if record is None:
             return ""
-        if record.state is JobState.COMPLETED:  # which says nothing of those that failed after it
+        if record.state is JobState.COMPLETED:  # this proves nothing about later failures
             return "works" if known.newest.finished_ms <= (record.finished_ms or 0) else ""
         top = records.get(retried, record)
         if any(one.state is JobState.FAILED and (one.finished_ms or 0) >= at_ms for one in (record, top)):
@@ -201,12 +201,12 @@ class Failures:
         return "waits" if record.state in LIVE or top.state in LIVE else ""
 
     def tries(self, cause: Cause, job_id: str, now_ms: int, parent: str = "") -> None:
-        """This job of the cause is retried before the others, by itself or through its parent."""
+        """Record a trial retry of one job of a cause, made directly or through its parent."""
         with self._lock:
             self._tried = dict([*self._tried.items(), (cause, (job_id, now_ms, parent or job_id))][-GROUPS_MAX:])
             self._gone.add(job_id)
 
     def forget(self, job_ids: Sequence[str]) -> None:
-        """These were retried or forgotten here."""
+        """Record that this process retried or deleted these jobs."""
         with self._lock:
             self._gone.update(job_ids)

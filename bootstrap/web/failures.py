@@ -1,4 +1,4 @@
-"""The page of failures: why jobs failed, how often, and what one more try says."""
+"""The Failures page: causes, counts and the outcomes of trial retries."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Row(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows."""
+    """Return the template's variables."""
     snapshot = look.now
     groups, number, seen, whole, rare, parents = snapshot.failed
     failed = snapshot.status.jobs.failed_jobs
@@ -74,7 +74,7 @@ def _row(look: PageContext, group: Group) -> Row:
 
 
 def acts_of(look: PageContext, group: Group) -> list[Ask]:
-    """Retry one; when that went well, the others."""
+    """Return the button to retry one job or, once that has succeeded, the rest."""
     if group.tried == "waits" or group.remedy.compensated or not look.may(ORDERS["retry-one"].role):
         return []
     name = "retry-cause" if group.tried == "works" else "retry-one"

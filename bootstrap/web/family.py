@@ -25,12 +25,12 @@ class ChildRow(NamedTuple):
 
 
 def remedy_for(look: PageContext, job: JobRecord) -> Remedy:
-    """Return what helps a job. Pass its record as stored: a redacted error names no child."""
+    """Return the way to recover a job. Pass its record as stored: a redacted error names no child."""
     return look.reads.get(("remedy", job.id, job.state), lambda: remedy_of(look.client.store, job))
 
 
 def relatives(look: PageContext, job: JobRecord) -> list[tuple[str, str, str]]:
-    """Return the words, the id and the address of each job that explains this one."""
+    """Return the label, id and URL of each related job that explains this one."""
     parent = look.reads.get(("parent", job.id), lambda: parent_id(look.client.store, job.id))
     remedy = remedy_for(look, job)
     found = [("Started by job", parent, look.to.job(parent))] if parent else []
@@ -43,7 +43,7 @@ def relatives(look: PageContext, job: JobRecord) -> list[tuple[str, str, str]]:
 
 
 def retry_buttons(look: PageContext, job: JobRecord) -> list[Ask]:
-    """Return the button that helps a failed job, if there is one."""
+    """Return the retry button for a failed job, if a retry can help."""
     remedy = remedy_for(look, job)
     if remedy.compensated or not look.may(ORDERS["retry"].role):
         return []

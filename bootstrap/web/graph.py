@@ -1,4 +1,4 @@
-"""A workflow as SVG: steps in columns by what they wait for, rows so that few edges cross, and the line of now.
+"""A workflow as an SVG graph: columns by dependency, rows with few edge crossings, and a progress line.
 
 Layered drawing after Sugiyama, Tagawa and Toda (1981): columns, lanes for long edges, sorting by neighbours' means.
 """
@@ -17,18 +17,18 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
 STEPS_MAX: Final = 100
-"""Steps that are drawn; more are a list."""
+"""The maximum steps drawn. Larger workflows are only listed."""
 LINKS_MAX: Final = 600
-"""Edges that are drawn, a piece for each column."""
+"""The maximum edge segments drawn. An edge has one per column."""
 BOX: Final = 132
 HIGH: Final = 44
 GAP: Final = 42
 ROW: Final = 62
 TOP: Final = 32
-"""A step's width and height, the room between columns, from row to row, and above the first: pixels."""
+"""In pixels: a step's width and height, the column gap, the row pitch and the top margin."""
 _NAME: Final = 17
 _WORDS: Final = 21
-"""Characters that a step has room for, of its name and below it."""
+"""Characters that fit in a box, for the name and for the caption."""
 _SWEEPS: Final = 8
 _MOVES: Final = 24
 _AIR: Final = 9
@@ -39,12 +39,12 @@ class Step(NamedTuple):
     """One step of a workflow.
 
     Attributes:
-        after: names of the steps that it waits for.
-        state: completed, failed, running, waits, or never: what it waits for has failed.
-        text: a few words below its name.
-        href: where it leads.
-        fraction: how far it is while it runs, 0.0 to 1.0.
-        mark: asks: it waits for an event; asleep: for its time, or a job that it runs; else empty.
+        after: Names of the steps that it depends on.
+        state: "completed", "failed", "running", "waits", or "never" (a dependency failed).
+        text: The caption below its name.
+        href: Its link.
+        fraction: Its progress while running, from 0.0 to 1.0.
+        mark: "asks" if it waits for an event, "asleep" if for a time or a child job, else empty.
     """
 
     after: tuple[str, ...]
@@ -56,7 +56,7 @@ class Step(NamedTuple):
 
 
 class Place(NamedTuple):
-    """Where a step stands, or where a long edge passes a column: then `source` and `target` are the edge's ends."""
+    """A layout vertex: a step, or the point where a long edge from `source` to `target` crosses a column."""
 
     source: str
     target: str
@@ -64,7 +64,7 @@ class Place(NamedTuple):
 
 
 def direct(after: Mapping[str, Iterable[str]]) -> dict[str, tuple[str, ...]]:
-    """What each step waits for, without what another of these waits for anyway; steps come after those before them."""
+    """Return the transitive reduction of the dependencies. Steps must be in topological order."""
     before: dict[str, set[str]] = {}
     found: dict[str, tuple[str, ...]] = {}
     for name, others in after.items():
@@ -76,7 +76,7 @@ def direct(after: Mapping[str, Iterable[str]]) -> dict[str, tuple[str, ...]]:
 
 
 def columns(steps: Mapping[str, Step]) -> dict[str, int]:
-    """One right of the last step that it waits for. Steps must come after those that they wait for."""
+    """Place each step one column right of its last dependency. Steps must be in topological order."""
     found: dict[str, int] = {}
     for name, step in steps.items():
         found[name] = 1 + max((found[one] for one in step.after), default=-1)
@@ -84,13 +84,13 @@ def columns(steps: Mapping[str, Step]) -> dict[str, int]:
 
 
 def chains(steps: Mapping[str, Step], column: Mapping[str, int]) -> list[list[Place]]:
-    """Each edge as the places that it goes through, a column at a time."""
+    """Return each edge as its vertices, one per column."""
     return [[Place(one, one, column[one]), *(Place(one, name, at) for at in range(column[one] + 1, column[name])),
              Place(name, name, column[name])] for name, step in steps.items() for one in step.after]
 
 
 def fits(steps: Mapping[str, Step]) -> bool:
-    """Whether it is small enough to be drawn, and to be understood."""
+    """Return True if the graph is small enough to draw legibly."""
     if len(steps) > STEPS_MAX:
         return False
     column = columns(steps)
@@ -98,7 +98,7 @@ def fits(steps: Mapping[str, Step]) -> bool:
 
 
 def rows(steps: Mapping[str, Step]) -> dict[Place, float]:
-    """The row of each place: sorted by its neighbours, there and back, keeping the order with the fewest crossings."""
+    """Assign rows by sweeping back and forth, sorting by neighbours and keeping the order with fewest crossings."""
     column = columns(steps)
     links = [link for chain in chains(steps, column) for link in pairwise(chain)]
     stands = [Place(name, name, column[name]) for name in steps]
@@ -133,7 +133,7 @@ def _mean(values: Sequence[float], otherwise: float) -> float:
 
 
 def _settled(order: Sequence[Sequence[Place]], near: Mapping[Place, Sequence[Place]]) -> dict[Place, float]:
-    """Move each place towards its neighbours, as far as those above and below let it."""
+    """Move each vertex towards its neighbours, as far as those above and below allow."""
     row = {place: float(at) for level in order for at, place in enumerate(level)}
     for move in range(_MOVES):
         for level in order if move % 2 else reversed(order):
@@ -146,7 +146,7 @@ def _settled(order: Sequence[Sequence[Place]], near: Mapping[Place, Sequence[Pla
 
 
 def graph(steps: Mapping[str, Step], now: str) -> Markup:
-    """The drawing; left of the green line is what was done. `now` is the time to write on it."""
+    """Draw the graph. Finished work is left of the green line, which is labelled with `now`."""
     column, row = columns(steps), rows(steps)
     corner = {place: (2 + place.column * (BOX + GAP), TOP + at * ROW) for place, at in row.items()}
     width = (max(column.values(), default=0) + 1) * (BOX + GAP) - GAP + 4
@@ -180,7 +180,7 @@ def _box(name: str, step: Step, corner: tuple[float, float]) -> str:
     if step.mark:
         done += (f'<circle class="mark" cx="{number(x + BOX - 2)}" cy="{number(y + 2)}" r="8"/><text class="sign" '
                  f'x="{number(x + BOX - 2)}" y="{number(y + 6)}" text-anchor="middle">{_SIGNS[step.mark]}</text>')
-    after = f"; after {', '.join(step.after)}" if step.after else ""  # what the edges show
+    after = f"; after {', '.join(step.after)}" if step.after else ""  # the edges, as text
     return (f'<a href="{escape(step.href)}" class="step {f"{step.state} {step.mark}".strip()}">'
             f'<title>{escape(name)}: {escape(step.text + after)}</title>'
             f'<rect x="{number(x)}" y="{number(y)}" width="{BOX}" height="{HIGH}" rx="4"/>{done}'
@@ -193,7 +193,7 @@ def _cut(text: str, most: int) -> str:
 
 
 def front(steps: Sequence[tuple[Step, float, float]], height: float) -> tuple[str, float]:
-    """The line between what was done and what is to come, and where it begins: straight, but where a step bends it."""
+    """Return the path and starting x of the line between finished and pending work. It bends around steps."""
     stops: list[tuple[float, float, float]] = []
     for step, x, y in steps:
         if step.state in {"completed", "failed"}:

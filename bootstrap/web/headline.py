@@ -1,4 +1,4 @@
-"""The first sentences of the board, and of `callboard top`."""
+"""The headline of the dashboard and of `callboard top`."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
     from callboard.web.snapshot import Snapshot
 
 BEHIND_MS: Final = 60_000
-"""A queue in which a job has waited longer, for a slot or a limit, is behind."""
+"""A queue is behind if a job has waited longer than this for a slot or a limit."""
 
 
 def sentence(snapshot: Snapshot, empty_at: Callable[[float | None], str]) -> str:
-    """How things are. `empty_at` says when so many minutes from now are, as a person reads it."""
+    """Summarise the cluster's state. `empty_at` formats a time given in minutes from now."""
     status = snapshot.status
     waiting = sum(queue.waits.jobs for queue in status.queues)
     if not status.nodes:
@@ -47,7 +47,7 @@ def _longest_step(snapshot: Snapshot) -> str:
 
 
 def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
-    """Of what waits for keys, and for other steps."""
+    """Describe the jobs that wait for limit keys or for other steps."""
     queues = snapshot.status.queues
     keyed = sorted((one for one in queues if one.waits.keys), key=lambda one: -one.waits.limit.jobs)
     keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
@@ -64,14 +64,14 @@ def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
 
 
 def _closed(queues: Sequence[QueueView]) -> str:
-    """Of closed queues in which jobs wait."""
+    """Describe the closed queues that have waiting jobs."""
     if len(queues) > 1:
         return f" {len(queues):,} queues are closed for now."
     return "".join(f" {one.queue} is {one.hours.brief}." for one in queues if one.hours)
 
 
 def under(status: Status) -> str:
-    """Who leads, and how busy all are."""
+    """Return the subheading: the leader and the slot usage."""
     nodes = len(status.nodes)
     if not nodes:
         return "Start one: callboard node --app myapp.jobs"

@@ -1,4 +1,4 @@
-"""Which installation a board shows, so that nobody takes production for staging."""
+"""The dashboard's name and colour, so that nobody mistakes production for staging."""
 
 from __future__ import annotations
 
@@ -9,22 +9,18 @@ from callboard.core.errors import InvalidArgument, UnknownOption
 
 NAME_MAX: Final = 40
 COLOURS: Final = ("green", "red", "amber", "blue", "violet", "grey")
-"""The style sheet has each, in shades on which the rail's text can be read; `static/` has an icon for each."""
+"""Each colour has shades in the style sheet that keep the header's text legible, and an icon in `static/`."""
 
 
 class Installation(NamedTuple):
-    """What stands at the top of each page.
-
-    Attributes:
-        name: empty: it has none.
-    """
+    """The name and colour in each page's header. The name may be empty."""
 
     name: str = ""
     colour: str = COLOURS[0]
 
     @property
     def icon(self) -> str:
-        """The file that a browser shows in its tab."""
+        """The favicon's file name."""
         return "pin.svg" if self.colour == COLOURS[0] else f"pin-{self.colour}.svg"
 
 
@@ -32,10 +28,10 @@ UNNAMED: Final = Installation()
 
 
 def installation_of(name: str | None, colour: str | None) -> Installation:
-    """By what somebody said; None: he said nothing.
+    """Validate the settings, using defaults for None.
 
     Raises:
-        UsageError: Raised when the name is no short line, or there is no such colour.
+        UsageError: The name is too long or not printable, or the colour is unknown.
     """
     name, colour = (name or "").strip(), colour or UNNAMED.colour
     if len(name) > NAME_MAX or not name.isprintable():

@@ -1,4 +1,4 @@
-"""Orders about jobs: one, those that were ticked, or all that match what was typed."""
+"""Admin commands for one job, the selected jobs, or all that match a search."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TICKED_MAX: Final = 1_000
 
 
 def _targets(look: PageContext, fields: Mapping[str, str]) -> Sequence[Target]:
-    """Those that match now, and no more than the button said."""
+    """Return the selected jobs, or those that match now, up to the number on the button."""
     if ids := fields.get("id", "").split()[:TICKED_MAX]:
         tokens = {record.id: record.token for record in look.client.store.records(ids)}
         return [Target(job_id, tokens.get(job_id)) for job_id in ids]
@@ -33,13 +33,13 @@ def _targets(look: PageContext, fields: Mapping[str, str]) -> Sequence[Target]:
 
 
 def _given(fields: Mapping[str, str], name: str, most: int) -> int:
-    """A number of the button's; `most` where it has none, or a larger one."""
+    """Return a numeric field, with `most` as its default and upper bound."""
     text = fields.get(name, "")
     return min(int(text[:20]), most) if text.isascii() and text.isdecimal() else most
 
 
 def _whole_list(fields: Mapping[str, str]) -> Query | None:
-    """The whole failed list, or that of a queue: stores have acts for these, however long they are."""
+    """Return the query if it selects all failed jobs, or all of a queue's. Stores handle those in bulk at any size."""
     query = Query.of(fields.get("q", ""))
     return query if query.state == "failed" and not query.terms and not fields.get("id") else None
 
@@ -58,7 +58,7 @@ def retry(look: PageContext, fields: Mapping[str, str]) -> None:
 
 
 def retry_these(look: PageContext, jobs: Sequence[Target | Failure]) -> None:
-    """Make these ready again, many at a time; of a single one it is said why not."""
+    """Retry jobs in batches. For a single job, a refusal is raised with its reason."""
     look.kept.failures.forget([one.id for one in jobs])
     if len(jobs) == 1:
         look.order(RetryFailed(jobs[0].id, jobs[0].token))
@@ -69,11 +69,11 @@ def retry_these(look: PageContext, jobs: Sequence[Target | Failure]) -> None:
 
 
 def retry_steps(look: PageContext, fields: Mapping[str, str]) -> None:
-    """Begin anew what failed of a workflow's step, or of all of them. Raises NotFound."""
+    """Retry the failed jobs of one workflow step, or of all steps. Raises NotFound."""
     flow_id = fields.get("flow", "")
     row = look.client.store.flow(flow_id)
     plan = FlowPlan() if row is None else plan_of(row)
-    found = stages(plan)  # failures that are tolerated hold nothing up
+    found = stages(plan)  # tolerated failures block nothing
     steps = [step for step in plan.steps
              if fields.get("step", "") in {"", step.name} and found[step.name] is not Stage.DONE]
     ids = [step.job_id(flow_id, place) for step in steps for place in step.places(At.FAILED)]
@@ -83,12 +83,12 @@ def retry_steps(look: PageContext, fields: Mapping[str, str]) -> None:
 
 
 def cancel(look: PageContext, fields: Mapping[str, str]) -> None:
-    """Cancel what waits, stop what runs."""
+    """Cancel waiting jobs and stop running ones."""
     look.many("Cancel", [(CancelJob(one.id), 1) for one in _targets(look, fields)])
 
 
 def forget(look: PageContext, fields: Mapping[str, str]) -> None:
-    """Take failed jobs off the list."""
+    """Delete failed jobs."""
     if query := _whole_list(fields):
         order = ForgetFailed(None, query.queue, _given(fields, "until", look.now.now_ms))
         look.many("Forget", [(order, _given(fields, "jobs", _number(look, query)))])

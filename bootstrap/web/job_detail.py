@@ -1,4 +1,4 @@
-"""One job: its runs on a line of time, why it is where it is, and what it said."""
+"""A job's page: a timeline of its runs, the reason for its state, its history and its output."""
 
 from __future__ import annotations
 
@@ -50,20 +50,20 @@ if TYPE_CHECKING:
 
 EVENTS_MAX: Final = 200
 ARGUMENTS_MAX: Final = 20_000
-"""Characters of all arguments on the page, and of what it returned."""
+"""The maximum characters shown of all arguments, and likewise of the result."""
 TITLE_MAX: Final = 160
-"""Of the arguments above the sentence, which must stay in sight."""
+"""The maximum characters of arguments above the headline, which must stay in view."""
 ENTRIES_MAX: Final = 200
-"""Of its history, the last ones."""
+"""The number of most recent history entries shown."""
 EDITING_S: Final = 3_600.0
-"""A page with a form stays as it is."""
+"""The refresh interval of a page with a form, long enough not to disturb editing."""
 _HOURS: Final = "%H:%M:%S", 4
 _DAYS: Final = "%d %b, %H:%M", 2
-"""The form of the times on its axis, and how many of them fit."""
+"""The format of the axis labels, and the number that fit."""
 _PARENT: Final = re.compile(r"\. Job \S+ started (?:it|this workflow)")  # a link below the heading says that
 _DAY_MS: Final = 86_400_000
 AHEAD: Final = 70.0
-"""Where the next thing stands that is known to come, in percent of what is right of now."""
+"""The position of the next expected event, in percent of the forecast's width."""
 _DONE: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED})
 _ENDS: Final = {
     Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed for good", "bad"),
@@ -78,10 +78,10 @@ _ENDS: Final = {
 
 
 class JobOutput(NamedTuple):
-    """A line on the page.
+    """A line of output on the page.
 
     Attributes:
-        kind: a stream; `attempt` where another one begins; `order`.
+        kind: A stream's name, `attempt` for the start of an attempt, or `order` for an admin command.
     """
 
     when: str
@@ -90,14 +90,14 @@ class JobOutput(NamedTuple):
 
 
 def said_of(look: PageContext, job_id: str) -> dict[str, Any]:
-    """What the template shows."""
+    """Return the template's variables for the job's output and admin commands."""
     events = look.reads.get(("events", job_id), lambda: _events(look, job_id))
     orders = [JobOutput(look.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}", "order")
               for at_ms, event in events if event["event"] == "order.given"]
     if not look.person.sees:
         return {"orders": orders, "printed": [], "not_printed": ""}
     kept = look.reads.get(("printed", job_id), lambda: output.read(look.client.store, job_id))
-    lines = kept.lines or [  # of nodes that keep none in the store
+    lines = kept.lines or [  # fallback for nodes that do not store output
         line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None]
     missing = f"{kept.earlier:,} earlier line{'s are' if kept.earlier > 1 else ' is'} not kept." if kept.earlier else ""
     return {"orders": orders, "printed": _lines(look, lines),
@@ -116,16 +116,16 @@ def _lines(look: PageContext, lines: Sequence[output.Line]) -> list[JobOutput]:
 
 
 def _events(look: PageContext, job_id: str) -> list[tuple[int, Mapping[str, Any]]]:
-    """As the nodes know them still."""
+    """Return the job's events that the nodes still retain."""
     found: list[tuple[int, Mapping[str, Any]]] = []
-    with suppress(QueueError):  # no node is there to tell
+    with suppress(QueueError):  # no node can be reached
         found += [(round(datetime.fromisoformat(str(event["time"])).timestamp() * 1_000), event)
                   for event in look.client.events(job=job_id, last=EVENTS_MAX)]
     return found
 
 
 class Run(NamedTuple):
-    """A run of the job, or the one that comes."""
+    """A past, current or upcoming run of the job."""
 
     name: str
     note: str
@@ -136,7 +136,7 @@ class Run(NamedTuple):
 
 
 class HistoryRow(NamedTuple):
-    """A line of its history; `href` leads to what it runs."""
+    """A history entry. `href` links to its child job."""
 
     when: str
     what: str
@@ -146,24 +146,24 @@ class HistoryRow(NamedTuple):
 
 
 class Scale(NamedTuple):
-    """A job's life as a line: from its push to now, or to its end."""
+    """A job's time axis, from its push until now or until it finished."""
 
     start_ms: int
     end_ms: int
 
     def at(self, ms: int) -> float:
-        """An instant, in percent."""
+        """Return the position of a time, in percent."""
         return max(0.0, min(100.0, (ms - self.start_ms) / max(1, self.end_ms - self.start_ms) * 100))
 
 
 def job_of(look: PageContext, job_id: str) -> JobRecord | None:
-    """A job by its id, also one that is debounced."""
+    """Return a job by id, including a debounced one."""
     store = look.client.store
     return look.reads.get(("job", job_id), lambda: find_job(store, job_id))
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows. Raises NotFound."""
+    """Return the template's variables. Raises NotFound."""
     job_id = look.query.get("id", "")
     found = job_of(look, job_id)
     if found is None:
@@ -196,7 +196,7 @@ def page(look: PageContext) -> dict[str, Any]:
 
 
 def _arguments(look: PageContext, record: JobRecord) -> list[tuple[str, str]]:
-    """Each by its name; the long ones share the room."""
+    """Return each argument's name and text. Long values share the available space."""
     arguments = shown_body(record)[0] if look.person.sees else {}
     texts = [(name, value_text(value, ARGUMENTS_MAX + 1)) for name, value in islice(arguments.items(), ENTRIES_MAX)]
     most = max(CALL_MAX, ARGUMENTS_MAX // max(1, sum(len(text) > CALL_MAX for _, text in texts)))
@@ -205,7 +205,7 @@ def _arguments(look: PageContext, record: JobRecord) -> list[tuple[str, str]]:
 
 
 def _editing(look: PageContext, job: JobRecord) -> dict[str, Any]:
-    """The way to the form, or the form."""
+    """Return the edit link or the edit form."""
     why_not = edit_job.refusal(look, job)
     if "edit" not in look.query:
         return {"edit": "" if why_not else look.to.page("job", id=job.id, edit="yes"), "form": None}
@@ -216,7 +216,7 @@ def _editing(look: PageContext, job: JobRecord) -> dict[str, Any]:
 
 
 def _sentence(look: PageContext, record: JobRecord) -> str:
-    """Why it is where it is. What to type is left out: there are buttons."""
+    """Explain the job's state, without CLI hints: the page has buttons instead."""
     if record.state in _DONE and record.finished_ms is not None:
         ago = f"{span(max(0, look.now.now_ms - record.finished_ms))} ago"
         error = error_of(record).kind
@@ -253,7 +253,7 @@ def _ask_now(fields: Mapping[str, str]) -> Ask:
 
 
 def _retry_now(fields: Mapping[str, str]) -> RetryFailed:
-    """Only after the attempt that the page showed."""
+    """Build a retry that applies only to the attempt that the page showed."""
     return RetryFailed(field(fields, "job"), Token(number_in(fields, "epoch"), number_in(fields, "seq")))
 
 
@@ -281,7 +281,7 @@ def _step_value(look: PageContext, record: JobRecord, entry: Entry) -> Any:
 
 
 def _runs(look: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
-    """Those that are over, the one that goes on, and the one that comes."""
+    """Return the past runs, followed by the current or next one."""
     found: list[Run] = []
     before_ms, number = record.pushed_ms, 0
     for run in record.history:
@@ -311,7 +311,7 @@ def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
 
 
 def _last(look: PageContext, record: JobRecord, number: int, before_ms: int, scale: Scale) -> Run:
-    """The run that goes on, or that completed the job."""
+    """Return the run that is in progress, or that completed the job."""
     begun_ms = record.started_ms or record.taken_ms or record.assigned_ms or scale.end_ms
     runs = record.state is JobState.RUNNING
     # After a sleep the fraction is the work of several runs, and says nothing about this one's pace.

@@ -15,15 +15,15 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 CALL_MAX: Final = 300
-"""Characters of a job's arguments on one line."""
+"""The maximum characters of a job's arguments on one line."""
 
 
 class Line(NamedTuple):
     """A job on one line.
 
     Attributes:
-        arguments: as they would be written in a call.
-        note: what is said of it at the line's end.
+        arguments: The arguments as written in a call.
+        note: A remark at the end of the line.
     """
 
     id: str
@@ -34,14 +34,14 @@ class Line(NamedTuple):
 
 
 def value_text(value: Any, limit: int) -> str:
-    """A value as JSON, cut to the limit or a little more."""
+    """Format a value as JSON, truncated to about `limit` characters."""
     if isinstance(value, (str, bytes)):
-        return json_text(value[:limit])  # a megabyte is not quoted for a line
+        return json_text(value[:limit])  # truncate first, to avoid encoding a megabyte
     return "(nested too deeply)" if is_deep(value) else json_text(value)[:limit]
 
 
 def arguments_text(arguments: Mapping[str, Any], limit: int = CALL_MAX) -> str:
-    """Arguments as in a call, cut to the limit."""
+    """Format arguments as in a call, truncated to `limit` characters."""
     parts: list[str] = []
     room = limit
     for name, value in arguments.items():
@@ -54,7 +54,7 @@ def arguments_text(arguments: Mapping[str, Any], limit: int = CALL_MAX) -> str:
 
 
 def line_of(record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
-    """A job on one line; of arguments that can't be read it says why."""
+    """Format a job on one line. Unreadable arguments are replaced by the reason."""
     try:
         arguments = arguments_text(read_body(record.body).arguments, limit)
     except Unsealed:

@@ -1,4 +1,4 @@
-"""The job types' half of the page Work: which one eats the time."""
+"""The job types section of the Work page, which shows where run time goes."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 SHOWN: Final = 20
-"""Job types that have a line at first; those that are worse than before have one anyway."""
+"""The number of job types shown by default. Those that got worse are always shown."""
 SHOWN_MAX: Final = 300
 _QUEUES_SHOWN: Final = 2
 _MINUTE_S: Final = 60
 
 
 class Line(NamedTuple):
-    """A job type as the page has it."""
+    """A job type's row."""
 
     type: JobType
     queues: str
@@ -47,12 +47,12 @@ class Line(NamedTuple):
 
 
 class JobTypes(NamedTuple):
-    """What `jobtypes.html` shows.
+    """The data for `jobtypes.html`.
 
     Attributes:
-        headline: a part of the page's sentence; empty where no time is known.
-        more: job types that have no line.
-        notes: what the numbers leave out.
+        headline: A clause of the page's headline. Empty if no run time is known.
+        more: The number of job types not shown.
+        notes: Remarks on what the figures omit.
     """
 
     period: Period
@@ -63,7 +63,7 @@ class JobTypes(NamedTuple):
 
 
 def job_types(look: PageContext) -> JobTypes:
-    """Of the hour, day or week that the address names; with `types=all` each has a line. Raises StoreUnavailable."""
+    """Return the job types for the period in the URL. `types=all` expands the list. Raises StoreUnavailable."""
     period, most = period_of(look), SHOWN_MAX if look.query.get("types") == "all" else SHOWN
     return look.reads.get(("job types", period.scale.name, most), lambda: _of(period, most))
 
@@ -92,7 +92,7 @@ def _failed(runs: Runs) -> str:
 
 def _strip(name: str, now: Sequence[tuple[Rollup, dict[str, Runs]]],
            before: Sequence[tuple[Rollup, dict[str, Runs]]], word: str) -> Markup:
-    """The slots that it held, step by step. The ruler's number stands in the last column, which is Failed."""
+    """Chart a job type's slot usage. The ruler shows failure rates, as its value appears in the Failed column."""
     none = Runs()
     slots, usual = ([step.a_minute(named.get(name, none).took_s) / _MINUTE_S if step.minutes else None
                      for step, named in steps] for steps in (now, before))

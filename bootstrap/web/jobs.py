@@ -1,4 +1,4 @@
-"""Jobs by state, and those that match what was typed."""
+"""The Jobs page: jobs by state, and search results."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from callboard.web.search import Found
 
 SEARCH_EVERY_S: Final = 10.0
-"""A page that looks through thousands of jobs is fetched again more rarely."""
+"""The refresh interval of pages that scan thousands of jobs."""
 _ORDERS: Final = {"failed": ("retry", "forget"), "waiting": ("cancel",), "delayed": ("cancel",), "ready": ("cancel",),
                   "running": ("cancel",)}
 _TITLES: Final = {"waiting": ("Waits for", "Since"), "failed": ("Last error", "Failed"), "delayed": ("Why", "Due"),
@@ -40,7 +40,7 @@ _STATES: Final = ("waiting", "delayed", "ready", "running", "failed", "completed
 
 
 class State(NamedTuple):
-    """A state, and how many jobs are in it."""
+    """A state and its job count."""
 
     name: str
     jobs: str
@@ -59,11 +59,11 @@ class Row(NamedTuple):
 
 
 class ElsewhereError(Exception):
-    """Raised by a page that another one answers better; its text is that page's address."""
+    """A redirect to a more suitable page. The message is its URL."""
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows. Raises ElsewhereError for a job's id."""
+    """Return the template's variables. Raises ElsewhereError if the query is a job id."""
     text = look.query.get("q", "").strip() or "state:failed"
     query, after = Query.of(text), look.query.get("after", "")
     if not query.state and len(text) <= NAME_MAX and text.split() == [text] and job_of(look, text) is not None:
@@ -89,7 +89,7 @@ def page(look: PageContext) -> dict[str, Any]:
 
 
 def _onward(look: PageContext, query: Query, found: Found, skip: int) -> search_links.SearchLink | None:
-    """The way to the next that match of those that were looked at, else to those that were not."""
+    """Return a link to more matches among the scanned jobs, or else one that continues the scan."""
     here = {"q": query.text, **({"after": after} if (after := look.query.get("after")) else {})}
     if query.searches and (left := len(found.targets) - skip - SHOWN_MAX) > 0:
         return search_links.SearchLink(f"The next {min(left, SHOWN_MAX)}",
@@ -105,7 +105,7 @@ def _count(look: PageContext, query: Query) -> int:
 
 
 def _in_state(queue: QueueView, state: str) -> int:
-    """How many jobs are; counters have those that wait for others or in line as delayed."""
+    """Count a queue's jobs in a state. The store counts jobs that wait for steps or limits as delayed."""
     if state == "waiting":
         return queue.waiting + queue.in_line
     number: int = queue.timed if state == "delayed" else getattr(queue, state)
@@ -119,7 +119,7 @@ def _states(look: PageContext) -> list[State]:
 
 
 def _sentence(found: Found, query: Query, number: int, *, later: bool) -> str:
-    """`later`: other jobs were looked at on the pages before."""
+    """Return the headline. `later` is True if earlier pages scanned other jobs."""
     if number:
         so_far = " so far" * (query.searches and not (found.whole or found.tag_whole))
         return f"{number:,} {'further ' * later}job{'s' * (number != 1)} match{'es' * (number == 1)}{so_far}."
@@ -145,14 +145,17 @@ def _under(found: Found, query: Query, number: int, skip: int) -> str:
 
 
 def _acts(look: PageContext, query: Query, number: int, found: Found) -> list[Ask]:
-    """About all that match: of a search, what it looked at; of the failed list the whole; else what one can look at."""
+    """Return the bulk buttons.
+
+    They cover the jobs that a search scanned, all failed jobs, or else as many as one scan reaches.
+    """
     names = [name for name in _ORDERS.get(query.state, ()) if look.may(ORDERS[name].role)]
     fields = {"q": query.text, "jobs": str(number)}
     if query.terms:
         fields["looked"] = str(found.looked_at)
     elif query.state != "failed":
         fields["jobs"] = str(min(number, LOOKED_AT_MAX))
-    elif found.shown:  # what fails while he reads the question is not meant
+    elif found.shown:  # exclude jobs that fail while the user reads the confirmation
         fields["until"] = str(found.shown[0].finished_ms or 0)
     return [ORDERS[name].ask(fields) for name in names] if number > 0 else []
 
@@ -167,7 +170,7 @@ def _row(look: PageContext, job: JobRecord, state: str) -> Row:
 
 
 def _said(look: PageContext, job: JobRecord) -> tuple[str, str]:
-    """What a line says of a job, and when."""
+    """Return the remark and the time for a job's row."""
     now_ms, day = look.now.now_ms, look.times.day
     error = error_of(job).kind
     if is_asleep(job):

@@ -1,6 +1,6 @@
-"""The buttons of a key: stop, start, other numbers; and the button that takes each of them back.
+"""Buttons to stop a key, start it or change its limit, and to undo each of those.
 
-An order sends along how things were when its button was drawn. That goes into the address of the page that follows.
+For undo, a button submits the state from when it was rendered, which is carried in the next page's URL.
 """
 
 from __future__ import annotations
@@ -23,30 +23,30 @@ if TYPE_CHECKING:
 
 STOP, START, LIMIT = "stop-key", "start-key", "limit-key"
 NEVER: Final = "never"
-"""In place of a stop's end."""
+"""The end time of an indefinite stop."""
 _WAS: Final = "was_"
 _SENT: Final = {STOP: ("until", "reason"), START: (), LIMIT: ("running", "rate", "per_s")}
-"""What each sends beside its key, where it has no form."""
+"""The fields that each command submits besides the key, when it has no form."""
 
 
 def stop_fields(stop: KeyStop | None) -> dict[str, str]:
-    """What orders this stop."""
+    """Return the fields that recreate a stop."""
     return {} if stop is None else {"until": str(stop.until_ms or NEVER), "reason": stop.reason}
 
 
 def limit_fields(limit: KeyLimit | None) -> dict[str, str]:
-    """What orders these numbers."""
+    """Return the fields that recreate a limit."""
     return {} if limit is None else {name: str(number) for name, number in limit._asdict().items()
                                      if number is not None}
 
 
 def button(order: str, label: str, key: str, was: Fields, tone: str = "") -> Ask:
-    """`was`: the fields of the order that would take it back."""
+    """Build a button. `was` has the fields of the command that would undo it."""
     return Ask(order, label, "", {"key": key, **{_WAS + name: value for name, value in was.items()}}, tone=tone)
 
 
 def undo(query: Fields) -> Ask:
-    """What takes back the order of which an address tells."""
+    """Build the button that undoes the command described in a URL."""
     was = {name.removeprefix(_WAS): value for name, value in query.items() if name.startswith(_WAS)}
     order = LIMIT if query.get("did") == LIMIT else STOP if was.get("until") else START
     return Ask(order, "Undo", "", {"key": query.get("of", ""), "undoes": "yes",
@@ -59,14 +59,14 @@ def _back(to: Links, fields: Fields) -> str:
 
 
 def _stop(look: PageContext, fields: Fields) -> None:
-    """A stop is shortened only by someone whose page showed it."""
+    """Stop a key. An existing stop is shortened only if the user's page showed it."""
     key, reason = field(fields, "key"), " ".join(fields.get("reason", "").split())
     seen = fields.get(f"{_WAS}until") == stop_fields(look.client.stopped_keys().get(key)).get("until")
     look.order(StopKey(key, until_ms=_until_ms(look, fields), reason=reason, replace=seen or "undoes" in fields))
 
 
 def _until_ms(look: PageContext, fields: Fields) -> int | None:
-    """A time of day that was typed goes before a choice. Minutes count from the end that the stop had, if to come."""
+    """Return the stop's end. A typed time overrides a duration, which counts from the current stop's end or now."""
     if fields.get("until"):
         return None if fields["until"] == NEVER else number_in(fields, "until")
     now_ms = look.client.store.store_now_ms()
@@ -79,7 +79,7 @@ def _until_ms(look: PageContext, fields: Fields) -> int | None:
 
 
 def _next_ms(typed: str, zone_name: str, now_ms: int) -> int:
-    """When his clock shows this next."""
+    """Return the next occurrence of a time of day in the user's zone."""
     try:
         at = time.fromisoformat(typed.strip().zfill(5))
     except ValueError:
@@ -90,7 +90,7 @@ def _next_ms(typed: str, zone_name: str, now_ms: int) -> int:
 
 
 def limit_order(fields: Fields) -> SetKeyLimit:
-    """The numbers that were sent; one that is left empty is none. Raises InvalidArgument."""
+    """Build the command from the submitted limits. An empty field is unset. Raises InvalidArgument."""
     running, rate = (number_in(fields, name) if fields.get(name, "").strip() else None for name in ("running", "rate"))
     try:
         per_s = float(fields.get("per_s", "").strip() or 1)
@@ -100,7 +100,7 @@ def limit_order(fields: Fields) -> SetKeyLimit:
 
 
 def _plain(order: str, label: str) -> Callable[[Fields], Ask]:
-    """Nothing is asked: each can be taken back."""
+    """Return a builder of buttons without confirmation: these commands can be undone."""
     return lambda fields: Ask(order, label, "", {"key": field(fields, "key")})
 
 

@@ -1,4 +1,4 @@
-"""Keys and families on the page Work: a line for each, and its words."""
+"""Rows for limit keys and key prefixes on the Work page."""
 
 from __future__ import annotations
 
@@ -25,14 +25,14 @@ if TYPE_CHECKING:
 
 
 class KeyLine(NamedTuple):
-    """A key as it is drawn.
+    """A key's row.
 
     Attributes:
-        about: who calls it, and of a family how it is made up.
-        stopper: who stopped it, and the rest of that sentence; None: nobody.
-        next: what comes; `tone` is its class.
-        start: the button that ends its own stop.
-        forms: its page's forms, each as its id and the words that lead there.
+        about: The jobs that use it and, for a prefix, a summary of its keys.
+        stopper: The user who stopped it and the rest of that sentence, or None.
+        next: The forecast. `tone` is its CSS class.
+        start: The button that ends its own stop.
+        forms: The id and link text of each form on its page.
     """
 
     view: KeyView
@@ -48,7 +48,7 @@ class KeyLine(NamedTuple):
 
 
 def line_of(look: PageContext, view: KeyView, keys: Keys) -> KeyLine:
-    """`keys`: those that the view was made of."""
+    """Build a key's row. `keys` is the data that the view was built from."""
     now_ms, own = keys.now_ms, own_stop(view.name, keys)
     period = period_of(look)
     began = [step.keys.get(view.name, KeyUse()).began for step in period.steps]
@@ -70,7 +70,7 @@ def line_of(look: PageContext, view: KeyView, keys: Keys) -> KeyLine:
 
 
 def own_stop(name: str, keys: Keys) -> KeyStop | None:
-    """The stop of this very name."""
+    """Return the stop set on exactly this name, ignoring prefixes that cover it."""
     return keys.rows[name].stop if name in keys.rows else None
 
 
@@ -93,7 +93,7 @@ def _stopper(look: PageContext, name: str, stop: KeyStop, now_ms: int) -> tuple[
 
 
 def until(look: PageContext, stop: KeyStop, now_ms: int) -> str:
-    """What follows "is stopped"."""
+    """Return the words that follow "is stopped"."""
     return "until further notice" if stop.until_ms is None else f"until {look.times.day(stop.until_ms, now_ms)}"
 
 

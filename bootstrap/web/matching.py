@@ -1,4 +1,4 @@
-"""What an operator typed, and whether a job is what he looks for."""
+"""Search queries: parsing them and matching jobs against them."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
 _TEXT_MAX: Final = 2_000
 _TAGS_MAX: Final = 4
-"""Terms that are looked up in the index."""
+"""The maximum terms looked up in the tag index."""
 
 
 @dataclass(frozen=True, slots=True)
 class Query:
-    """What was typed.
+    """A parsed search query.
 
     Attributes:
-        state: of the jobs; empty: any.
-        terms: what else must be true of them.
-        as_tags: each term as the tag that a job would store, in small letters; a long one is shortened as at the push.
+        state: The required job state. Empty for any.
+        terms: The other conditions.
+        as_tags: Each term as a stored tag: lower-cased, and shortened as a push would.
     """
 
     text: str
@@ -39,7 +39,7 @@ class Query:
 
     @classmethod
     def of(cls, text: str) -> Query:
-        """Its parts. A state that is none of ours matches nothing."""
+        """Parse a query. An unknown state matches nothing."""
         terms = terms_of(text)
         named: Mapping[str, str] = {term.key: term.pattern for term in terms}
         queue = next((word.partition(":")[2] for word in text.split() if word.startswith("queue:")), "")
@@ -50,17 +50,17 @@ class Query:
 
     @property
     def searches(self) -> bool:
-        """Whether jobs have to be looked at: no counter says how many match."""
+        """True if jobs must be scanned, because no counter gives the number of matches."""
         return bool(self.terms) or not self.state
 
     @property
     def tags(self) -> list[str]:
-        """Its terms as tags, those that are said to be first: `customer:4711` may be one, and so may any word."""
+        """The terms as candidate tags, explicit `tag:` terms first. Any word may be a tag, as may `customer:4711`."""
         terms = sorted(self.terms, key=lambda term: term.key != "tag")
         return [tag for term in terms if (tag := self.as_tags[term]) and "*" not in tag][:_TAGS_MAX]
 
     def matches(self, look: PageContext, job: JobRecord) -> bool:
-        """Whether its terms are true of the job. Nobody finds one by what he does not see, or he could guess that."""
+        """Return True if the job matches. Hidden data never matches, or the user could guess it by searching."""
         if not self.terms:
             return True
         sees = look.person.sees
@@ -79,7 +79,7 @@ def _is_so(term: Term, tag: str, texts: Mapping[str, tuple[str, ...]]) -> bool:
 
 
 def _texts(job: JobRecord, *, sees: bool) -> dict[str, tuple[str, ...]]:
-    """What is said of a job, by the keys that can be typed; an argument may have the name of one of ours."""
+    """Return a job's searchable texts by key. An argument may share its name with a built-in key."""
     view = view_of(job)
     known = {"id": (view.id,), "name": (view.name,), "queue": (view.queue,), "tag": view.tags,
              "node": (view.node or "",), "error": (view.error_kind, view.error[:_TEXT_MAX] if sees else "")}

@@ -1,4 +1,4 @@
-"""What monitoring asks `callboard web` for: the cluster's numbers, while no node tells them."""
+"""Health checks of `callboard web`, and cluster metrics for when no node exports them."""
 
 from __future__ import annotations
 
@@ -17,25 +17,25 @@ if TYPE_CHECKING:
 
 
 class ClusterMonitor(Listener):
-    """Answers beside the board, for who scrapes no node, or not the one that leads."""
+    """A monitoring endpoint beside the dashboard, for setups that do not scrape the leader."""
 
     def __init__(self, client: Client, address: str) -> None:
-        """Listen. Raises UsageError when the address can't be had."""
+        """Start listening. Raises UsageError if the address can't be bound."""
         self._client = client
         self._stored = StoreReading(self._read_store)
         super().__init__(address)
 
     def live(self) -> Answer:
-        """It answers, so it lives."""
+        """Answer the liveness check."""
         return said(HTTPStatus.OK, "it lives")
 
     def ready(self) -> Answer:
-        """Whether its store answers. Raises StoreUnavailable."""
+        """Answer the readiness check by querying the store. Raises StoreUnavailable."""
         self._client.store.store_now_ms()
         return said(HTTPStatus.OK, "its store answers")
 
     def numbers(self) -> ClusterMetrics:
-        """Of the cluster."""
+        """Return the cluster's metrics."""
         from callboard.runtime.metrics import ClusterMetrics  # noqa: PLC0415 - an extra
 
         return ClusterMetrics(self._stored.get())
@@ -46,5 +46,5 @@ class ClusterMonitor(Listener):
         return list(in_leaders_place(self._client.store, self._client.status().nodes))
 
     def store(self) -> JobStore:
-        """The cluster's."""
+        """Return the cluster's store."""
         return self._client.store

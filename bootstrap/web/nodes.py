@@ -1,4 +1,4 @@
-"""The nodes: who leads, how busy each was, and the long jobs that run there."""
+"""The Nodes page: the leader, each node's load, and its long-running jobs."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 LONG_S: Final = 10.0
-"""Jobs that run longer have a line of their own."""
+"""Jobs that run longer get their own row."""
 JOBS_MAX: Final = 10
 NODES_MAX: Final = 200
 _LOSSES: Final = 50
@@ -43,7 +43,7 @@ class Run(NamedTuple):
 
 
 class Row(NamedTuple):
-    """A node, or one that was there within the hour."""
+    """A live node, or one seen in the last hour."""
 
     name: str
     tag: str
@@ -56,7 +56,7 @@ class Row(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows."""
+    """Return the template's variables."""
     snapshot = look.now
     status = snapshot.status
     long = [job for job in status.running if (job.seconds or 0.0) >= LONG_S]
@@ -84,14 +84,14 @@ def _records(look: PageContext, job_ids: Sequence[str]) -> dict[str, JobRecord]:
 
 
 def _versions(look: PageContext) -> dict[str, str]:
-    """Of their apps, by the nodes' names."""
+    """Return the application versions by node name."""
     store = look.client.store
     found = versions_of(store, [view.info.boot_id for view in store.sessions()])
     return {one.node: one.version for one in found.values()}
 
 
 def _losses(look: PageContext) -> dict[str, str]:
-    """Nodes that died within the hour, as other nodes tell."""
+    """Return the nodes lost in the last hour, according to other nodes' events."""
     since_ms = look.now.now_ms - PAST_MINUTES * MINUTE_MS
     found: dict[str, str] = {}
     try:
@@ -101,7 +101,7 @@ def _losses(look: PageContext) -> dict[str, str]:
             if at_ms >= since_ms:
                 back = f"{jobs:,} job{'s' * (jobs != 1)} went back"
                 found[str(event["of_node"])] = f"lost at {look.times.at(at_ms)}; {back}"
-    except QueueError:  # nobody is there to tell
+    except QueueError:  # no node can be reached
         return {}
     return found
 

@@ -1,4 +1,4 @@
-"""What a page is made of: who looks, when and where he is, what was read, and the ways to other pages."""
+"""The context of a page request: user, time zone, cached reads and links."""
 
 from __future__ import annotations
 
@@ -34,63 +34,63 @@ _ZONE_MAX: Final = 64
 
 
 class Links:
-    """Ways to pages, below the place where the application is mounted."""
+    """A builder of page URLs under the application's mount point."""
 
     def __init__(self, root: str) -> None:
-        """`root`: the path of that place, without a slash at its end, or the way there."""
+        """Use `root`, the mount point's absolute or relative path without a trailing slash."""
         self.root = root
 
     @classmethod
     def of(cls, request: Request) -> Self:
-        """Where the application is mounted that has this request."""
+        """Return the links for a request's mount point."""
         return cls(RequestOrigin.of(request.scope).root)
 
     def page(self, name: str, /, **query: Any) -> str:
-        """A page by its name; the board's is empty."""
+        """Return a page's URL. The overview's name is empty."""
         return f"{self.root}/{name}" + (f"?{urlencode(query)}" if query else "")
 
     def queue(self, name: str) -> str:
-        """A queue's page."""
+        """Return a queue's URL."""
         return self.page("queue", name=name)
 
     def job(self, job_id: str) -> str:
-        """A job's page."""
+        """Return a job's URL."""
         return self.page("job", id=job_id)
 
     def flow(self, flow_id: str, **query: Any) -> str:
-        """A workflow's page."""
+        """Return a workflow's URL."""
         return self.page("workflow", id=flow_id, **query)
 
 
 class Times:
-    """Instants as the clock of who looks has them.
+    """A formatter of times in the user's zone.
 
     Attributes:
-        is_his: his browser named a zone that is known here; else they are in UTC.
+        is_his: True if the browser sent a known zone. Otherwise times are in UTC.
     """
 
     def __init__(self, name: str) -> None:
-        """`name`: of the time zone, as the browser said it."""
+        """Use the time zone that the browser reported."""
         self._zone: tzinfo
-        try:  # not by cron.zone, which goes through all zones for a hint: this is asked every two seconds
+        try:  # not cron.zone, which scans all zones for a suggestion: this runs every two seconds
             self._zone, self.name, self.is_his = ZoneInfo(name), name, True
         except (KeyError, ValueError, OSError):
             self._zone, self.name, self.is_his = UTC, "UTC", False
 
     @classmethod
     def of(cls, request: Request) -> Self:
-        """By the cookie that the pages' script writes, in which a slash is %2F."""
+        """Read the zone from the URL-encoded cookie that the script sets."""
         return cls(unquote(request.cookies.get("callboard_zone", ""))[:_ZONE_MAX])
 
     def at(self, ms: float, form: str = "%H:%M") -> str:
-        """An instant; a question mark for one that no calendar has."""
+        """Format a time, or return "?" if it is out of range."""
         try:
             return datetime.fromtimestamp(ms / 1000, self._zone).strftime(form)
         except (OverflowError, ValueError, OSError):
             return "?"
 
     def day(self, ms: int, now_ms: int) -> str:
-        """The time, with its day where that is another one than today."""
+        """Format a time, with its date unless that is today."""
         date = self.at(ms, "%F")
         if date in ("?", self.at(now_ms, "%F")):
             return self.at(ms)
@@ -99,7 +99,7 @@ class Times:
 
 @dataclass(frozen=True, slots=True)
 class PageContext:
-    """One look at a page."""
+    """The context of one page request."""
 
     client: Client
     reads: Round
@@ -112,15 +112,18 @@ class PageContext:
 
     @property
     def now(self) -> Snapshot:
-        """The cluster, as everybody sees it."""
+        """The cluster snapshot that all viewers share."""
         return self.reads.get("snapshot", lambda: read_snapshot(self.client, self.kept))
 
     def order(self, message: Message) -> None:
-        """Give an order in his name. Raises QueueError."""
+        """Run an admin command on behalf of the user. Raises QueueError."""
         self.client.order(message, by=self.person.name)
 
     def many(self, title: str, orders: Sequence[tuple[Message, int]]) -> None:
-        """Give orders in his name, each with the number of its jobs; one about a single job is refused as any is."""
+        """Run commands, each paired with its job count, as a bulk task.
+
+        One for a single job runs inline and may raise.
+        """
         if len(orders) == 1 and orders[0][1] == 1:
             self.order(orders[0][0])
         elif orders:
@@ -132,18 +135,18 @@ class PageContext:
         return Masks(self.person.masks, partial(self.kept.task_names.get, self.client))
 
     def shown(self, record: JobRecord) -> JobRecord:
-        """A job as he may see it. Pages draw no other one."""
+        """Return the job redacted for this user. Pages must render only such records."""
         return self.masks.masked(record) if self.person.sees else veiled(record)
 
     def line(self, record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
-        """A job on one line, as he may see it."""
+        """Format a job on one line, redacted for this user."""
         line = line_of(self.shown(record), note, limit)
         return line if self.person.sees else line._replace(arguments=HIDDEN)
 
     def message(self, group: Group) -> str:
-        """What failed jobs said."""
+        """Return a failure group's error message, if the user may see it."""
         return group.known.message if self.person.sees else f"({HIDDEN})"
 
     def may(self, role: Role) -> bool:
-        """Whether he may do what this role may."""
+        """Return True if the user has at least this role."""
         return self.person.role >= role

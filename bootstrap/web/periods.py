@@ -1,4 +1,4 @@
-"""The hour, day or week that a page shows: read once for all who look."""
+"""The hour, day or week of statistics that a page shows, read once for all viewers."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ if TYPE_CHECKING:
 
 _LOCK: Final = threading.Lock()
 _READERS: Final[WeakKeyDictionary[Kept, Periods]] = WeakKeyDictionary()
-"""One for each board of this process."""
+"""One reader per dashboard in this process."""
 
 
 def scale_of(look: PageContext) -> Scale:
-    """What `span` in the address says: hour, day or week. Anything else is the hour."""
+    """Return the scale that the URL's `span` names: day, week, or otherwise hour."""
     return SCALES.get(look.query.get("span", ""), HOUR)
 
 
 def period_of(look: PageContext, scale: Scale | None = None, last: int | None = None) -> Period:
-    """Of this scale, or the address's; until this minute, or the last one that is over. Raises StoreUnavailable."""
+    """Read a period, by default at the URL's scale and up to the last complete minute. Raises StoreUnavailable."""
     chosen = scale or scale_of(look)
     with _LOCK:
         reader = _READERS.setdefault(look.kept, Periods())

@@ -1,4 +1,4 @@
-"""Which peers are proxies whose headers count: by address, network or name."""
+"""Trusted proxies, identified by address, network or host name."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 
 _NAME: Final = re.compile(r"(?=.*[A-Za-z])[A-Za-z0-9_]([A-Za-z0-9_.-]{0,251}[A-Za-z0-9_.])?")
 _NAMES_S: Final = 10.0
-"""A name's addresses are looked up again after this time: containers come back with others."""
+"""The time that resolved names are cached: restarted containers get new addresses."""
 
 
 class Proxies:
-    """The proxies that were named; nobody else is one."""
+    """The configured trusted proxies."""
 
     def __init__(self, named: Collection[str]) -> None:
-        """Take addresses, networks (10.0.0.0/8) and names. Raises InvalidArgument."""
+        """Parse addresses, networks (10.0.0.0/8) and host names. Raises InvalidArgument."""
         words = [word for text in named for word in re.split(r"[,\s]+", text) if word]
         self._names = [word for word in words if _NAME.fullmatch(word) and not _is_network(word)]
         self._networks = [_network(word) for word in words if word not in self._names]
@@ -31,21 +31,21 @@ class Proxies:
 
     @property
     def by_name(self) -> bool:
-        """Whether `has_name` can know more than `has_address`."""
+        """True if any proxy is configured by host name."""
         return bool(self._names)
 
     def has_address(self, peer: str) -> bool:
-        """Whether an address or a network that was named has this peer."""
+        """Return True if the peer matches a configured address or network."""
         address = _address(peer)
         return address is not None and any(address in network for network in self._networks)
 
     def has_name(self, peer: str) -> bool:
-        """Whether a name that was named leads to this peer now. It may wait for a name server."""
+        """Return True if a configured name resolves to the peer. This may block on DNS."""
         address = _address(peer)
         return address is not None and any(str(address) in self._addresses(name) for name in self._names)
 
     def lost(self) -> list[str]:
-        """Names that lead nowhere, when they were last looked up."""
+        """Return the names whose last lookup failed."""
         return [name for name, (_, addresses) in self._found.items() if not addresses]
 
     def _addresses(self, name: str) -> frozenset[str]:
@@ -53,7 +53,7 @@ class Proxies:
         if until_s < time.monotonic():
             try:
                 found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-            except OSError:  # the refusal says so
+            except OSError:  # `lost` reports it
                 found = []
             addresses = frozenset(str(_address(str(one[4][0]))) for one in found)
             self._found[name] = time.monotonic() + _NAMES_S, addresses
@@ -61,7 +61,7 @@ class Proxies:
 
 
 def _address(text: str) -> IPv4Address | IPv6Address | None:
-    """An address; an IPv4 one also where IPv6 carries it (::ffff:10.0.0.1)."""
+    """Parse an IP address, unwrapping IPv4-mapped ones (::ffff:10.0.0.1)."""
     try:
         address = ip_address(text)
     except ValueError:
@@ -70,7 +70,7 @@ def _address(text: str) -> IPv4Address | IPv6Address | None:
 
 
 def _is_network(word: str) -> bool:
-    """Whether it has the form of an address or a network: `abcd::1` could be no name, but `10.0.0.1` would."""
+    """Return True for an address or a network, even if it also looks like a host name."""
     try:
         ip_network(word, strict=False)
     except ValueError:
@@ -79,7 +79,7 @@ def _is_network(word: str) -> bool:
 
 
 def _network(word: str) -> IPv4Network | IPv6Network:
-    """An address is a network of one."""
+    """Parse a network, or an address as a network of one."""
     bare = word.replace("[", "").replace("]", "")
     try:
         return ip_network(_address(bare) or bare, strict=False)

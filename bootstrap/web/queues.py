@@ -1,4 +1,4 @@
-"""A queue's page: its last hour, when it is empty, and how to change that."""
+"""The list of queues, and a queue's page with its last hour, forecast and controls."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 ROWS_MAX: Final = 1_000
 _TYPED_MAX: Final = 200
 SHOWN: Final = 5
-"""Jobs that run, and that are next."""
+"""The number of running jobs shown, and likewise of upcoming ones."""
 NAMES_MAX: Final = 12
 _NOTHING: Final = Markup()
 
@@ -62,7 +62,7 @@ class ListRow(NamedTuple):
 
 
 def listed(look: PageContext) -> dict[str, Any]:
-    """What the template shows: those with the typed text in their names; with `stuck`, those that need a person."""
+    """Return the list's template variables. `q` filters by name, and `stuck` by need for attention."""
     typed, only_stuck = look.query.get("q", "").strip()[:_TYPED_MAX], bool(look.query.get("stuck"))
     queues, reasons = look.now.status.queues, reasons_of(look.now)
     stuck = {one.queue for one in stuck_of(look.now)}
@@ -84,7 +84,7 @@ def _row(look: PageContext, queue: QueueView, reason: Stuck | None) -> ListRow:
 
 
 class Row(NamedTuple):
-    """One line of the queue's last hour, and what comes."""
+    """A chart row with the queue's last hour and its forecast."""
 
     name: str
     note: str
@@ -97,10 +97,10 @@ class Row(NamedTuple):
 
 
 class Held(NamedTuple):
-    """Jobs that wait for one thing.
+    """Jobs that wait for the same reason.
 
     Attributes:
-        links: to that thing: a text and an address of each.
+        links: The text and URL of each thing they wait for.
     """
 
     said: str
@@ -109,7 +109,7 @@ class Held(NamedTuple):
 
 
 class Choice(NamedTuple):
-    """A number of slots on each node, and what would come of it."""
+    """A number of slots per node, and its predicted effect."""
 
     slots: int
     text: str
@@ -117,7 +117,7 @@ class Choice(NamedTuple):
 
 
 class Details(NamedTuple):
-    """What is read for one queue alone."""
+    """The data read only for one queue's page."""
 
     counts: QueueCounts
     running: Sequence[JobRecord]
@@ -125,7 +125,7 @@ class Details(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows. Raises NotFound."""
+    """Return the template's variables. Raises NotFound."""
     snapshot = look.now
     queues = snapshot.status.queues
     if not queues:
@@ -165,7 +165,7 @@ def _read(look: PageContext, name: str) -> Details:
 
 
 def _tenants(look: PageContext, queue: QueueView) -> tuple[TenantWait, ...]:
-    """Return whose jobs wait for their turn in this queue, or for a key that its jobs wait for."""
+    """Return the tenants whose jobs wait for their turn in this queue, or for a key that its jobs wait for."""
     if not queue.waits.limit.jobs:
         return ()
     waits = look.reads.get("key waits", lambda: key_waits(look.client.store))
@@ -206,12 +206,12 @@ def _sentence(look: PageContext, queue: QueueView, reason: Stuck | None, minutes
 
 
 def _needs(look: PageContext, queue: QueueView) -> str:
-    """For who misses a button."""
+    """Explain a missing Resume button."""
     return " It takes the role operate to resume it." if queue.paused and not look.may(Role.OPERATE) else ""
 
 
 def _held(look: PageContext, queue: QueueView) -> list[Held]:
-    """What its jobs wait for; nothing where that is a slot alone."""
+    """Group the waiting jobs by reason. Return nothing if all wait for a slot."""
     waits, to = queue.waits, look.to
     stopped = {one.key for one in queue.stopped}
     keys = [(key + " (stopped)" * (key in stopped), to.page("work", key=key)) for key in waits.keys[:SHOWN]]
@@ -225,7 +225,7 @@ def _held(look: PageContext, queue: QueueView) -> list[Held]:
 
 
 def _under(look: PageContext, line: QueueLine, pools: Sequence[tuple[str, PoolStatus]]) -> str:
-    """Its slots, and what a job takes: known where no other queue shares them."""
+    """Describe the queue's slots and, if no other queue shares them, the mean job duration."""
     if not pools:
         return "No node serves it: start one with --queue, or wait for one."
     slots, nodes = sum(pool.slots for _, pool in pools), sorted({node for node, _ in pools})
@@ -247,7 +247,7 @@ def _hours(queue: QueueView) -> str:
 
 
 def _busy(look: PageContext, pools: Iterable[tuple[str, PoolStatus]]) -> list[float]:
-    """Busy slots of these pools together, by minutes."""
+    """Return the total busy slots of these pools for each minute."""
     history = look.now.history
     lines = [history.pools.get((node, pool.name)) for node, pool in pools]
     return [sum(column) for column in zip(*(line for line in lines if line), strict=True)]
@@ -279,7 +279,7 @@ def _rows(look: PageContext, queue: QueueView, line: QueueLine, fast: Pace | Non
 
 
 def _choices(look: PageContext, queue: QueueView, fast: Pace | None, slots: Sequence[int]) -> list[Choice]:
-    """Half of what it has, the same, and more; none where no node serves it."""
+    """Offer half, the same and more slots. Offer nothing if no node serves the queue."""
     if not slots:
         return []
     now = max(slots)
@@ -290,7 +290,7 @@ def _choices(look: PageContext, queue: QueueView, fast: Pace | None, slots: Sequ
             "falls behind" if fast and queue.waits.due and fast.ended and not queue.closed else "")
         if not number:
             text = "nothing starts"
-        elif queue.waits.keys and not queue.ready and number != now:  # slots are not what they lack
+        elif queue.waits.keys and not queue.ready and number != now:  # slots are not the bottleneck
             text = "no quicker" if number > now else ""
         found.append(Choice(number, text, number == now))
     return found

@@ -1,4 +1,4 @@
-"""One read for all who look: whoever asks first after two seconds reads the store, the others get what he read."""
+"""A two-second cache of store reads, shared by all viewers."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 FRESH_S: Final = 2.0
-"""How long a read is everybody's."""
+"""The time a cached value stays fresh."""
 OLD_S: Final = 30.0
-"""While somebody reads, others get what is at most so old; after that they wait."""
+"""The maximum age of a stale value served during a refresh. Beyond it, requests wait."""
 
 
 class _Place:
-    """What was read under one key."""
+    """A cache entry."""
 
     def __init__(self) -> None:
         self.lock = threading.Lock()
@@ -26,10 +26,10 @@ class _Place:
 
 
 class Round:
-    """The reads of two seconds. Pages that are drawn of them are kept here, too, so both end together."""
+    """One generation of the cache. Rendered pages are cached here too, so they expire with their data."""
 
     def __init__(self, clock: Callable[[], float], before: Round | None) -> None:
-        """`before` helps out while somebody reads."""
+        """Start a round. `before` supplies stale values during a refresh."""
         self._clock = clock
         self.began_s = clock()
         self.until_s = self.began_s + FRESH_S
@@ -38,7 +38,7 @@ class Round:
         self._places: dict[Hashable, _Place] = {}
 
     def get(self, key: Hashable, read: Callable[[], T]) -> T:
-        """What `read` returns, called once in a round. What it raises is the caller's alone."""
+        """Return the result of `read`, called once per round. Exceptions are not cached."""
         with self._lock:
             place = self._places.setdefault(key, _Place())
         before = self._found_before(key)
@@ -57,25 +57,25 @@ class Round:
             place.lock.release()
 
     def _found_before(self, key: Hashable) -> list[Any]:
-        place = None if self._before is None else self._before._places.get(key)  # noqa: SLF001 - another one of its kind
+        place = None if self._before is None else self._before._places.get(key)  # noqa: SLF001 - same class
         return [] if place is None else place.values
 
     def end(self) -> None:
-        """Let go of the round before, or all rounds would be kept."""
+        """Drop the previous round, or all rounds would stay in memory."""
         self._before = None
 
 
 class Reads:
-    """Makes a new round when one is over. Nothing is read while nobody asks."""
+    """The cache, which starts a new round on demand. Nothing is read without a request."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
-        """`clock`: seconds that only grow."""
+        """Use `clock`, which returns monotonic seconds."""
         self._clock = clock
         self._lock = threading.Lock()
         self._round: Round | None = None
 
     def round(self) -> Round:
-        """The round of now."""
+        """Return the current round."""
         with self._lock:
             now_s, last = self._clock(), self._round
             if last is not None and now_s < last.until_s:
@@ -87,6 +87,6 @@ class Reads:
             return self._round
 
     def renew(self) -> None:
-        """Something was ordered: whoever looks now is to see it."""
+        """Invalidate the cache, so that a command's effect shows at once."""
         with self._lock:
             self._round = None

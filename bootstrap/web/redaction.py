@@ -1,4 +1,4 @@
-"""Jobs for who may see them, but not what is in them; and without the arguments that nobody is to see."""
+"""Redaction of jobs: payloads are hidden from lower roles, and secrets are masked for everyone."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 HIDDEN: Final = "hidden"
-"""Stands where arguments would."""
+"""The placeholder for hidden arguments."""
 MASK: Final = "***"
 MASKED: Final = ("*password*", "*secret*", "*api_key", "*apikey", "*token", "authorization", "cookie")
-"""Names of arguments and headers whose values no page shows. A board's settings add to them."""
+"""Names of arguments and headers that are always masked. Settings can add more."""
 _NAME_MAX: Final = 200
 _KEEP_NAMES_S: Final = 60.0
 _TASKS_MAX: Final = 1_000
@@ -52,7 +52,7 @@ class NodeNames:
             return local_names(task)
         until_s, names = self._known.get(task, (0.0, ()))
         if until_s <= time.monotonic() and (task in self._known or len(self._known) < _TASKS_MAX):
-            with suppress(QueueError):  # no node knows it now: the last answer holds
+            with suppress(QueueError):  # no node defines it now: keep the last answer
                 names = client.job_spec(task).positional
             self._known[task] = time.monotonic() + _KEEP_NAMES_S, names
         return names
@@ -168,9 +168,9 @@ class Masks(NamedTuple):
 
 
 def veiled(record: JobRecord) -> JobRecord:
-    """The same job without what its program put into it, or got out of it: errors tell that, too, and unique keys.
+    """Return the job without application data, which includes error messages and the unique key.
 
-    Tags stay, and of its error the kind and the place in the code.
+    Tags remain, as do the error's kind and code location.
     """
     view = view_of(record)
     body = encode_body(record.name, {}, carried(JobOptions(tags=view.tags)) if view.tags else {})

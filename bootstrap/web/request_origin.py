@@ -1,4 +1,4 @@
-"""How a request came to the board: by which proxy, to which name, and below which path. Decisions, without a server."""
+"""Pure functions that determine a request's proxy, public host and base path."""
 
 from __future__ import annotations
 
@@ -15,21 +15,20 @@ if TYPE_CHECKING:
     from starlette.datastructures import Headers
 
 ARRIVAL: Final = "callboard.arrival"
-"""Where a request's scope has it."""
+"""The key of the `RequestOrigin` in an ASGI scope."""
 _PATH: Final = re.compile(r"(/(?!\.{1,2}(/|$))[A-Za-z0-9._~%@:+-]+)+")
-"""What can stand in a link and in a cookie. `//elsewhere.example` would lead to another host."""
+"""Paths that are safe in a link and a cookie. `//elsewhere.example` would lead to another host."""
 _PATH_MAX: Final = 500
 
 
 class RequestOrigin(NamedTuple):
-    """What is known of a request beside what it says itself.
+    """The route by which a request arrived.
 
     Attributes:
-        root: what stands before a page's name in a link: the path below which the browser finds the board, or a way
-            from where it is, such as `.`.
-        peer: who sent it, where callboard itself serves the board.
-        believed: that is a proxy that was named.
-        hosts: by which the browser called the board, as that proxy says.
+        root: The prefix for links: the dashboard's base path, or a relative path such as `.`.
+        peer: The sender's address, if callboard serves the dashboard itself.
+        believed: True if the peer is a trusted proxy.
+        hosts: The hosts that the browser used, according to that proxy.
     """
 
     root: str
@@ -39,15 +38,15 @@ class RequestOrigin(NamedTuple):
 
     @classmethod
     def of(cls, scope: Mapping[str, Any]) -> RequestOrigin:
-        """Of a request; where another application has mounted the board, by what that one says."""
+        """Return a request's origin. For a mounted dashboard, derive it from the mount point."""
         found: RequestOrigin | None = scope.get(ARRIVAL)
         return cls(mounted_at(scope)) if found is None else found
 
 
 def mounted_at(scope: Mapping[str, Any]) -> str:
-    """The path below which another application has mounted the board.
+    """Return the path at which another application has mounted the dashboard.
 
-    Some say it (`root_path`), as ASGI wants it. Litestar only takes it away, and leaves the whole path in `raw_path`.
+    ASGI specifies `root_path` for this. Litestar only strips the prefix, and leaves the full path in `raw_path`.
     """
     told = str(scope.get("root_path", "")).rstrip("/")
     if told:
@@ -59,7 +58,7 @@ def mounted_at(scope: Mapping[str, Any]) -> str:
 
 
 def without_slash(path: str, root: str) -> str:
-    """A page's path without a slash at its end, which people and Litestar put there; the first page's has one."""
+    """Strip a trailing slash, which users and Litestar add, except from the home page's path."""
     bare = path.rstrip("/")
     return bare if bare.removeprefix(root) else path
 
@@ -69,10 +68,10 @@ def _parts(path: str) -> list[str]:
 
 
 def path_of(text: str) -> str:
-    """The path below which browsers find the board, as people write it: board, /board/, https://example.org/board.
+    """Normalise a configured base path, such as board, /board/ or https://example.org/board.
 
     Raises:
-        InvalidArgument: Raised when it is none.
+        InvalidArgument: It is not a valid path.
     """
     path = (urlsplit(text).path if "://" in text else text).strip("/ ")
     path = re.sub(r"[^\x00-\x7f]+", lambda letters: quote(letters[0]), path)
@@ -86,12 +85,12 @@ def _is_path(text: str) -> bool:
 
 
 def inside(path: str, below: str, pages: Collection[str]) -> tuple[str, str]:
-    """The path within the board, whether or not a proxy took away what is before it, and the way from there up to it.
+    """Return the path within the dashboard, and the relative path from there to its root.
 
     Args:
-        path: that was asked for.
-        below: the path below which the board is, if that is known.
-        pages: their names. Below /jobs, what is asked for as /jobs is rather the page.
+        path: The requested path. A proxy may or may not have stripped the base path.
+        below: The base path, if known.
+        pages: The page names. With the base path /jobs, a request for /jobs means the page.
     """
     path, below = re.sub("//+", "/", path), unquote(below)
     if below and (path.startswith(f"{below}/") or (path == below and path[1:] not in pages)):
@@ -101,24 +100,24 @@ def inside(path: str, below: str, pages: Collection[str]) -> tuple[str, str]:
 
 
 def prefix_of(headers: Headers) -> str:
-    """The path that a proxy took away, if it says so; several took a part each. Empty for what is no path."""
+    """Return the prefixes that proxies report having stripped, joined, or "" if that is not a valid path."""
     path = "".join(part.rstrip("/") for part in _said(headers, "x-forwarded-prefix"))
     return path if _is_path(path) else ""
 
 
 def scheme_of(headers: Headers) -> str:
-    """By which the browser came to the first proxy."""
+    """Return the scheme that the browser used to reach the first proxy."""
     said = _said(headers, "x-forwarded-proto")
     return said[0].lower() if said and said[0].lower() in {"http", "https"} else ""
 
 
 def hosts_of(headers: Headers) -> tuple[str, ...]:
-    """By which the browser called the board, each with its port, if it has one of its own."""
+    """Return the forwarded hosts that the browser used, with any explicit port."""
     name = headers.get("host", "").strip().lower()
     ports = [port for port in _said(headers, "x-forwarded-port") if port.isdecimal()]
     return (*(host.lower() for host in _said(headers, "x-forwarded-host")), *(f"{name}:{port}" for port in ports))
 
 
 def _said(headers: Headers, name: str) -> list[str]:
-    """What each proxy on the way said."""
+    """Return the values that the proxies put in a header."""
     return [part.strip() for value in headers.getlist(name) for part in value.split(",") if part.strip()]

@@ -1,4 +1,4 @@
-"""Cron entries: when each fires next, and how its last run went."""
+"""The Schedule page: each cron entry's next run and last outcome."""
 
 from __future__ import annotations
 
@@ -24,14 +24,15 @@ if TYPE_CHECKING:
 DAY_MINUTES: Final = 1_440
 ROWS_MAX: Final = 500
 TICKS_MAX: Final = 100
-"""What fires more often than this in a day is drawn as a line."""
+"""An entry with more runs per day is drawn as a solid line."""
 
 
 class Row(NamedTuple):
     """A cron entry.
 
     Attributes:
-        yours, there: its next run by the clock of who looks, and by its own where that differs.
+        yours: Its next run in the user's time zone.
+        there: The same in the entry's zone if that differs, else the time remaining.
     """
 
     name: str
@@ -46,7 +47,7 @@ class Row(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows."""
+    """Return the template's variables."""
     now_ms = look.now.now_ms
     entries = look.now.schedules
     nexts = {row.name: next_tick_ms(row, now_ms) for row in entries}
@@ -89,7 +90,7 @@ def _row(look: PageContext, row: ScheduleRow, next_ms: int | None, records: Mapp
 
 
 def _day(look: PageContext, row: ScheduleRow, next_ms: int | None) -> Markup | str:
-    """Its runs of the next 24 hours."""
+    """Draw an entry's runs in the next 24 hours."""
     now_ms = look.now.now_ms
     if next_ms is None:
         return ""

@@ -1,4 +1,4 @@
-"""Jobs that match what an operator typed, with a bound on what is looked at, and a way to go on behind it."""
+"""Job search, with a bounded scan and a cursor to continue it."""
 
 from __future__ import annotations
 
@@ -25,39 +25,39 @@ if TYPE_CHECKING:
 
 LOOKED_AT_MAX: Final = 10_000
 LOOKS_S: Final = 1.0
-"""A search ends after so many jobs, or at this time: then one can go on."""
+"""A search stops after this many jobs or seconds, and can then be continued."""
 BESIDE_INDEX: Final = 1_000
-"""Where the index has answered, so many jobs are looked at besides: the same words may be an argument of others."""
+"""Jobs scanned in addition to a tag lookup: the same words may be in other jobs' arguments."""
 SHOWN_MAX: Final = 50
 _SLICE: Final = 250
 _READS_MAX: Final = 100
-"""Of the index in one search: it may name many jobs that are gone."""
+"""The maximum index reads per search. The index may list many deleted jobs."""
 _ORDERED: Final = frozenset({JobState.WAITING, JobState.DELAYED, JobState.READY, JobState.COMPLETED, JobState.FAILED,
                              JobState.CANCELLED})
 _INDEX: Final = "tag"
-"""Is gone through as the states are, and first. Its mark is the number of one of `Query.tags`, and a `tags.Mark`."""
+"""The tag index, searched first like another state. Its cursor is a position in `Query.tags` and a `tags.Mark`."""
 _IN_INDEX: Final = re.compile(r"(\d)\.(-?\d{1,16})\.(\d{1,9})")
 _SEVERAL: Final = "*"
-"""Begins the text of where to go on, if that has a mark for each state."""
+"""The prefix of a cursor that holds one position per state."""
 
 
 class Target(NamedTuple):
-    """A job that an order would be about."""
+    """A job that a command would apply to."""
 
     id: str
     token: Token | None
 
 
 class Found(NamedTuple):
-    """What matches, of the jobs that were looked at.
+    """The matches among the scanned jobs.
 
     Attributes:
-        shown: the first ones.
-        targets: all of them.
-        next: where to go on, if there are others to look at.
-        whole: there are no others.
-        tag: the one that was looked up in the index; empty: none was.
-        tag_whole: all that the index has of it was looked at.
+        shown: The matches to display.
+        targets: All matches.
+        next: The cursor to continue from, if jobs remain.
+        whole: True if no jobs remain to be scanned.
+        tag: The tag that was looked up in the index, or "".
+        tag_whole: True if all index entries for that tag were read.
     """
 
     shown: tuple[JobRecord, ...]
@@ -71,15 +71,15 @@ class Found(NamedTuple):
 
 def find(look: PageContext, text: str, looked_at_max: int = LOOKED_AT_MAX, after: str = "",
          looks_s: float | None = None, skip: int = 0) -> Found:
-    """Look for jobs; the same for all who type the same and see the same, and one search at a time.
+    """Search for jobs, one search at a time. Users with the same query and visibility share the result.
 
     Args:
-        look: who asks.
-        text: what was typed.
-        looked_at_max: jobs of all states together.
-        after: of an earlier answer, to go on from there.
-        looks_s: how long it may take; LOOKS_S unless given.
-        skip: so many of those that match are not among the shown ones.
+        look: The page's context.
+        text: The query.
+        looked_at_max: The maximum jobs to scan, over all states.
+        after: The cursor from an earlier result.
+        looks_s: The time limit, LOOKS_S by default.
+        skip: The number of leading matches to omit from `shown`.
     """
 
     def search() -> Found:
@@ -92,7 +92,7 @@ def find(look: PageContext, text: str, looked_at_max: int = LOOKED_AT_MAX, after
 
 @dataclass(slots=True)
 class _Search:
-    """One search, while it goes on."""
+    """A search in progress."""
 
     look: PageContext
     query: Query
@@ -110,7 +110,7 @@ class _Search:
             tag, mark = _in_index(marks[_INDEX], self.query)
             self._go(marks, _INDEX, _indexed(store, self.query, tag, mark, self.left), self.left)
             self.left = 0 if _INDEX in marks else min(self.left, BESIDE_INDEX)
-        for _ in range(2):  # what a state does not need is left to the others, also to those before it
+        for _ in range(2):  # the second pass gives unused budget to earlier states too
             self._share(marks)
         lone = marks.get(self.query.state) if len(marks) == 1 else None
         return Found(tuple(map(self.look.shown, self.shown)), tuple(self.targets.values()), self.looked_at,
@@ -118,7 +118,7 @@ class _Search:
                      bool(tag) and _INDEX not in marks)
 
     def _share(self, marks: dict[str, str]) -> None:
-        """Look at jobs of each state that has more."""
+        """Divide the scan budget among the states that have more jobs."""
         states = [name for name in marks if name != _INDEX]
         for number, name in enumerate(states):
             most = -(-self.left // (len(states) - number))
@@ -128,7 +128,7 @@ class _Search:
 
     def _go(self, marks: dict[str, str], name: str, slices: Iterator[tuple[Sequence[JobRecord], str]],
             most: int) -> None:
-        """Look at so many; its mark is where to go on then, or gone."""
+        """Scan about `most` jobs, then update the source's cursor, or remove it at the end."""
         query, looked_at, marks[name] = self.query, 0, ""
         for jobs, goes_on in slices:
             looked_at += len(jobs)
@@ -154,7 +154,10 @@ def _is_where(job: JobRecord, query: Query) -> bool:
 
 
 def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
-    """The index is for the first term that it has jobs of; and for one that is said to be a tag, if it has any."""
+    """Return the initial cursors.
+
+    The index is used for the first term that it has jobs for, or for an explicit tag if the index is in use at all.
+    """
     states = {name: "" for name in STATES if query.state in {"", name}}
     said = {query.as_tags[term] for term in query.terms if term.key == "tag"}
     for number, tag in enumerate(query.tags):
@@ -164,7 +167,7 @@ def _first_marks(store: JobStore, query: Query) -> dict[str, str]:
 
 
 def _marks_in(after: str, query: Query) -> dict[str, str]:
-    """From a page's address. Raises InvalidArgument."""
+    """Parse the cursors from a URL. Raises InvalidArgument."""
     marks = dict(parse_qsl(after[1:], keep_blank_values=True)) if after.startswith(_SEVERAL) else {query.state: after}
     if not all(name == _INDEX or (name in STATES and query.state in {"", name}) for name in marks):
         raise InvalidArgument(f"no page of jobs goes on from {after[:60]!r}")
@@ -176,7 +179,7 @@ def _index_text(number: int, mark: tags.Mark) -> str:
 
 
 def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
-    """Raises InvalidArgument."""
+    """Parse an index cursor. Raises InvalidArgument."""
     said = _IN_INDEX.fullmatch(text)
     if said is None or int(said[1]) >= len(query.tags) or abs(int(said[2])) > NUMBER_MAX:
         raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
@@ -185,7 +188,7 @@ def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
 
 def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, most: int,
              ) -> Iterator[tuple[Sequence[JobRecord], str]]:
-    """Jobs that the index has for a tag, the newest first; and where to go on after them."""
+    """Yield batches of a tag's jobs, newest first, each with the next cursor."""
     for _ in range(_READS_MAX):
         if mark is None or most <= 0:
             return
@@ -198,7 +201,7 @@ def _indexed(store: JobStore, query: Query, tag: str, mark: tags.Mark | None, mo
 
 def _slices(look: PageContext, state: JobState, queue: str | None, most: int, after: str,
             ) -> Iterator[tuple[Sequence[JobRecord], str]]:
-    """Jobs in the state's own order where it has one, else the newest push first; and where to go on after them."""
+    """Return batches of jobs with their cursors, in the state's own order if it has one, else newest first."""
     size, store = min(_SLICE, most), look.client.store
     if state is JobState.READY and queue is None:
         return _by_queue(store, [one.queue for one in look.now.status.queues if one.ready], most, after)
@@ -209,7 +212,7 @@ def _slices(look: PageContext, state: JobState, queue: str | None, most: int, af
 
 def _by_queue(store: JobStore, queues: Sequence[str], most: int, after: str,
               ) -> Iterator[tuple[Sequence[JobRecord], str]]:
-    """Ready jobs of one queue after the other: all together they have no index, and may be millions."""
+    """Yield ready jobs queue by queue: no index spans queues, and there may be millions."""
     place, _, first = after.partition("@")
     mark, left = mark_of(place), most
     for number, queue in enumerate(queues):
@@ -245,12 +248,12 @@ def _newest(store: JobStore, state: JobState, queue: str | None, size: int, befo
 
 
 def mark_text(mark: PageMark) -> str:
-    """For a page's address. The line is in hex: a key or a tenant may have any separator in it."""
+    """Encode a cursor for a URL. The wait list's name is in hex: a key or tenant may contain any separator."""
     return f"{mark.place}.{mark.ref}.{mark.line.encode().hex()}".rstrip(".")
 
 
 def mark_of(text: str) -> PageMark | None:
-    """From a page's address. Raises InvalidArgument."""
+    """Parse a cursor from a URL. Raises InvalidArgument."""
     if not text:
         return None
     place, _, rest = text.partition(".")

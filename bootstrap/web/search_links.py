@@ -1,4 +1,4 @@
-"""Where a search leads beside its jobs: queues and keys of that name, narrower searches, and wider ones."""
+"""Links beside search results: matching queues and keys, and narrower or wider searches."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 
 HINTS_MAX: Final = 6
 HINT_MAX: Final = 40
-"""Of what could be added to a search: how many, and the longest value."""
+"""The maximum number of suggested terms, and the maximum length of their values."""
 NAMED_MAX: Final = 12
-"""Queues, and keys, that are shown."""
+"""The maximum queues shown, and likewise keys."""
 
 
 class SearchLink(NamedTuple):
@@ -32,10 +32,10 @@ class SearchLink(NamedTuple):
 
 
 class Named(NamedTuple):
-    """Queues or keys whose names fit.
+    """Queues or keys whose names match.
 
     Attributes:
-        more: how many are left out.
+        more: The number omitted.
     """
 
     title: str
@@ -44,7 +44,7 @@ class Named(NamedTuple):
 
 
 def named(look: PageContext, query: Query) -> list[Named]:
-    """The queues and keys that one word is a part of; `queue:` or `key:` before it leaves out the others."""
+    """Return the queues and keys that match a one-word query. `queue:` or `key:` restricts it to one kind."""
     words = words_of(query.text)
     if len(words) != 1 or query.state:
         return []
@@ -62,18 +62,18 @@ def named(look: PageContext, query: Query) -> list[Named]:
 
 
 def _is_named(name: str, part: str) -> bool:
-    """A family of keys is found by the name of one of its keys, too."""
+    """Return True if the name matches. A key prefix also matches any of its keys."""
     return fits(Term("", part), (name,)) or (name.endswith("*") and part.startswith(name[:-1].lower()))
 
 
 def _keys(look: PageContext) -> list[str]:
-    """Those that have numbers or a stop, and those that many wait for."""
+    """Return the keys that have a limit, a stop or many waiting jobs."""
     waits = key_waits(look.client.store)
     return list({*waits.keys.rows, *filter(None, map(key_of_line, waits.fronts))})
 
 
 def narrower(look: PageContext, query: Query, jobs: Sequence[JobRecord]) -> list[SearchLink]:
-    """What could be added, by the first jobs. Each finds the job that it is made of."""
+    """Suggest further terms, taken from the first jobs. Each matches the job that it came from."""
     used = {term.key for term in query.terms} | {"state", "queue" if query.queue else ""}
     found: dict[str, str] = {}
     for job in jobs[:5]:
@@ -91,14 +91,14 @@ def narrower(look: PageContext, query: Query, jobs: Sequence[JobRecord]) -> list
 
 
 def _finds(look: PageContext, text: str, job: JobRecord) -> bool:
-    """Not each name or value can be typed."""
+    """Return True if the query finds the job. Some names and values can't be written in a query."""
     query = Query.of(text)
     return (len(text) <= SEARCH_MAX and query.state in {"", job.state.name.lower()}
             and query.queue in (None, job.queue) and query.matches(look, job))
 
 
 def wider(look: PageContext, query: Query) -> list[SearchLink]:
-    """What could be tried where nothing matches."""
+    """Suggest broader searches for when nothing matches."""
     words = words_of(query.text)
     found: dict[str, str] = {}
     for at, word in enumerate(words):

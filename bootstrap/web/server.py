@@ -1,4 +1,4 @@
-"""Serves the pages from a thread of its own, for `callboard web` and for a node."""
+"""A web server in its own thread, for `callboard web` and for nodes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ STOP_S: Final = 5.0
 
 
 def address_of(text: str) -> tuple[str, int]:
-    """Host and port of an address such as `127.0.0.1:8400`, `[::1]:8400`. Raises InvalidArgument."""
+    """Split an address such as `127.0.0.1:8400` or `[::1]:8400` into host and port. Raises InvalidArgument."""
     host, colon, port = text.rpartition(":")
     if not colon or not host or not port.isdecimal() or int(port) > PORT_MAX or (":" in host) != (host[:1] == "["):
         raise InvalidArgument(f"an address to listen on is HOST:PORT, such as 127.0.0.1:8400, not {text[:100]!r}")
@@ -26,10 +26,10 @@ def address_of(text: str) -> tuple[str, int]:
 
 
 class WebServer:
-    """An application on an address. `start`, then `stop`."""
+    """A server for one ASGI application. Call `start`, then `stop`."""
 
     def __init__(self, app: ASGIApp, address: str) -> None:
-        """Take the address. Raises InvalidArgument, and Unavailable where it can't be had."""
+        """Bind the address. Raises InvalidArgument, or Unavailable if binding fails."""
         host, port = address_of(address)
         try:
             family = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0][0]
@@ -48,15 +48,15 @@ class WebServer:
 
     @property
     def url(self) -> str:
-        """Where a browser finds it."""
+        """The server's URL."""
         return f"http://{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}/"
 
     def start(self) -> None:
-        """Serve from now on. Signals are left to the main thread."""
+        """Start serving. Signals are left to the main thread."""
         self._thread.start()
 
     def stop(self) -> None:
-        """End it; harmless when repeated."""
+        """Stop serving. This is idempotent."""
         self._server.should_exit = True
         if self._thread.is_alive():
             self._thread.join(STOP_S)

@@ -1,6 +1,6 @@
-"""What the cookie of somebody who signed in says: who he is, until when, and a signature.
+"""Signed session cookies, which hold a user name and an expiry time.
 
-Each board with the same users' file can read it, so several may serve side by side.
+Any dashboard with the same users file can verify them, so replicas can run side by side.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ _PARTS: Final = 4
 
 
 class Session(NamedTuple):
-    """One that somebody began by signing in.
+    """A signed-in user's session.
 
     Attributes:
-        name: the user's.
-        until_s: when it ends, in seconds since 1970.
-        mark: no other one has it.
+        name: The user's name.
+        until_s: The expiry time, in epoch seconds.
+        mark: A unique id.
     """
 
     name: str
@@ -31,29 +31,29 @@ class Session(NamedTuple):
 
 
 def key_of(name: str, hashed: str, secret: str) -> bytes:
-    """What signs a user's sessions. It changes with his password, which ends them.
+    """Derive a user's signing key. It depends on the password, so changing that ends their sessions.
 
     Args:
-        name: the user's.
-        hashed: his password's hash, which the users' file keeps secret.
-        secret: of the cluster, if it has one: then the file alone is not enough to make a session.
+        name: The user's name.
+        hashed: The password hash, which the users file keeps secret.
+        secret: The cluster key, if any. With it, the file alone is not enough to forge a session.
     """
     return hmac.digest(secret.encode(), _CONTEXT + f"{name} {hashed}".encode(), "sha256")
 
 
 def sealed(session: Session, key: bytes) -> str:
-    """The cookie's value."""
+    """Return the signed cookie value."""
     text = f"{session.name.encode().hex()}.{session.until_s}.{session.mark}"
     return f"{text}.{_mac(key, text)}"
 
 
 def opened(cookie: str, keys: Callable[[str], Sequence[bytes]], now_s: float) -> Session | None:
-    """The session that a cookie's value tells of; None where it is over, or no key of its user made it.
+    """Verify a cookie and return its session, or None if it is expired or invalid.
 
     Args:
-        cookie: as a browser sent it: anything.
-        keys: from a user's name to his; none for who is not known.
-        now_s: in seconds since 1970.
+        cookie: The untrusted value from the browser.
+        keys: Returns a user's signing keys, or none for an unknown user.
+        now_s: The time, in epoch seconds.
     """
     parts = cookie.split(".")
     try:

@@ -1,4 +1,4 @@
-"""Signing in to `callboard web` by a password, on a page of its own."""
+"""Password sign-in for `callboard web`."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ SESSION_S: Final = 12 * 3_600
 ENDED_MAX: Final = 100_000
 AT_ONCE: Final = 4
 WRONG_S: Final = 1.0
-"""So many passwords are looked at side by side, and a wrong one takes a second: some guesses a second, whoever asks."""
+"""Concurrent password checks and the delay after a wrong one. Together they allow a few guesses a second in all."""
 
 
 class Passwords:
-    """People who signed in, here or at another board with the same users; they do so again after twelve hours."""
+    """Password sessions, valid for twelve hours on any dashboard with the same users."""
 
     def __init__(self, people: Users, keys: Sequence[str] = ("",)) -> None:
-        """`keys`: what the cluster's members share beside the users: the first signs, each verifies."""
+        """Use the cluster's `keys`: the first signs, and any of them verifies."""
         self._people = people
         self._secrets = keys
         self._lock = threading.Lock()
@@ -43,28 +43,28 @@ class Passwords:
         self._turns = asyncio.Semaphore(AT_ONCE)
 
     def who(self, request: Request) -> tuple[str, str] | None:
-        """The user of a request's cookies, as the file has him now."""
+        """Return the signed-in user's name and current role, or None."""
         going_on = self._sessions(request).values()
         newest = max(going_on, key=lambda session: session.until_s, default=None)
         account = None if newest is None else self._people.find(newest.name)
         return None if account is None else (account.person.name, account.person.role.name.lower())
 
     async def begin(self, name: str, password: str) -> tuple[str, str] | None:
-        """Name and value of a cookie for who signed in; None where name and password do not belong together."""
+        """Sign in and return the cookie's name and value, or None if the credentials are wrong."""
         async with self._turns:
             account = await run_in_threadpool(self._people.find, name)
             hashed = "" if account is None else account.hashed
             if not await run_in_threadpool(is_password, password, hashed):
                 await asyncio.sleep(WRONG_S)
                 return None
-        name = name if account is None else account.person.name  # as the file writes it
+        name = name if account is None else account.person.name  # as spelled in the file
         key = key_of(name, hashed, self._secrets[0])
         session = Session(name, int(time.time()) + SESSION_S, secrets.token_hex(16))
-        # Boards on two ports of one host get each other's cookies, so each has a name of its own for them.
+        # Dashboards on different ports of one host receive each other's cookies, so the names must differ.
         return f"{COOKIE}_{hashlib.sha256(key).hexdigest()[:8]}", sealed(session, key)
 
     def end(self, request: Request) -> list[str]:
-        """Sign out. Returns the names of the cookies that the browser need not keep."""
+        """Sign out, and return the names of the cookies to delete."""
         found = self._sessions(request)
         now_s = time.time()
         with self._lock:
@@ -74,7 +74,7 @@ class Passwords:
         return list(found)
 
     def _sessions(self, request: Request) -> dict[str, Session]:
-        """Those that go on, by their cookies' names."""
+        """Return the valid sessions by cookie name."""
         now_s = time.time()
         told = {name: opened(value, self._keys, now_s) for name, value in request.cookies.items()
                 if name.startswith(COOKIE)}
@@ -82,7 +82,7 @@ class Passwords:
                 if session is not None and session.mark not in self._ended}
 
     def _keys(self, name: str) -> list[bytes]:
-        """A user's. Who has no password in the file has none: anybody could make it."""
+        """Return a user's signing keys. A user without a password gets none: anyone could derive them."""
         account = self._people.find(name)
         if account is None or not account.hashed:
             return []
@@ -90,11 +90,11 @@ class Passwords:
 
 
 def asked_for(page: str, query: Mapping[str, str]) -> dict[str, str]:
-    """What the page for signing in has to know of the one that somebody wanted to see; nothing for the first one."""
+    """Return the sign-in page's query that remembers the requested page. It is empty for the home page."""
     return {"to": f"{page}?{urlencode(query)}" if query else page} if page or query else {}
 
 
 def goes_on(to: Links, place: str, pages: Collection[str]) -> str:
-    """The page where somebody goes on who signed in: one of ours, whatever the text says."""
+    """Return the redirect target after sign-in. It is always a dashboard page, whatever `place` contains."""
     page, _, query = place.partition("?")
     return to.page(page, **dict(parse_qsl(query, keep_blank_values=True))) if page in pages else to.page("")

@@ -1,4 +1,4 @@
-"""What all pages are drawn of: the cluster at one moment, and its last hour."""
+"""The data behind all pages: a snapshot of the cluster and its last hour."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from callboard.web.failed import Failed
 
 DUE_MAX: Final = 500
-"""Delayed jobs whose instants are shown."""
+"""The maximum delayed jobs whose due times are shown."""
 _LATE_MINUTES: Final = 3
-"""A minute's notes come when it is over; so old ones may still change."""
+"""A minute's statistics arrive after it ends, so minutes this recent may still change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,11 +32,10 @@ class Snapshot:
     """The cluster at one moment.
 
     Attributes:
-        now_ms: the store's clock.
-        history: the last hour's whole minutes.
-        first_ms: since when the job waits for a slot or a limit that has done so longest in its queue, counted within
-            its opening hours.
-        due: the next delayed jobs.
+        now_ms: The store's clock.
+        history: The last hour's complete minutes.
+        first_ms: Per queue, the start of the longest wait for a slot or a limit, counted within opening hours.
+        due: The next delayed jobs.
     """
 
     now_ms: int
@@ -48,25 +47,25 @@ class Snapshot:
     failed: Failed
 
     def age(self, since_ms: int | None) -> str:
-        """How long ago that was; empty where it is not known."""
+        """Format the time elapsed since `since_ms`, or return "" for None."""
         return "" if since_ms is None else span(max(0, self.now_ms - since_ms))
 
     def queue(self, name: str) -> QueueView | None:
-        """A queue that the store or a node knows."""
+        """Return a queue known to the store or a node, or None."""
         return next((queue for queue in self.status.queues if queue.queue == name), None)
 
 
 class Past:
-    """The notes of the last hour: those of minutes that are long over are read once."""
+    """A cache of the last hour's statistics. Settled minutes are read once."""
 
     def __init__(self) -> None:
-        """Nothing was read yet."""
+        """Start empty."""
         self._lock = threading.Lock()
         self._notes: dict[tuple[int, str], MinuteEntry] = {}
         self._until = 0
 
     def read(self, store: JobStore, now_ms: int) -> History:
-        """The minutes before this one."""
+        """Return the history up to the last complete minute."""
         last = now_ms // MINUTE_MS - 1
         first = last - PAST_MINUTES + 1
         with self._lock:
@@ -79,15 +78,15 @@ class Past:
 
 
 class Kept:
-    """What this process keeps between two looks.
+    """State that this process retains between requests.
 
     Attributes:
-        failures: the failed list by causes.
-        searching: held while a search goes on: one at a time.
+        failures: Failed jobs by cause.
+        searching: A lock that allows one search at a time.
     """
 
     def __init__(self) -> None:
-        """Nothing yet."""
+        """Start empty."""
         self.past = Past()
         self.failures = Failures()
         self.task_names = NodeNames()

@@ -1,4 +1,4 @@
-"""The pages served by callboard itself: where, for whom, and under which rules."""
+"""The dashboard as served by callboard itself: address, authentication and trusted proxies."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ if TYPE_CHECKING:
 
 DEFAULT_ADDRESS: Final = "127.0.0.1:8400"
 LOOPBACK: Final = ("127.0.0.1", "::1")
-"""Where the proxy is that names people, unless somebody says otherwise."""
+"""The default addresses of an authenticating proxy."""
 
 
 def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
-    """A cluster's pages by the settings, and the address that they are to be served on.
+    """Build the dashboard from the settings, and return it with its listen address.
 
     Raises:
-        InvalidArgument: Raised when others could reach them and nobody would ask who they are, or a setting is wrong.
+        InvalidArgument: Other machines could reach it without authentication, or a setting is invalid.
     """
     address = config.get("web_address") or DEFAULT_ADDRESS
     host, _ = address_of(address)
@@ -66,7 +66,7 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
 
 
 def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]]:
-    """What serves the pages from a node's process, as long as it lives. Raises as `site_of`."""
+    """Return a context manager factory that serves the dashboard in a node's process. Raises as `site_of`."""
     client = Client(config.store, config.cluster, cluster_key=config.cluster_key)
     app, address = site_of(config, client)
 
@@ -74,7 +74,7 @@ def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]
     def serving(node: Node) -> Generator[None]:
         try:
             server = WebServer(app, address)
-        except Unavailable as error:  # another node of this machine may have it: this one still runs jobs
+        except Unavailable as error:  # another local node may have the port: this one still runs jobs
             node.log.emit("node", "node.web_failed", error=error.message)
             yield
             return
@@ -90,7 +90,7 @@ def beside_node(config: Config) -> Callable[[Node], AbstractContextManager[None]
 
 
 def _as_here(config: Config) -> Login:
-    """Who reaches this machine's loopback is taken for who started this."""
+    """Return a login that treats every loopback client as the user who started this process."""
     who = this_user(), _role(config)
     return lambda _: who
 
@@ -100,12 +100,12 @@ def _role(config: Config) -> str:
 
 
 def _words(config: Config, name: str) -> list[str]:
-    """A list's, also where people put commas between them."""
+    """Return a list setting's items, also splitting at commas."""
     return [word for text in config.get(name) or () for word in text.replace(",", " ").split()]
 
 
 def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
-    """A proxy names who comes. Only what comes from it is believed."""
+    """Return a login that takes the user's name from a trusted proxy's header."""
 
     def login(request: Request) -> Who:
         arrival = RequestOrigin.of(request.scope)
@@ -129,7 +129,7 @@ def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
 
 
 def _read(value: str) -> str:
-    """A header's text: most proxies send UTF-8, which arrives as if it were Latin-1."""
+    """Decode a header value. Most proxies send UTF-8, which arrives decoded as Latin-1."""
     try:
         return value.encode("latin-1").decode().strip()
     except UnicodeDecodeError:

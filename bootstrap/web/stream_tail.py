@@ -88,7 +88,7 @@ class _Tail:
             self._is_cut = True
 
     def _shown(self, note: str) -> Shown:
-        steps: dict[str | None, list[_Part]] = {}  # steps side by side would else take turns word by word
+        steps: dict[str | None, list[_Part]] = {}  # or concurrent steps would interleave word by word
         for part in self._parts:
             steps.setdefault(part.step, []).append(part)
         return Shown([(printable(step or ""), printable_lines(_joined(parts))) for step, parts in steps.items()], note)

@@ -1,4 +1,4 @@
-"""The way back from a change, as a button: the order that sets what was before, or the drain of a version's nodes."""
+"""Undo buttons for changes: restore the previous setting, or drain the nodes of a new version."""
 
 from __future__ import annotations
 
@@ -33,24 +33,24 @@ if TYPE_CHECKING:
 
 _KINDS: Final = {kind.__name__: kind for kind in MESSAGES}
 _PLACE: Final = ("at", "span")
-"""Of the page's address: where who pressed the button comes back to."""
+"""The URL parameters that return the user to the same view."""
 _SWITCHES: Final = {
     "SetPaused": ("paused", "Pause {} again…", "Resume {}…"),
     "PauseSchedule": ("paused", "Pause {} again…", "Resume {}…"),
     "DrainNode": ("draining", "Drain {} again…", "Give {} jobs again…"),
     "StopKey": ("stopped", "Stop {} as before…", "Start {} again…")}
-"""The field, and the label where it was true before, and false."""
+"""Per command: its boolean field, and the labels for restoring it to true and to false."""
 
 
 class Serving(NamedTuple):
-    """A live node that gets jobs, and its app's version if it has said one."""
+    """A live node that receives jobs, and its application version if it reported one."""
 
     node: str
     started: Started | None
 
 
 def way_back(look: PageContext, one: Changed) -> Ask | None:
-    """Of the newest change of its subject; None where there is none, or nothing is left to take back."""
+    """Return the undo button for a subject's latest change, or None if nothing can be undone."""
     place = {name: look.query[name] for name in _PLACE if name in look.query}
     if one.what == DEPLOY:
         version = str(one.fields.get("version"))
@@ -62,11 +62,11 @@ def way_back(look: PageContext, one: Changed) -> Ask | None:
     if one.before is None or one.what not in _KINDS:
         return None
     ends = one.fields.get("until_ms"), one.before.get("until_ms")
-    if any(isinstance(until_ms, int) and until_ms <= look.now.now_ms for until_ms in ends):  # a stop that is over
+    if any(isinstance(until_ms, int) and until_ms <= look.now.now_ms for until_ms in ends):  # an expired stop
         return None
     try:
         return _set_back({"change": json.dumps([one.what, one.about, dict(one.fields), dict(one.before)]), **place})
-    except InvalidArgument:  # a version wrote it whose orders are others
+    except InvalidArgument:  # written by a version with different commands
         return None
 
 
@@ -78,7 +78,7 @@ def _to_changes(to: Links, fields: Fields) -> str:
     return to.page("changes", **_place(fields))
 
 
-# Orders
+# Admin commands
 
 
 class _Undoing(NamedTuple):
@@ -88,7 +88,7 @@ class _Undoing(NamedTuple):
 
 
 def _undoing(fields: Fields) -> _Undoing:
-    """What a button sent. Raises InvalidArgument."""
+    """Parse a button's fields. Raises InvalidArgument."""
     try:
         match json.loads(field(fields, "change")):
             case [str(what), str(about), dict() as given, dict() as before] if what in _KINDS:
@@ -118,7 +118,7 @@ def _set_back(fields: Fields) -> Ask:
 
 
 def _undo(look: PageContext, fields: Fields) -> None:
-    """Only while the change holds: a page may be hours old."""
+    """Undo a change only if it is still in force: the page may be hours old."""
     about, given, before = _undoing(fields)
     if in_force(look.client.store, before) != given:
         raise QueueError(f"nothing was set back: {about[:200]} is no longer as that change left it. Its page, or the "
@@ -151,7 +151,7 @@ def _drain_new(fields: Fields) -> Ask:
 
 
 def _drain(look: PageContext, fields: Fields) -> None:
-    """Those that have the version now, unless it has reached the last ones since the question was put."""
+    """Drain the nodes that now run the version, unless it has reached all nodes since the confirmation was shown."""
     serving = _serving(look.client.store)
     new = _with_version(serving, field(fields, "app"), field(fields, "version"))
     if not new:

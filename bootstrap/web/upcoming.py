@@ -1,4 +1,4 @@
-"""What comes next in a queue: when it is empty, and what is due."""
+"""Queue forecasts: the time until a queue is empty, and the jobs that are due soon."""
 
 from __future__ import annotations
 
@@ -19,31 +19,31 @@ if TYPE_CHECKING:
     from callboard.web.snapshot import Snapshot
 
 SOON_MINUTES: Final = 30
-"""What a line shows right of now."""
+"""The length of a chart's forecast."""
 MINUTE_MS: Final = 60_000
 
 
 def pace_of(snapshot: Snapshot, queue: str) -> Pace | None:
-    """How fast a queue is."""
+    """Return a queue's arrival and completion rates."""
     line = snapshot.history.queue(queue)
     return pace(line.ended, line.waiting)
 
 
 def empties(snapshot: Snapshot, queue: QueueView, factor: float = 1.0) -> float | None:
-    """In how many minutes a queue is empty, with `factor` times as many slots; None where that can't be known."""
+    """Estimate the minutes until a queue is empty with `factor` times its slots. Return None if unknown."""
     if queue.paused or queue.closed or queue.stopped:
         return None
     return minutes_left(queue.waits.due, pace_of(snapshot, queue.queue), factor)
 
 
 def empty_at(look: PageContext, minutes: float | None) -> str:
-    """When that is, as a person reads it; empty where it can't be known."""
+    """Format a time given in minutes from now, or return "" for None."""
     now_ms = look.now.now_ms
     return "" if minutes is None else look.times.day(round(now_ms + minutes * MINUTE_MS), now_ms)
 
 
 def stuck_of(snapshot: Snapshot) -> list[Stuck]:
-    """What waits for a person."""
+    """Return the problems that need an operator."""
     status = snapshot.status
     unknown = [Stuck(row.missing, row.queue, row.jobs, row.name) for row in status.unknown if row.missing]
     shut = [Stuck("hours", one.queue, one.ready + one.delayed) for one in status.queues
@@ -53,12 +53,12 @@ def stuck_of(snapshot: Snapshot) -> list[Stuck]:
 
 
 def reasons_of(snapshot: Snapshot) -> dict[str, Stuck]:
-    """Why queues do not move until a person does something. One goes on though a step of a workflow has failed."""
+    """Return the reason each blocked queue needs an operator. A failed workflow step does not block its queue."""
     return {one.queue: one for one in reversed(stuck_of(snapshot)) if one.kind != "step"}
 
 
 def stop_told(snapshot: Snapshot, queue: QueueView, at: Callable[[float], str]) -> str:
-    """Of a key that its jobs wait for, and that starts again by itself; `at`: when so many minutes from now are."""
+    """Describe a timed stop of a key that the queue's jobs wait for. `at` formats minutes from now."""
     ends = [(one.until_ms, one.key) for one in queue.stopped if one.until_ms is not None]
     if not ends:
         return ""
@@ -67,13 +67,13 @@ def stop_told(snapshot: Snapshot, queue: QueueView, at: Callable[[float], str]) 
 
 
 def waiting_told(*queues: QueueView) -> str:
-    """How many wait in these, for whatever but their time; empty: none."""
+    """Format the number of jobs that wait for anything but their due time, or return "" for none."""
     jobs = sum(one.waits.jobs for one in queues)
     return f"{jobs:,}{'+' * any(one.waits.at_least for one in queues)}" if jobs else ""
 
 
 def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Callable[[float], str]) -> str:
-    """In a few words why a queue does not move, when it is empty, or how it grows; empty: none of these."""
+    """Summarise why a queue is blocked, when it will be empty or how fast it grows. Return "" if none applies."""
     if queue.hours and queue.closed and not queue.paused:
         return queue.hours.brief
     if reason:
@@ -85,7 +85,7 @@ def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Call
 
 
 def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:
-    """When a cron entry fires next; None: never."""
+    """Return a cron entry's next run time, or None if it has none."""
     if row.unreadable or row.paused:
         return None
     try:
@@ -95,19 +95,19 @@ def next_tick_ms(row: ScheduleRow, now_ms: int) -> int | None:
 
 
 def due_minutes(snapshot: Snapshot, queue: str) -> list[float]:
-    """In how many minutes delayed jobs of a queue are due, of those that are due soon."""
+    """Return the minutes until each of a queue's delayed jobs is due, for those due soon."""
     found = [(one.due_ms - snapshot.now_ms) / MINUTE_MS for one in snapshot.due if one.queue == queue]
     return [max(0.0, minutes) for minutes in found if minutes <= SOON_MINUTES]
 
 
 def title_of(row: ScheduleRow) -> str:
-    """A cron entry's name, without the line that callboard put behind a job's."""
+    """Return a cron entry's name, without the cron expression that callboard appends to a job's name."""
     name = job_name(row.job)
     return name if row.name.startswith(f"{name}@") else row.name
 
 
 def ticks(snapshot: Snapshot, queue: str) -> list[tuple[float, str]]:
-    """In how many minutes cron entries push into a queue, and their names; the next tick of each."""
+    """Return the minutes until the next run, and the name, of each cron entry that soon pushes to a queue."""
     found = [(tick_ms, title_of(row)) for row in snapshot.schedules if row.job.queue == queue
              and (tick_ms := next_tick_ms(row, snapshot.now_ms)) is not None]
     return sorted(((tick_ms - snapshot.now_ms) / MINUTE_MS, name) for tick_ms, name in found

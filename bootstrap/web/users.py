@@ -1,4 +1,4 @@
-"""Who may sign in to `callboard web`: a file of names, roles and passwords' hashes."""
+"""The users file of `callboard web`: names, roles and password hashes."""
 
 from __future__ import annotations
 
@@ -22,31 +22,31 @@ if TYPE_CHECKING:
 FILE_MAX_BYTES: Final = 1 << 20
 PASSWORD_MAX: Final = 1_000
 _COST: Final = (1 << 14, 8, 1)
-"""Of scrypt: 16 MiB and some 50 ms for each guess."""
+"""The scrypt parameters: 16 MiB and about 50 ms per guess."""
 _MEMORY_MAX: Final = 64 << 20
 _SALT_BYTES: Final = 16
 _PARTS: Final = 6
 
 
 class UsersFileError(InvalidArgument):
-    """The file can't be read, or a line of it; nobody gets in until it can."""
+    """An unreadable or malformed users file. All access is denied until it is fixed."""
 
 
 class Account(NamedTuple):
-    """A line of the file; `hashed` is empty where a proxy signs people in."""
+    """A line of the file. `hashed` is empty if a proxy authenticates the user."""
 
     person: Person
     hashed: str
 
 
 def hash_of(password: str) -> str:
-    """What stands in the file for a password."""
+    """Hash a password for the file."""
     salt = secrets.token_bytes(_SALT_BYTES)
     return "$".join(["scrypt", *map(str, _COST), _text(salt), _text(_scrypt(password, salt, _COST))])
 
 
 def is_password(password: str, hashed: str) -> bool:
-    """Whether it is the one. Takes as long for what is no hash."""
+    """Verify a password. An invalid hash takes just as long."""
     parts = hashed.split("$")
     try:
         cost = int(parts[1]), int(parts[2]), int(parts[3])
@@ -66,10 +66,10 @@ def _text(data: bytes) -> str:
 
 
 class Users:
-    """The accounts in a file. What is changed there holds at once: who is taken out of it is signed out."""
+    """The accounts in a file. Edits apply at once: a removed user is signed out."""
 
     def __init__(self, path: Path) -> None:
-        """Read it. Raises InvalidArgument."""
+        """Read the file. Raises InvalidArgument."""
         self._path = path
         self._lock = threading.Lock()
         self._seen: tuple[int, int] = (0, 0)
@@ -77,10 +77,10 @@ class Users:
         self.find("")
 
     def find(self, name: str) -> Account | None:
-        """An account by its name.
+        """Return an account by name, or None.
 
         Raises:
-            UsersFileError: Raised when the file can't be read, others may read it, or a line is wrong.
+            UsersFileError: The file is unreadable, readable by others, or malformed.
         """
         with self._lock:
             try:
@@ -119,7 +119,7 @@ class Users:
 
 
 def line_of(name: str, role: str, password: str) -> str:
-    """A line for the file. Raises InvalidArgument, and UnknownOption for the role."""
+    """Return a user's line for the file. Raises InvalidArgument, or UnknownOption for the role."""
     if text(name, "a user's name").split() != [name] or name.startswith("#"):
         raise InvalidArgument(f"a user's name has no spaces, and no # at its start: {name!r}")
     if not password:
@@ -128,4 +128,4 @@ def line_of(name: str, role: str, password: str) -> str:
 
 
 ANYBODY: Final = Person("", Role.READ)
-"""Who has not signed in yet."""
+"""The anonymous user."""

@@ -1,4 +1,4 @@
-"""Jobs that sleep or wait, on the pages: a few words of each, and the buttons that answer."""
+"""Descriptions of sleeping and waiting jobs, and buttons that send their events."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 _REMEDY: Final = re.compile(r"; `callboard (?:send .*?` sends (?:it|an event)|[^`]*`(?:(?!\. [A-Z])[^;])*)")
-"""Up to the end of its sentence. An event's name may have any characters."""
+"""A CLI hint, up to the end of its sentence. An event's name may contain any characters."""
 
 
 def without_commands(sentence: str) -> str:
-    """A reason without what to type: there are buttons."""
+    """Remove CLI hints from a wait reason: the page has buttons instead."""
     return _REMEDY.sub("", sentence)
 
 
@@ -35,7 +35,7 @@ class Question(NamedTuple):
 
 
 def answers(look: PageContext, one: Sleeper, name: str, flow: str = "") -> list[Ask]:
-    """Return yes and no for an event, if the user may send it; `flow`: they stand on that workflow's page."""
+    """Return an event's yes and no buttons, if the user may send it. `flow` is the workflow page to return to."""
     if not look.may(ORDERS["send"].role):
         return []
     return [ORDERS["send"].ask({"job": one.job.id, "event": name, "answer": word, "flow": flow}) for word in ANSWERS]
@@ -53,13 +53,13 @@ def question(look: PageContext, one: Sleeper, name: str, who: str, flow: str = "
 
 
 def until(look: PageContext, job: JobRecord) -> str:
-    """When one that is asleep runs again at the latest; empty: no clock wakes it."""
+    """Format a sleeping job's latest wake-up time, or return "" if it has none."""
     at_ms = wakes_ms(job)
     return "" if at_ms is None else look.times.day(at_ms, look.now.now_ms)
 
 
 def brief(look: PageContext, one: Sleeper) -> str:
-    """What it does, in a few words."""
+    """Summarise what a sleeping job waits for."""
     if one.answered or one.is_due(look.now.now_ms):
         return "wakes up"
     things = sorted((each for each in one.waits if each.what is not WaitKind.TIME), key=lambda each: each.what)

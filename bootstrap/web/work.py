@@ -1,4 +1,4 @@
-"""The page Work: what the jobs call, and what they cost. With `key` in its address it is that key's page."""
+"""The Work page: limit keys and the cost of job types. With `key` in the URL, it shows that key."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 _CHOICES: Final = (("15", "15 min"), ("30", "30 min"), ("60", "1 h"), ("240", "4 h"))
-"""For how long a stop may be chosen: minutes, and their words."""
+"""The stop durations offered: minutes and label."""
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What its template shows."""
+    """Return the template's variables."""
     if "key" in look.query:
         return _of_key(look, look.query["key"])
     period, types = period_of(look), job_types(look)
@@ -41,7 +41,7 @@ def _wait(jobs: int, *, at_least: bool = False) -> str:
 
 
 def _clause(uses: KeyUses) -> str:
-    """Of the key that most wait for; else of one that is stopped."""
+    """Describe the key with the most waiting jobs, or else a stopped one."""
     worst = max(uses.views, key=lambda one: (one.waiting, one.stop is not None), default=None)
     if worst is None or not worst.waiting:
         return f"{worst.name} is stopped" if worst is not None and worst.stop else ""
@@ -50,7 +50,7 @@ def _clause(uses: KeyUses) -> str:
 
 
 def _toast(look: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None:
-    """What the order did that the address tells of. It says what the store has, for anybody can make up an address."""
+    """Report the effect of the command in the URL. The state comes from the store, since URLs can be forged."""
     query, now_ms = look.query, uses.keys.now_ms
     did, name = query.get("did"), query.get("of", "")
     undo = key_commands.undo(query)
@@ -98,5 +98,5 @@ def _of_key(look: PageContext, name: str) -> dict[str, Any]:
 
 
 def _worst(view: KeyView, apart: tuple[KeyView, ...]) -> list[tuple[str, int]]:
-    """A family's keys that have a page worth a look."""
+    """Return a prefix's notable keys, those with the most waiting jobs first."""
     return sorted([*view.worst, *((one.name, one.waiting) for one in apart)], key=lambda one: -one[1])

@@ -1,4 +1,4 @@
-"""One workflow: its steps, what each waits for, what they returned or failed of, and how to go on."""
+"""A workflow's page: steps, dependencies, results, errors and recovery buttons."""
 
 from __future__ import annotations
 
@@ -30,28 +30,28 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 STEPS_MAX: Final = 200
-"""Steps on the page; of more, those that are done are left out first."""
+"""The maximum steps shown. Completed steps are omitted first."""
 JOBS_MAX: Final = 50
-"""Jobs of one step on its page."""
+"""The number of a step's jobs per page."""
 NAMES_MAX: Final = 3
 SAID_MAX: Final = 300
 _STATES: Final = {Stage.DONE: "completed", Stage.FAILED: "failed", Stage.OPEN: "running", Stage.BEGINS: "waits",
                   Stage.WAITS: "waits", Stage.BLOCKED: "never"}
 _TELLING: Final = (At.FAILED, At.NEVER, At.STOPS, At.AGAIN, At.OPEN, At.WAITS, At.DONE)
-"""The job that says most of its step comes first."""
+"""Job states, starting with the most informative for a step."""
 _TOLD_FIRST: Final = (Stage.FAILED, Stage.OPEN, Stage.BEGINS, Stage.BLOCKED, Stage.WAITS, Stage.DONE)
 
 
 class Details(NamedTuple):
-    """What is read for one workflow.
+    """The data read for one workflow.
 
     Attributes:
-        root: its own job.
-        held: steps that can't begin as things are, and one that each waits for.
-        shown: steps in the list.
-        told: of each of them, the job that says most; without those that were pruned.
-        asleep: jobs that sleep or wait.
-        undone: those of the `told` jobs whose compensations have begun.
+        root: Its root job.
+        held: Blocked steps, each with one step that blocks it.
+        shown: The listed steps.
+        told: The most informative job of each listed step, unless it was pruned.
+        asleep: Jobs that sleep or wait.
+        undone: The `told` jobs whose compensations have begun.
     """
 
     root: JobRecord
@@ -78,7 +78,7 @@ class Row(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows. Raises NotFound."""
+    """Return the template's variables. Raises NotFound."""
     flow_id = look.query.get("id", "")
     found = look.reads.get(("flow", flow_id), lambda: _read(look.client.store, flow_id))
     if found is None:
@@ -96,7 +96,7 @@ def page(look: PageContext) -> dict[str, Any]:
 
 
 def name_of(look: PageContext, root: JobRecord) -> str:
-    """What its program calls it."""
+    """Return the name that the application gave the workflow."""
     return str(view_of(look.shown(root)).arguments.get("name") or "workflow")[:SAID_MAX]
 
 
@@ -118,7 +118,7 @@ def _read(store: JobStore, flow_id: str) -> Details | None:
 
 
 def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
-    """Also those that wait for others besides: what goes on will not help them."""
+    """Return the steps blocked by a failure, including those that also wait for running steps."""
     held: dict[str, str] = {}
     for step in plan.steps:
         by = next((one for one in step.after if found[one] is Stage.FAILED or one in held), None)
@@ -128,7 +128,7 @@ def _held(plan: FlowPlan, found: Mapping[str, Stage]) -> dict[str, str]:
 
 
 def _asking(look: PageContext, found: Details) -> dict[str, Sleeper]:
-    """By the event's name, the first job that waits for it: they all get the same answer."""
+    """Return the first job that waits for each event. All its waiters get the same answer."""
     asking: dict[str, Sleeper] = {}
     for one in found.asleep:
         for name in one.asks(look.now.now_ms):
@@ -137,7 +137,7 @@ def _asking(look: PageContext, found: Details) -> dict[str, Sleeper]:
 
 
 def _sleeper(look: PageContext, found: Details, step: StepPlan) -> Sleeper | None:
-    """Of a step; one that waits for an event, if there is one."""
+    """Return a sleeping job of the step, preferring one that waits for an event."""
     return min((one for one in found.asleep if step_name_of(one.job.id) == step.name),
                key=lambda one: not one.asks(look.now.now_ms), default=None)
 
@@ -150,7 +150,7 @@ def _telling(step: StepPlan) -> int:
 
 
 def _listed(names: Sequence[str]) -> str:
-    """Names as in a sentence, a few of many."""
+    """Join names for a sentence, abbreviating a long list."""
     more = len(names) - NAMES_MAX
     shown = [*names[:NAMES_MAX], *([f"{more:,} more"] if more > 0 else [])]
     return " and ".join([", ".join(shown[:-1]), shown[-1]] if len(shown) > 1 else shown)
@@ -188,11 +188,11 @@ def _under(look: PageContext, found: Details) -> str:
             f"{'in all' if found.root.finished_ms else 'ago'}.")
 
 
-# Orders
+# Buttons
 
 
 def _acts(look: PageContext, found: Details) -> list[Ask]:
-    """Go on from what failed; cancel the rest."""
+    """Return the buttons that retry failed steps and cancel the rest."""
     if _failed_with_parent(look, found):
         return family.retry_buttons(look, found.root)
     failed = [step.name for step in found.plan.steps if _to_retry(found, step)]
@@ -206,7 +206,7 @@ def _failed_with_parent(look: PageContext, found: Details) -> bool:
 
 
 def _to_retry(found: Details, step: StepPlan) -> bool:
-    """Nothing waits for a step that is done without some of its jobs, as it may."""
+    """Return True if the step needs a retry. One that finished with tolerated failures blocks nothing."""
     compensated = step.name in found.told and found.told[step.name].id in found.undone
     return step.count(At.FAILED) > compensated and found.stages[step.name] is not Stage.DONE
 
@@ -246,7 +246,7 @@ def _took(look: PageContext, record: JobRecord) -> str:
 
 
 def _said(look: PageContext, step: StepPlan, record: JobRecord) -> str:
-    """What the step's job returned, failed of, or does."""
+    """Describe the result, error or state of a step's job."""
     shown = look.shown(record)
     error = error_of(shown)
     if record.state is JobState.FAILED:
@@ -259,7 +259,7 @@ def _said(look: PageContext, step: StepPlan, record: JobRecord) -> str:
     return record.state.name.lower() if step.count(At.OPEN, At.STOPS, At.AGAIN, At.NEVER) else ""
 
 
-# The drawing
+# The graph
 
 
 def _drawn(look: PageContext, found: Details) -> dict[str, graph.Step]:
@@ -275,7 +275,7 @@ def _mark(look: PageContext, found: Details, step: StepPlan) -> str:
 
 
 def _words(look: PageContext, found: Details, step: StepPlan) -> str:
-    """A few words in the step's box."""
+    """Return the caption for a step's box."""
     stage = found.stages[step.name]
     if step.name in found.held:
         return f"held by {found.held[step.name]}"
@@ -296,7 +296,7 @@ def _words(look: PageContext, found: Details, step: StepPlan) -> str:
 
 
 def _fraction(found: Details, step: StepPlan) -> float:
-    """How far it is."""
+    """Return a step's progress, from 0.0 to 1.0."""
     if step.many:
         return step.count(At.DONE) / max(1, len(step.jobs))
     record = found.told.get(step.name)
@@ -309,7 +309,7 @@ def _fraction(found: Details, step: StepPlan) -> float:
 
 
 def _step_page(look: PageContext, found: Details, name: str) -> dict[str, Any]:
-    """Those that need somebody first."""
+    """Return the template's variables for one step. Jobs that need attention come first."""
     step = found.plan.step(name)
     if step is None:
         raise NotFound(f"{name_of(look, found.root)} has no step {name[:200]!r}")

@@ -1,4 +1,4 @@
-"""The workflows: those under way, those that failed, and those that ended last."""
+"""The Workflows page: running, failed and recently finished workflows."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from callboard.web.page_context import PageContext
 
 SHOWN_MAX: Final = 50
-"""Of one state."""
+"""The page size when one state is selected."""
 FIRST_MAX: Final = 15
-"""Of each state, where all are shown."""
+"""The workflows per state when all states are shown."""
 STATES: Final = {"under way": JobState.WAITING, "failed": JobState.FAILED, "done": JobState.COMPLETED,
                  "cancelled": JobState.CANCELLED}
 
@@ -39,10 +39,10 @@ class Row(NamedTuple):
 
 
 class Part(NamedTuple):
-    """What is read of one state.
+    """The workflows read for one state.
 
     Attributes:
-        steps: of each workflow, how many are done, and all.
+        steps: The completed and total steps of each workflow.
     """
 
     page: JobsInOrder
@@ -50,7 +50,7 @@ class Part(NamedTuple):
 
 
 def page(look: PageContext) -> dict[str, Any]:
-    """What the template shows. Raises NotFound."""
+    """Return the template's variables. Raises NotFound."""
     chosen = look.query.get("state", "")
     if chosen and chosen not in STATES:
         raise NotFound(f"no workflow is {chosen[:60]!r}; some are {', '.join(STATES)}")

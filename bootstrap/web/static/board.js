@@ -1,4 +1,4 @@
-// callboard's page works without this script. It adds: news, questions before orders, keys, and a ruler.
+// callboard's page works without this script. It adds live updates, confirmations, keyboard shortcuts and a ruler.
 "use strict";
 
 const $ = (what, where = document) => where.querySelector(what);
@@ -15,12 +15,12 @@ function say(text) {
   silence = setTimeout(() => place.replaceChildren(), 4000);
 }
 
-// The server draws times in the browser's zone, once it knows it: the page for signing in tells it, too.
+// The server formats times in the browser's zone once it has this cookie. The sign-in page sets it too.
 
 const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
 document.cookie = `callboard_zone=${encodeURIComponent(zone)}; path=/; SameSite=Lax; max-age=31536000`;
 
-// News: the page is fetched again while somebody looks at it, and only what differs is changed.
+// Live updates: refetch the page while it is visible, and patch only the differences.
 
 const FIELD = "input:not([type=checkbox]), select, textarea";
 const LATE_MS = 10000, LOST_MS = 60000;
@@ -38,7 +38,7 @@ function morph(old, now) {
 
 const purpose = (one) => one.getAttribute("href") ?? one.ariaLabel ?? one.textContent;
 
-// Lines move. The keyboard stays with the link or button that it was on, so Enter never gives another line's order.
+// Rows move. Focus stays on the same link or button, so Enter never runs another row's command.
 function show(page) {
   const at = $("main :is(a, button, [type=checkbox]):focus"), was = at && purpose(at), chosen = at?.closest("tr[aria-selected]");
   release();
@@ -58,7 +58,7 @@ let mark = "", held = false, asked = 0, fresh = Date.now(), trouble = "";
 const isBusy = () => held || $("dialog[open], main :active, main tbody [type=checkbox]:checked") || !getSelection().isCollapsed;
 const write = (node, text) => node.textContent === text || (node.textContent = text);
 
-// Says whether the page is live, and else since when it is not.
+// Show whether the page is live, or since when it has been stale.
 function tell() {
   const day = new Date(fresh).toDateString() === new Date().toDateString() ? {} : { weekday: "short", day: "numeric", month: "short" };
   const since = new Date(fresh).toLocaleString("en-GB", { ...day, hour: "2-digit", minute: "2-digit", second: "2-digit" });
@@ -70,10 +70,10 @@ function tell() {
   write($("#old p") ?? $("#old").appendChild(make("p")), `${state}: this is how things were then. ${trouble}`);
 }
 
-// What is wrong, in the board's own words where it has some; nothing where the page is new.
+// Update the page. Return "" on success, else the error, in the server's words if possible.
 async function news() {
   const answer = await fetch(location.href, { headers: mark ? { "If-None-Match": mark } : {}, redirect: "manual", signal: AbortSignal.timeout(LOST_MS) });
-  if (answer.type === "opaqueredirect") return location.reload(), ""; // he signs in, and comes back to this address
+  if (answer.type === "opaqueredirect") return location.reload(), ""; // the user signs in and returns to this URL
   if (answer.status !== 304) {
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
     if (!answer.ok || !$(".live", page)) return ($(".brand", page) && $("h1", page)?.textContent) || `The board's address answers with something else (HTTP ${answer.status}).`;
@@ -106,7 +106,7 @@ if (live) {
 const flow = $(".flow"), here = flow && $(".now", flow);
 if (here) flow.scrollLeft = here.getBoundingClientRect().left - flow.getBoundingClientRect().left - flow.clientWidth / 2;
 
-// Questions: an order is sent once somebody said yes. Without this script, and where boxes are ticked, the server asks on a
+// Confirmations: a command is sent once confirmed. Without this script, or with ticked boxes, the server asks on a
 // page of its own.
 
 function ask(button) {
@@ -145,7 +145,7 @@ document.addEventListener("click", (event) => {
   if (whole) all("tbody [type=checkbox]", whole.closest("table")).forEach((one) => (one.checked = whole.checked));
 });
 
-// A link for a colleague. Over http browsers have no clipboard for scripts: then the address is shown, ready to be copied.
+// Copy link. Scripts have no clipboard access over plain HTTP, so the URL is then shown for manual copying.
 
 document.addEventListener("click", async (event) => {
   const link = event.target.closest("a[data-copy]");
@@ -166,7 +166,7 @@ document.addEventListener("click", async (event) => {
   }
 });
 
-// Keys
+// Keyboard shortcuts
 
 const GOES = { b: "Board", q: "Queues", j: "Jobs", o: "Work", f: "Failures", c: "Changes", n: "Nodes", s: "Schedule", w: "Workflows" };
 const KEYS = { "/": "find a job", "j k": "next line, line before", "Enter": "open the line",
@@ -174,7 +174,7 @@ const KEYS = { "/": "find a job", "j k": "next line, line before", "Enter": "ope
 const hasKeys = () => !document.cookie.split("; ").includes("callboard_keys=off");
 let last = "";
 
-// Who dictates, or whose screen reader has these keys itself, turns them off.
+// Shortcuts can be turned off, as they may clash with dictation or a screen reader.
 function help() {
   const box = document.body.appendChild(make("dialog", "", { ariaLabel: "Keys" })), list = make("dl", "", { className: "keys" });
   for (const [key, does] of Object.entries(KEYS)) list.append(make("dt"), make("dd", does)), list.lastChild.previousSibling.append(make("kbd", key));
@@ -209,7 +209,7 @@ document.addEventListener("keydown", (event) => {
   if (key === "." && live) (held = !held), tell();
 });
 
-// A click on a minute of any axis opens what changed then.
+// A click on a minute of any axis opens the Changes page at that time.
 
 document.addEventListener("click", (event) => {
   const cell = !event.target.closest("a, button") && event.target.closest("tbody .past"), axis = cell && $("[data-first]", cell.closest("table"));
@@ -219,7 +219,7 @@ document.addEventListener("click", (event) => {
   location.assign(`${to}?at=${then.toISOString().slice(0, 16)}Z`);
 });
 
-// The ruler: at a minute of the past, the numbers of that minute. A cell whose head names something else has a `data-unit`.
+// The ruler: show the values of the minute under the pointer. A cell whose header names another unit has a `data-unit`.
 
 const kept = new Map();
 
