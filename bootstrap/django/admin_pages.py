@@ -83,7 +83,7 @@ def need(*, allowed: bool) -> None:
 
 
 def masks() -> Masks:
-    """Return the redaction of secret arguments, as on the board."""
+    """Return the redaction of secret arguments, as on the dashboard."""
     return Masks((*MASKED, *conf.given().get("web_masks", ())), _task_names)
 
 

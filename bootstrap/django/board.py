@@ -65,7 +65,7 @@ async def _ask(scope: dict[str, Any], body: bytes) -> HttpResponse:
     await _board()(scope, receive, send)
     start, *parts = told
     response = HttpResponse(b"".join(part.get("body", b"") for part in parts), status=start["status"])
-    del response["Content-Type"]  # the board's own is among its headers
+    del response["Content-Type"]  # the dashboard's own is among its headers
     for name, value in start["headers"]:
         response[name.decode("latin-1")] = value.decode("latin-1")
     return response

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from callboard.core.records import ScheduleRow
 
 _ACTIONS: Final = {"run": gettext_lazy("Run now"), "off": gettext_lazy("Switch off"), "on": gettext_lazy("Switch on")}
-_HEADS: Final = (gettext_lazy("name"), gettext_lazy("job"), gettext_lazy("Cron line"), gettext_lazy("active"),
+_HEADS: Final = (gettext_lazy("name"), gettext_lazy("job"), gettext_lazy("Cron expression"), gettext_lazy("active"),
                  gettext_lazy("Last run"), gettext_lazy("Next run"), gettext_lazy("Made in"))
 
 
@@ -83,7 +83,7 @@ def _misfit(row: ScheduleRow, call: Call, jobs: Collection[str], *, secret: bool
         same = replace(job_for(call), id=row.job.id) == row.job
     except QueueError as error:
         return misfit_message() if secret else error.message
-    return "" if same else gettext("The job has other options in the code now. Save the entry to take them over.")
+    return "" if same else gettext("The job has other options in the code now. Save the entry to apply them.")
 
 
 def _at(ms: int | None) -> datetime | None:
@@ -247,4 +247,4 @@ class CronEntryAdmin(StoreAdmin):
         self.message_user(request, text, messages.SUCCESS)
         if action == "off" and not is_staffs(row):
             self.message_user(request, gettext("It stays off through deploys, unless the code gives it another name or "
-                                               "cron line: that makes a new entry."), messages.WARNING)
+                                               "cron expression: that makes a new entry."), messages.WARNING)

@@ -78,13 +78,13 @@ class EntryForm(forms.Form):
 
     name = forms.SlugField(label=capfirst(gettext_lazy("name")), max_length=_NAME_MAX)
     job = forms.ChoiceField(label=capfirst(gettext_lazy("job")))
-    cron = forms.CharField(label=gettext_lazy("Cron line"), max_length=LINE_MAX, help_text=gettext_lazy(
+    cron = forms.CharField(label=gettext_lazy("Cron expression"), max_length=LINE_MAX, help_text=gettext_lazy(
         "Minute, hour, day of month, month, day of week: 0 9 * * MON-FRI. Or @daily, or @every 90m."))
     timezone = forms.CharField(label=gettext_lazy("Time zone"), max_length=_NAME_MAX,
                                initial=lambda: settings.TIME_ZONE or "UTC")
     args = _Json(list, '[1, "a"]', gettext_lazy("Arguments"))
     kwargs = _Json(dict, '{"days": 30}', gettext_lazy("Keyword arguments"))
-    queue = forms.CharField(label=gettext_lazy("Queue"), required=False, help_text=gettext_lazy("Empty for its own."))
+    queue = forms.CharField(label=gettext_lazy("Queue"), required=False, help_text=gettext_lazy("Default: the job's."))
     missed = forms.ChoiceField(label=gettext_lazy("If no node ran at the time"), initial="once", choices=[
         ("once", gettext_lazy("run once, up to a day late")), ("all", gettext_lazy("make up for all runs of a day")),
         ("skip", gettext_lazy("skip it"))])

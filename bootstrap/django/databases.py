@@ -24,7 +24,7 @@ def address_of(alias: str) -> str:
     connection = connections[alias]
     address = _ADDRESSES.get(connection.vendor)
     if address is None:
-        raise UsageError(f"the database {alias!r} is on {connection.display_name}, which keeps no jobs: name another "
+        raise UsageError(f"the database {alias!r} is on {connection.display_name}, which can't hold jobs: name another "
                          'store in settings.py, such as CALLBOARD = {"STORE": "redis://..."}')
     return address(connection)
 

@@ -176,7 +176,7 @@ def _start_in_index(store: JobStore, before: str | None) -> tuple[tags.Mark, int
         return tags.Mark(max(-NUMBER_MAX, min(int(said[1]), NUMBER_MAX)), int(said[2])), int(said[3])
     job = store.job(before)
     if job is None:
-        raise NotFound(f"no page goes on from job {before[:200]!r}, which is gone: begin with the first page")
+        raise NotFound(f"can't continue from job {before[:200]!r}, which is gone: begin with the first page")
     return tags.Mark(), job.ref
 
 
@@ -270,7 +270,7 @@ def _error(record: JobRecord) -> ErrorRecord:
     try:
         return decode_error(record.error)
     except CodecError:
-        return ErrorRecord("Unknown", "what it failed of can't be read")
+        return ErrorRecord("Unknown", "its error can't be read")
 
 
 def _result(record: JobRecord) -> Any:

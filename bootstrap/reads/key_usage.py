@@ -171,5 +171,5 @@ def _left_out(waits: KeyWaits, unlisted: int, holders: int) -> tuple[str, ...]:
         (waits.tenants is None, "Tenants are not listed: the leader counts these jobs, and its version is older."),
         (others, f"{others.jobs:,} more jobs wait for {others.keys:,} other keys." if others else ""),
         (unlisted, f"{unlisted:,} more keys are used less, or not at all."),
-        (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were let in: only so many count as running here."))
+        (holders >= PAGE_MAX, f"More than {PAGE_MAX:,} jobs were admitted: only so many count as running here."))
     return tuple(sentence for holds, sentence in told if holds)

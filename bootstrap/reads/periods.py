@@ -53,7 +53,7 @@ class Periods:
             one for one in young.stretches.items() if one[0] <= end)]) for end, read in zip(ends, old, strict=True))
         unreadable = sum(read.unreadable for read in (*old, young))
         left_out = ([] if whole else [_BEHIND]) + (
-            [f"Notes of the history that can't be read are left out: {unreadable:,}."] if unreadable else [])
+            [f"History entries that can't be read are left out: {unreadable:,}."] if unreadable else [])
         return Period(scale, last, steps, before, tuple(left_out))
 
     def _folded(self, store: KvStore, version: int, asks: tuple[InList, ...]) -> _Read:

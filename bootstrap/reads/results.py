@@ -235,7 +235,7 @@ def unknown(job_id: str) -> NotFound:
 
 
 def _failure(record: JobRecord) -> JobFailed:
-    what = "was cancelled" if record.state is JobState.CANCELLED else "failed for good"
+    what = "was cancelled" if record.state is JobState.CANCELLED else "failed permanently"
     try:
         error = None if record.error is None else decode_error(record.error)
     except CodecError:
@@ -254,7 +254,7 @@ def _step_failure(flow: JobRecord, cause: JobRecord) -> JobFailed:
     steps, error = error_of(flow), error_of(cause)
     said = error.message if error.kind == "JobFailed" else ": ".join(filter(None, (error.kind, error.message)))
     job = cause.name if cause.id in steps.message else f"job {cause.id} ({cause.name})"
-    how = "was cancelled" if cause.state is JobState.CANCELLED else "failed for good"
+    how = "was cancelled" if cause.state is JobState.CANCELLED else "failed permanently"
     is_single = steps.message in {"step job failed", "step job was cancelled"}  # as `job.run` wraps one job
     message = "; ".join(filter(None, (said, f"{job} {how}", "" if is_single else steps.message)))
     return JobFailed(printable_lines(message), flow.id, kind=steps.kind, traceback=error.traceback)

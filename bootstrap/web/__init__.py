@@ -16,7 +16,7 @@ __all__ = ["api", "app"]
 def __getattr__(name: str) -> Any:
     """Import an application on first use: `callboard top` uses this package without a web server."""
     if name == "app":
-        with importing_extra("the operators' pages need", "web"):
+        with importing_extra("the dashboard needs", "web"):
             from callboard.web.application import app  # noqa: PLC0415 - see above
         return app
     if name == "api":

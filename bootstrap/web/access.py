@@ -121,8 +121,8 @@ def not_ours(headers: Mapping[str, str], what: str) -> str:
     """Explain a failed origin check. A proxy that rewrites the Host header makes our own pages fail it."""
     origin = headers.get("origin", "")
     if headers.get("sec-fetch-site") is not None or "://" not in origin:
-        return f"{what} on the board's own pages"
-    return (f"{what} on the board's own pages. This request comes from a page of {printable(origin[:200])}, and its "
-            f"Host header names {printable(headers.get('host', '')[:200])!r}. If that page is the board, its proxy has "
+        return f"{what} on the dashboard's own pages"
+    return (f"{what} on the dashboard's own pages. This request comes from {printable(origin[:200])}, and its "
+            f"Host header names {printable(headers.get('host', '')[:200])!r}. If that is the dashboard, its proxy has "
             "to pass on the Host header as the browser sent it, with the port; in nginx: "
             "proxy_set_header Host $http_host;")

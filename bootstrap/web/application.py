@@ -79,7 +79,7 @@ PAGES: Final[dict[str, tuple[str, str, Callable[[PageContext], dict[str, Any]]]]
 """Pages by path: the navigation label, the template, and the function that builds its variables."""
 FORM_MAX_BYTES: Final = 64 << 10
 _CACHED_S: Final = 3_600
-_NO_HOST: Final = ("no such host is served here: {!r}. If browsers call the board so, add it to its hosts (--host). If "
+_NO_HOST: Final = ("no such host is served here: {!r}. If it is the dashboard's name, add it to its hosts (--host). If "
                    "a proxy changed the Host header, have it pass on the browser's; in nginx: "
                    "proxy_set_header Host $http_host;")
 _CONFLICT: Final = "it has run again since, or another job holds its unique key"
@@ -211,7 +211,7 @@ class Site:
     def _stranger(self, request: Request, query: Mapping[str, str]) -> Response:
         """Redirect an unauthenticated user to the sign-in page, remembering the requested page."""
         if self._passwords is None:
-            raise RefusedError("you may not look at this")
+            raise RefusedError("you do not have permission to view this page")
         return RedirectResponse(Links.of(request).page("sign-in", **query), 303)
 
     def _check_ours(self, request: Request, what: str) -> None:
@@ -284,7 +284,7 @@ class Site:
         return Response(body, 403 if wrong else 200, media_type="text/html", headers={"Cache-Control": "no-store"})
 
     async def _sign_in(self, request: Request) -> Response:
-        self._check_ours(request, "one signs in")
+        self._check_ours(request, "you can sign in only")
         fields = await _form(request)
         place, name = fields.get("to", ""), fields.get("name", "").strip()
         cookie = await self._passwords.begin(name, fields.get("password", "")) if self._passwords else None
@@ -296,7 +296,7 @@ class Site:
         return answer
 
     async def _sign_out(self, request: Request) -> Response:
-        self._check_ours(request, "one signs out")
+        self._check_ours(request, "you can sign out only")
         to = Links.of(request)
         answer = RedirectResponse(to.page("sign-in"), 303)
         for name in self._passwords.end(request) if self._passwords else ():
@@ -305,7 +305,7 @@ class Site:
 
     async def _order(self, request: Request) -> Response:
         """Run an admin command if the request is same-origin and the user is authorised."""
-        self._check_ours(request, "orders are given")
+        self._check_ours(request, "admin commands are accepted only")
         person = await self._who(request)
         fields = await _form(request)
         if person is None:

@@ -50,7 +50,7 @@ def minute_in(text: str) -> int:
         found = datetime.fromisoformat(text.replace(" ", "+"))  # a plus in a URL arrives as a space
         if found.tzinfo is not None and found >= _EPOCH:
             return (found - _EPOCH) // timedelta(minutes=1)
-    raise InvalidArgument(f"{quoted(text)} is no minute: write it with its zone, as 2026-03-01T14:05Z")
+    raise InvalidArgument(f"{quoted(text)} is not a valid time: include the zone, as in 2026-03-01T14:05Z")
 
 
 def sign_of(one: Changed) -> tuple[str, str]:

@@ -86,7 +86,7 @@ def _urgent(look: PageContext) -> list[Want]:
     """Return the urgent failure causes."""
     groups, href = look.now.failed.urgent, look.to.page("failures")
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
-                  "Look", href, "fail",
+                  "View", href, "fail",
                   charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
                   tuple(acts_of(look, group)))
              for group in groups[:WANTS_MAX]]
@@ -103,10 +103,10 @@ def _wants(look: PageContext) -> list[Want]:
 
 
 def _want(look: PageContext, one: Stuck) -> Want:
-    act = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "Look")
+    act = {"paused": "Resume", "stopped": "Start it", "limit": "Allow more"}.get(one.kind, "View")
     href = look.to.flow(one.about) if one.kind == "step" else (
         look.to.page("work", key=one.about) if one.about else look.to.queue(one.queue))
-    return Want(one.what, one.text, act if look.may(Role.OPERATE) else "Look", href)
+    return Want(one.what, one.text, act if look.may(Role.OPERATE) else "View", href)
 
 
 def _rate(completed: Sequence[int]) -> str:

@@ -185,11 +185,11 @@ def _sentence(then: Then, when: str, cause: Changed | None, scale: Scale, change
         changed = f"{changes:,} change{'s' * (changes != 1)}" if changes else "No change is known"
         calm = "nothing began to go wrong" if scale is HOUR else (
             f"no trouble shows in steps of {span(scale.step_minutes * MINUTE_MS)}")
-        return f"{changed} in the last {scale.name}; {calm if known else 'no node has noted a minute of it'}."
+        return f"{changed} in the last {scale.name}; {calm if known else 'no node recorded statistics'}."
     if one is None:
         if then.minute >= now_minute:
             return f"{when} is not over yet."
-        return f"{at} {when}, nothing began to go wrong." if known else f"No node has noted how it was at {when}."
+        return f"{at} {when}, nothing began to go wrong." if known else f"No node recorded statistics for {when}."
     step = then.period.scale.step_minutes
     began = f"{at if step == 1 else f'Within {step} minutes from'} {when}, "
     began += _BEGAN[one.sort].format(one.name or one.queues[0])
@@ -214,7 +214,7 @@ def _under(then: Then) -> str:
     """Return the subheading, with figures for the time that the headline describes."""
     focus, (now, before, first, last) = Focus(then.period, then.trouble), then.during()
     if not now.minutes:
-        return "Nodes note each minute when it is over."
+        return "Nodes record each minute after it ends."
     runs, took_before_s = focus.runs(now), focus.runs(before).p95_s
     said = f"{runs.ended:,} run{'s' * (runs.ended != 1)} ended"
     if runs.raised:

@@ -105,7 +105,7 @@ class Command:
 def field(fields: Fields, name: str) -> str:
     """Return a required field. Raises InvalidArgument."""
     if not fields.get(name):
-        raise InvalidArgument(f"the order lacks its {name}")
+        raise InvalidArgument(f"the admin command is missing the field {name}")
     return fields[name]
 
 
@@ -133,7 +133,7 @@ def gives(message: Callable[[Fields], Message]) -> Callable[[PageContext, Fields
 
 def _pause(fields: Fields) -> Ask:
     queue = field(fields, "queue")
-    return Ask("pause", "Pause", f"Pause {queue}? What runs goes on, pushes are taken; nothing new starts until "
+    return Ask("pause", "Pause", f"Pause {queue}? Running jobs and pushes continue; nothing new starts until "
                                  "somebody resumes it.", {"queue": queue})
 
 
@@ -164,7 +164,7 @@ def _to_queue(to: Links, fields: Fields) -> str:
 
 def _drain(fields: Fields) -> Ask:
     node = field(fields, "node")
-    return Ask("drain", "Drain", f"Give {node} nothing new? What it runs goes on.", {"node": node})
+    return Ask("drain", "Drain", f"Stop assigning jobs to {node}? Running jobs continue.", {"node": node})
 
 
 def _remove(fields: Fields) -> Ask:
@@ -180,7 +180,7 @@ def _run(fields: Fields) -> Ask:
 
 def _pause_entry(fields: Fields) -> Ask:
     name = field(fields, "entry")
-    return Ask("pause-entry", "Pause", f"Pause {name}? What comes due until somebody resumes it never runs.",
+    return Ask("pause-entry", "Pause", f"Pause {name}? Runs that fall due while it is paused are skipped.",
                {"entry": name})
 
 
@@ -195,7 +195,7 @@ def _group(look: PageContext, fields: Fields) -> Group:
     for group in look.now.failed.groups:
         if group.key == field(fields, "cause"):
             return group
-    raise NotFound("no job is on the failed list for this reason any more")
+    raise NotFound("no failed job has this cause any more")
 
 
 def _retry_one(fields: Fields) -> Ask:
@@ -246,7 +246,7 @@ def _retry_step(fields: Fields) -> Ask:
 
 
 def _cancel_flow(fields: Fields) -> Ask:
-    question = "Cancel every step that is not done? Those that run however it went still run."
+    question = "Cancel every step that is not done? Steps set to always run will still run."
     return Ask("cancel-flow", "Cancel the rest", question, {"flow": field(fields, "flow")}, tone="fail")
 
 
@@ -320,7 +320,7 @@ ORDERS: Final[dict[str, Command]] = {
                     gives(lambda f: SetPaused(field(f, "queue"), paused=False)), _to_queue),
     "scale": Command(Role.OPERATE, lambda f: Ask("scale", "Set", "", {"queue": field(f, "queue")}),
                    gives(lambda f: Scale(field(f, "queue"), number_in(f, "slots"))), _to_queue),
-    "unscale": Command(Role.OPERATE, lambda f: Ask("unscale", "Lift this order", "", {"queue": field(f, "queue")}),
+    "unscale": Command(Role.OPERATE, lambda f: Ask("unscale", "Clear override", "", {"queue": field(f, "queue")}),
                      gives(lambda f: Scale(field(f, "queue"), None)), _to_queue),
     "limit": Command(Role.OPERATE, lambda f: Ask("limit", "Set", "", {"queue": field(f, "queue")}), gives(_limits),
                    _to_queue),
@@ -351,7 +351,7 @@ ORDERS: Final[dict[str, Command]] = {
 def bring(orders: Mapping[str, Command]) -> None:
     """Register a module's commands in ORDERS under the names that their buttons submit. Names must be unique."""
     if taken := sorted(ORDERS.keys() & orders.keys()):
-        raise ValueError(f"there are orders named {', '.join(taken)} already: choose other names")
+        raise ValueError(f"there are commands named {', '.join(taken)} already: choose other names")
     ORDERS.update(orders)
 
 
@@ -359,7 +359,7 @@ def order_of(fields: Fields) -> Command:
     """Return the command that a button submitted. Raises NotFound."""
     name = fields.get("order", "")
     if name not in ORDERS:
-        raise NotFound(f"there is no order {name[:60]!r}")
+        raise NotFound(f"there is no admin command {name[:60]!r}")
     return ORDERS[name]
 
 

@@ -119,7 +119,7 @@ class Focus:
         took_s, before_s = (self.runs(one).p95_s for one in self._ends())
         past = _area(now, before, "The time within which 95 of 100 runs ended", _seconds)
         worse = took_s is not None and before_s is not None and took_s >= SLOWER * before_s
-        return Row("A job takes", "95 of 100 are quicker", _seconds(took_s), past,
+        return Row("A job takes", "95th percentile", _seconds(took_s), past,
                    "" if before_s is None else f"{_seconds(before_s)} {self._period.scale.before}",
                    "worse" if worse else "same")
 

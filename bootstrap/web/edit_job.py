@@ -68,7 +68,7 @@ def refusal(look: PageContext, job: JobRecord) -> str:
     try:
         read_body(job.body)
     except CodecError:
-        return "the job's arguments are sealed, or not kept any more"
+        return "the job's arguments are encrypted or no longer stored"
     return ""
 
 
@@ -105,7 +105,7 @@ def _typed(value: Any, unset: object) -> tuple[str, str]:
         text = json_text(value, indent=2)
         if json.loads(text) == value:
             return text, "JSON"
-    return "", "no JSON"
+    return "", "not JSON"
 
 
 def _read(one: Argument, typed: str) -> Any:
@@ -147,7 +147,7 @@ def _run(look: PageContext, fields: Mapping[str, str]) -> None:
     try:
         record(look.client.store, Changed("RunEdited", job.queue, look.person.name, number=1))
     except QueueError as error:  # the push has still succeeded
-        _LOG.warning("that %s was pushed is not kept among the changes: %s", new_id, error.message)
+        _LOG.warning("the push of %s was not recorded in the list of changes: %s", new_id, error.message)
 
 
 def _options(look: PageContext, job: JobRecord, body: Body) -> dict[str, Any]:

@@ -117,7 +117,7 @@ class Failures:
         with self._lock:
             found = self._read(store, failed, now_ms)
             if self._believes and self._so_far is None and any(one.key not in self._sums[1] for one in found.groups):
-                _log.info("the leader tells causes of failures apart in another way, as it lacks a payload key or is "
+                _log.info("the leader groups failures by cause differently, as it lacks a payload key or is "
                           "of another version: they are counted here")
                 self._believes, self._counted = False, Counted()
                 return self._read(store, failed, now_ms)
@@ -171,7 +171,7 @@ class Failures:
                     self._so_far = last
             found = last
         except QueueError as error:
-            _log.warning("failures were not counted to the end, and the next look begins again: %s", error.message)
+            _log.warning("counting failed jobs was interrupted; the next page view restarts it: %s", error.message)
         finally:
             with self._lock:
                 self._counted, self._so_far = found, None

@@ -42,8 +42,8 @@ def page(look: PageContext) -> dict[str, Any]:
     failed = snapshot.status.jobs.failed_jobs
     reasons = f"{number:,}{' or more' * (rare > 0 or not whole)} reason{'s' * (number != 1 or rare > 0 or not whole)}"
     own = max(1, failed - parents)
-    sentence = f"{own:,} job{'s' * (own != 1)} failed for good, for {reasons}." if failed > 0 else (
-        "No job is on the failed list.")
+    sentence = f"{own:,} job{'s' * (own != 1)} failed permanently, for {reasons}." if failed > 0 else (
+        "There are no failed jobs.")
     under = _most(look, groups) if whole else (
         f"They are being counted: {seen:,} so far." if seen < failed else "They are being counted again.")
     return {"sentence": sentence, "under": under, "rows": [_row(look, group) for group in groups[:ROWS_MAX]],
@@ -52,7 +52,7 @@ def page(look: PageContext) -> dict[str, Any]:
 
 def _most(look: PageContext, groups: Sequence[Group]) -> str:
     if not groups:
-        return "A job gets there when its attempts are used up."
+        return "A job is listed here when its attempts are used up."
     first = groups[0]
     return f"{first.number} of them {_when(look, first)}, with {first.cause.kind}."
 

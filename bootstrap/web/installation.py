@@ -38,6 +38,6 @@ def installation_of(name: str | None, colour: str | None) -> Installation:
         raise InvalidArgument(f"the installation's name is one line of {NAME_MAX} characters at most, such as "
                               f"production, not {name[:100]!r}")
     if colour not in COLOURS:
-        raise UnknownOption(f"the board has no colour {colour!r}{did_you_mean(colour, COLOURS)}; use "
+        raise UnknownOption(f"the dashboard has no colour {colour!r}{did_you_mean(colour, COLOURS)}; use "
                             f"{', '.join(COLOURS)}")
     return Installation(name, colour)

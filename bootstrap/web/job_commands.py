@@ -78,7 +78,7 @@ def retry_steps(look: PageContext, fields: Mapping[str, str]) -> None:
              if fields.get("step", "") in {"", step.name} and found[step.name] is not Stage.DONE]
     ids = [step.job_id(flow_id, place) for step in steps for place in step.places(At.FAILED)]
     if not ids:
-        raise NotFound("no job of it is on the failed list any more")
+        raise NotFound("there are no failed jobs left to retry")
     retry_these(look, [Target(job_id, None) for job_id in ids])
 
 

@@ -66,13 +66,13 @@ AHEAD: Final = 70.0
 """The position of the next expected event, in percent of the forecast's width."""
 _DONE: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED})
 _ENDS: Final = {
-    Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed for good", "bad"),
-    Event.FAIL_TO_HOOK: ("failed for good", "bad"), Event.SNOOZE: ("asked to run later", "ran"),
+    Event.RETRY: ("failed, tried again", "bad"), Event.FAIL: ("failed permanently", "bad"),
+    Event.FAIL_TO_HOOK: ("failed permanently", "bad"), Event.SNOOZE: ("asked to run later", "ran"),
     Event.LOSE: ("its node was lost", "lost"), Event.DOUBT: ("its node was lost, perhaps before it began", "lost"),
     Event.LOSE_ONCE: ("its node was lost, and it runs once at most", "lost"),
     Event.QUARANTINE: ("its node was lost for the last time", "lost"), Event.CANCEL: ("cancelled", "ran"),
-    Event.HAND_BACK: ("given back before it began", "ran"), Event.WITHDRAW: ("taken back before it began", "ran"),
-    Event.SHELVE: ("not known there", "ran"), Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
+    Event.HAND_BACK: ("released before it began", "ran"), Event.WITHDRAW: ("withdrawn before it began", "ran"),
+    Event.SHELVE: ("not defined there", "ran"), Event.OPERATOR_RETRY: ("retried by an operator", "ran"),
     Event.SLEEP: ("ran until it had to sleep or wait", "ran"),
 }
 
@@ -101,7 +101,7 @@ def said_of(look: PageContext, job_id: str) -> dict[str, Any]:
         line for at_ms, event in events if (line := output.line_of(at_ms, 1, event["event"], event)) is not None]
     missing = f"{kept.earlier:,} earlier line{'s are' if kept.earlier > 1 else ' is'} not kept." if kept.earlier else ""
     return {"orders": orders, "printed": _lines(look, lines),
-            "not_printed": f"What is kept can't be read: {kept.unreadable}." if kept.unreadable else missing}
+            "not_printed": f"Stored output can't be read: {kept.unreadable}." if kept.unreadable else missing}
 
 
 def _lines(look: PageContext, lines: Sequence[output.Line]) -> list[JobOutput]:
@@ -221,7 +221,7 @@ def _sentence(look: PageContext, record: JobRecord) -> str:
         ago = f"{span(max(0, look.now.now_ms - record.finished_ms))} ago"
         error = error_of(record).kind
         return {JobState.COMPLETED: f"It completed {ago}.", JobState.CANCELLED: f"It was cancelled {ago}."}.get(
-            record.state, f"It failed for good {ago}{f' with {error}' if error else ''}.")
+            record.state, f"It failed permanently {ago}{f' with {error}' if error else ''}.")
     reason = look.reads.get(("why", record.id, look.person.sees),
                             lambda: reason_of(look.client, record, look.now.history))
     said = _PARENT.sub("", waits.without_commands(reason.sentence)).removeprefix("it does not wait: ")
@@ -299,7 +299,7 @@ def _runs(look: PageContext, record: JobRecord, scale: Scale) -> list[Run]:
 def _past(run: RunRecord, number: int, before_ms: int, scale: Scale) -> Run:
     words, kind = next((said for event, said in _ENDS.items() if event.value == run.end), (run.end, "ran"))
     if run.error is not None and run.end == Event.HAND_BACK.value:
-        words, kind = "its node stopped, which costs nothing", "lost"
+        words, kind = "its node stopped; no attempt was used", "lost"
     elif run.error is not None:
         with suppress(CodecError):
             words = f"{words}: {decode_error(run.error).kind}"
@@ -342,7 +342,7 @@ def _facts(look: PageContext, record: JobRecord) -> list[tuple[str, str]]:
     view = view_of(record)
     most = "" if record.max_attempts is None else f" of {record.max_attempts:,}"
     facts = [("Pushed", f"{look.times.at(record.pushed_ms, '%a %d %b, %H:%M:%S')}"),
-             ("Attempts", f"{record.attempts:,}{most}"), ("Nodes lost under it", f"{record.losses:,}"),
+             ("Attempts", f"{record.attempts:,}{most}"), ("Lost runs", f"{record.losses:,}"),
              ("Priority", f"{record.priority}")]
     if (tenant := tenant_and_keys(record.gate)[0]) is not None:
         facts.insert(0, ("Tenant", tenant))

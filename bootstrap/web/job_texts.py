@@ -58,7 +58,7 @@ def line_of(record: JobRecord, note: str = "", limit: int = CALL_MAX) -> Line:
     try:
         arguments = arguments_text(read_body(record.body).arguments, limit)
     except Unsealed:
-        arguments = "sealed"
+        arguments = "encrypted"
     except CodecError:
         arguments = "unreadable"
     return Line(record.id, record.name, arguments, record.state.name.lower(), note)

@@ -96,7 +96,7 @@ def _onward(look: PageContext, query: Query, found: Found, skip: int) -> search_
                                        look.to.page("jobs", **here, skip=skip + SHOWN_MAX))
     if not found.next:
         return None
-    return search_links.SearchLink("Look further" if query.searches else "The next ones",
+    return search_links.SearchLink("Search further" if query.searches else "The next ones",
                       look.to.page("jobs", q=query.text, after=found.next))
 
 
@@ -136,12 +136,12 @@ def _under(found: Found, query: Query, number: int, skip: int) -> str:
     shown = f" Numbers {skip + 1:,} to {skip + len(found.shown):,} are shown." if found.shown and (
         number > len(found.shown)) else ""
     if found.tag and found.whole:
-        return f"The tag {found.tag} was looked up, and all other jobs were looked at.{shown}"
+        return f"The tag {found.tag} was looked up, and all other jobs were searched.{shown}"
     if found.tag_whole:
-        return f"All jobs with the tag {found.tag} were looked up. Look further for jobs that are in no index.{shown}"
+        return f"All jobs with the tag {found.tag} were looked up. Search further for jobs that are in no index.{shown}"
     if found.whole:
-        return f"All {looked} looked at.{shown}"
-    return f"{looked} looked at; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
+        return f"All {looked} searched.{shown}"
+    return f"{looked} searched; there are more{f' with the tag {found.tag}' if found.tag else ''}.{shown}"
 
 
 def _acts(look: PageContext, query: Query, number: int, found: Found) -> list[Ask]:
@@ -178,7 +178,7 @@ def _said(look: PageContext, job: JobRecord) -> tuple[str, str]:
         return "sleeps, or awaits an event or a job", slept if job.state is JobState.WAITING else until(look, job)
     if job.state is JobState.WAITING:
         gated = job.line.startswith(FOR_GATE)
-        what = "its steps" if is_flow(job) else "room, or its turn" if gated else "other steps"
+        what = "its steps" if is_flow(job) else "a limit, or its turn" if gated else "other steps"
         return what, span(max(0, now_ms - job.pushed_ms))
     if job.state is JobState.DELAYED:
         if shelved(job.line):

@@ -83,7 +83,7 @@ def _next_ms(typed: str, zone_name: str, now_ms: int) -> int:
     try:
         at = time.fromisoformat(typed.strip().zfill(5))
     except ValueError:
-        raise InvalidArgument(f"{typed[:60]!r} is no time of day: write it as 14:30") from None
+        raise InvalidArgument(f"{typed[:60]!r} is not a time of day: write it as 14:30") from None
     now = datetime.fromtimestamp(now_ms / 1000, zone(zone_name))
     today = datetime.combine(now.date(), at, now.tzinfo)
     return round((today if today.timestamp() * 1000 > now_ms else today + timedelta(days=1)).timestamp() * 1000)

@@ -65,7 +65,7 @@ def line_of(look: PageContext, view: KeyView, keys: Keys) -> KeyLine:
         view, _about(view), view.stop and _stopper(look, view.name, view.stop, now_ms),
         "" if view.since_ms is None else f"for {span(max(0, now_ms - view.since_ms))}",
         f"{view.running:,}" if most is None else f"{view.running:,} of {most:,}",
-        charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were let in", before), *_next(look, view, keys),
+        charts.bars(began, [], f"{view.name}: {sum(began):,} jobs were admitted", before), *_next(look, view, keys),
         start, forms)
 
 
@@ -82,7 +82,7 @@ def _about(view: KeyView) -> str:
     elif view.limit is not None and view.limit.rate is not None:
         parts.append(f"{view.limit.rate:,} begin in {view.limit.per_s:g} s")
     if view.holding > view.running and view.stop is None:
-        parts.append(f"{view.holding - view.running:,} let in, and not on a node yet")
+        parts.append(f"{view.holding - view.running:,} admitted, not on a node yet")
     return printable("; ".join(parts))
 
 
@@ -108,7 +108,7 @@ def _next(look: PageContext, view: KeyView, keys: Keys) -> tuple[str, str]:
     if keys.why(view.name) is HoldReason.SHUT:
         return "none starts: its limit is 0", "worse" if view.waiting else "same"
     if keys.why(view.name) is HoldReason.THROTTLED:
-        return f"told to come later: at {look.times.day(keys.throttled_until_ms(view.name), now_ms)}", ""
+        return f"throttled until {look.times.day(keys.throttled_until_ms(view.name), now_ms)}", ""
     return _forecast(look, view, now_ms) if view.waiting else ("nobody waits", "same")
 
 

@@ -53,7 +53,7 @@ class Proxies:
         if until_s < time.monotonic():
             try:
                 found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-            except OSError:  # `lost` reports it
+            except OSError:  # an unresolved name matches no peer
                 found = []
             addresses = frozenset(str(_address(str(one[4][0]))) for one in found)
             self._found[name] = time.monotonic() + _NAMES_S, addresses
@@ -84,6 +84,6 @@ def _network(word: str) -> IPv4Network | IPv6Network:
     try:
         return ip_network(_address(bare) or bare, strict=False)
     except ValueError:
-        everybody = "; to believe whoever reaches the port, write 0.0.0.0/0 or ::/0" if word == "*" else ""
+        everybody = "; to trust every client, write 0.0.0.0/0 or ::/0" if word == "*" else ""
         raise InvalidArgument(f"a proxy is named by its address, network or host name, such as 10.0.0.7, 10.0.0.0/8 or "
                               f"proxy.internal, without a port; not {word[:100]!r}{everybody}") from None

@@ -68,7 +68,7 @@ def listed(look: PageContext) -> dict[str, Any]:
     stuck = {one.queue for one in stuck_of(look.now)}
     found = [one for one in queues if typed.lower() in one.queue.lower() and (one.queue in stuck or not only_stuck)]
     found.sort(key=lambda one: one.queue.lower() != typed.lower())
-    which = f" with “{typed}” in the name" * bool(typed) + " waiting for a person" * only_stuck
+    which = f" with “{typed}” in the name" * bool(typed) + " needing attention" * only_stuck
     number = f"{len(found):,} of {len(queues):,}" if which else f"{len(queues):,}"
     return {"typed": typed, "only_stuck": only_stuck, "more": len(found) - ROWS_MAX,
             "sentence": f"{number} queue{'s' * (len(queues) != 1)}{which}.",
@@ -218,7 +218,7 @@ def _held(look: PageContext, queue: QueueView) -> list[Held]:
     flows = [("one that failed", to.flow(waits.failed_flow))] if waits.failed_flow else [
         ("of workflows", to.page("workflows"))]
     kinds: tuple[tuple[Wait, str, list[tuple[str, str]]], ...] = (
-        (waits.slot, "a slot", []), (waits.limit, "room under" if keys else "their turn", keys),
+        (waits.slot, "a slot", []), (waits.limit, "the limit of" if keys else "their turn", keys),
         (waits.step, "other steps" + ", some for" * bool(waits.failed_flow), flows))
     return [Held(f"{wait.jobs:,}{' or more' * wait.at_least} wait{'s' * (wait.jobs == 1)} for {what}",
                  look.now.age(wait.since_ms), links) for wait, what, links in kinds if wait.jobs and queue.apart]

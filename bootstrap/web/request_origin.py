@@ -76,7 +76,7 @@ def path_of(text: str) -> str:
     path = (urlsplit(text).path if "://" in text else text).strip("/ ")
     path = re.sub(r"[^\x00-\x7f]+", lambda letters: quote(letters[0]), path)
     if path and not _is_path(f"/{path}"):
-        raise InvalidArgument(f"the path below which browsers find the board is one such as /board, not {text[:100]!r}")
+        raise InvalidArgument(f"the dashboard's base path must be a path such as /board, not {text[:100]!r}")
     return f"/{path}" if path else ""
 
 

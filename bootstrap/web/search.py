@@ -170,7 +170,7 @@ def _marks_in(after: str, query: Query) -> dict[str, str]:
     """Parse the cursors from a URL. Raises InvalidArgument."""
     marks = dict(parse_qsl(after[1:], keep_blank_values=True)) if after.startswith(_SEVERAL) else {query.state: after}
     if not all(name == _INDEX or (name in STATES and query.state in {"", name}) for name in marks):
-        raise InvalidArgument(f"no page of jobs goes on from {after[:60]!r}")
+        raise InvalidArgument(f"invalid page cursor {after[:60]!r}")
     return marks
 
 
@@ -182,7 +182,7 @@ def _in_index(text: str, query: Query) -> tuple[str, tags.Mark]:
     """Parse an index cursor. Raises InvalidArgument."""
     said = _IN_INDEX.fullmatch(text)
     if said is None or int(said[1]) >= len(query.tags) or abs(int(said[2])) > NUMBER_MAX:
-        raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
+        raise InvalidArgument(f"invalid page cursor {text[:60]!r}")
     return query.tags[int(said[1])], tags.Mark(int(said[2]), int(said[3]))
 
 
@@ -262,4 +262,4 @@ def mark_of(text: str) -> PageMark | None:
         mark = PageMark(int(place), int(ref), bytes.fromhex(line).decode())
         if len(mark.line) <= LINE_MAX and "\0" not in mark.line:
             return mark
-    raise InvalidArgument(f"no page of jobs goes on from {text[:60]!r}")
+    raise InvalidArgument(f"invalid page cursor {text[:60]!r}")

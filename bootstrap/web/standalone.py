@@ -48,7 +48,7 @@ def site_of(config: Config, client: Client) -> tuple[ASGIApp, str]:
     host, _ = address_of(address)
     users, header = config.get("web_users"), config.get("web_user_header")
     if not users and not header and not is_loopback(host):
-        raise InvalidArgument(f"{address} can be reached from other machines, and nobody would ask who comes: name the "
+        raise InvalidArgument(f"{address} can be reached from other machines, but has no authentication: name the "
                               "users who may sign in (--users FILE), or the header in which a proxy names them "
                               "(--user-header)")
     people = Users(Path(users)) if users else None
@@ -110,8 +110,8 @@ def _by_proxy(config: Config, header: str, people: Users | None) -> Login:
     def login(request: Request) -> Who:
         arrival = RequestOrigin.of(request.scope)
         if not arrival.believed:
-            raise RefusedError(f"a proxy says who comes, and this request comes from {arrival.peer}, which is no proxy "
-                               "that was named (--proxy)")
+            raise RefusedError(f"a proxy authenticates users, and this request comes from {arrival.peer}, which is not "
+                               "a trusted proxy (--proxy)")
         names = {_read(value) for value in request.headers.getlist(header)} - {""}
         if len(names) != 1:
             raise RefusedError(f"the proxy sends no name in the header {header}" if not names else

@@ -95,7 +95,7 @@ def _undoing(fields: Fields) -> _Undoing:
                 found = _Undoing(about, message_from(_KINDS[what], cast("dict[str, Any]", given)),
                                  message_from(_KINDS[what], cast("dict[str, Any]", before)))
             case _:
-                raise InvalidArgument("that is no change that can be set back")
+                raise InvalidArgument("this change can't be undone")
     except (ValueError, RecursionError, msgspec.ValidationError) as error:
         raise InvalidArgument(f"the change to set back can't be read: {error}"[:300], cause=error) from error
     check_command(found.before)

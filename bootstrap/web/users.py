@@ -109,7 +109,7 @@ class Users:
                                      "NAME` writes such a line")
             hashed = rest[1] if len(rest) > 1 else ""
             if hashed and (not hashed.startswith("scrypt$") or hashed.count("$") != _PARTS - 1):
-                raise UsersFileError(f"{self._path}, line {number}: that is no password's hash; `callboard web user "
+                raise UsersFileError(f"{self._path}, line {number}: that is not a password hash; `callboard web user "
                                      "NAME` makes one")
             try:
                 accounts[name] = Account(Person(name, role_of(rest[0])), hashed)

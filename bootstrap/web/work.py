@@ -62,7 +62,7 @@ def _toast(look: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None:
     view, stop = uses.view(name), own_stop(name, uses.keys)
     if did == key_commands.LIMIT:
         before = None if was.running is was.rate is None else KeyLimit(was.running, was.rate, was.per_s)
-        had = "no numbers of its own" if before is None else told_limit(before)
+        had = "no limit of its own" if before is None else told_limit(before)
         text = f"{name} has {view.numbers} now{'' if query.get('undoes') else f'; it had {had}'}."
     elif did == key_commands.STOP and stop is not None:
         text = f"{name} is stopped {until(look, stop, now_ms)}. {_wait(uses.behind(name))}."

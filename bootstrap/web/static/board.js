@@ -76,7 +76,7 @@ async function news() {
   if (answer.type === "opaqueredirect") return location.reload(), ""; // the user signs in and returns to this URL
   if (answer.status !== 304) {
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    if (!answer.ok || !$(".live", page)) return ($(".brand", page) && $("h1", page)?.textContent) || `The board's address answers with something else (HTTP ${answer.status}).`;
+    if (!answer.ok || !$(".live", page)) return ($(".brand", page) && $("h1", page)?.textContent) || `The dashboard's address answers with something else (HTTP ${answer.status}).`;
     if (isBusy()) return "";
     show(page);
     mark = answer.headers.get("ETag") || "";
@@ -86,10 +86,10 @@ async function news() {
 }
 
 async function refresh() {
-  if (asked && Date.now() - asked > LATE_MS) trouble = "The board does not answer.";
+  if (asked && Date.now() - asked > LATE_MS) trouble = "The dashboard does not answer.";
   if (!asked && !document.hidden && !isBusy()) {
     asked = Date.now();
-    trouble = await news().catch((error) => (console.info(error), "The board does not answer."));
+    trouble = await news().catch((error) => (console.info(error), "The dashboard does not answer."));
     asked = 0;
   }
   tell();
@@ -169,8 +169,8 @@ document.addEventListener("click", async (event) => {
 // Keyboard shortcuts
 
 const GOES = { b: "Board", q: "Queues", j: "Jobs", o: "Work", f: "Failures", c: "Changes", n: "Nodes", s: "Schedule", w: "Workflows" };
-const KEYS = { "/": "find a job", "j k": "next line, line before", "Enter": "open the line",
-  ...Object.fromEntries(Object.entries(GOES).map(([key, page]) => [`g ${key}`, page])), ".": "hold the news, or go on" };
+const KEYS = { "/": "find a job", "j k": "next row, previous row", "Enter": "open the row",
+  ...Object.fromEntries(Object.entries(GOES).map(([key, page]) => [`g ${key}`, page])), ".": "hold or resume updates" };
 const hasKeys = () => !document.cookie.split("; ").includes("callboard_keys=off");
 let last = "";
 
