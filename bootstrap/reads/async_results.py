@@ -57,14 +57,14 @@ async def await_results(store: JobStore, job_ids: Iterable[str], timeout: float 
 async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,  # noqa: ASYNC109 - as above
                      step: AwaitedStep | None = None) -> JobRecord:
     """Wait like `wait_end`."""
-    loop, rung = asyncio.get_running_loop(), asyncio.Event()
-    bells: list[Subscription] = []
+    loop, notified = asyncio.get_running_loop(), asyncio.Event()
+    subscriptions: list[Subscription] = []
     over = threading.Event()
 
     def listen() -> None:
-        bells.append(store.listen(f"job-{job_id}", _into(loop, rung)))
+        subscriptions.append(store.listen(f"job-{job_id}", _into(loop, notified)))
         if over.is_set():  # cancelled meanwhile
-            bells[0].close()
+            subscriptions[0].close()
 
     try:
         await threads_of(store).run(listen)
@@ -76,15 +76,15 @@ async def _await_end(store: JobStore, job_id: str, deadline_s: float, timeout: o
             if left_s <= 0:
                 raise await threads_of(store).run(partial(too_late, store, record, timeout, step))
             try:
-                await asyncio.wait_for(rung.wait(), min(LOOK_S, left_s))
+                await asyncio.wait_for(notified.wait(), min(LOOK_S, left_s))
             except TimeoutError:
                 continue
             finally:
-                rung.clear()
+                notified.clear()
     finally:
         over.set()
-        for bell in bells:
-            bell.close()  # inline: it calls no server, and a thread might never run it after a cancellation
+        for subscription in subscriptions:
+            subscription.close()  # inline: it calls no server, and a thread might never run it after a cancellation
 
 
 async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T]) -> T:
@@ -96,9 +96,9 @@ async def _with_retries(store: JobStore, deadline_s: float, read: Callable[[], T
             await asyncio.sleep(outage.pause_s(error))
 
 
-def _into(loop: asyncio.AbstractEventLoop, rung: asyncio.Event) -> Callable[[], None]:
-    def ring() -> None:
+def _into(loop: asyncio.AbstractEventLoop, notified: asyncio.Event) -> Callable[[], None]:
+    def notify() -> None:
         if not loop.is_closed():
-            loop.call_soon_threadsafe(rung.set)
+            loop.call_soon_threadsafe(notified.set)
 
-    return ring
+    return notify

@@ -66,7 +66,7 @@ def one_key(store: JobStore, name: str) -> OneKey:
                and covers(key) for one in front]
     at_least = uses.waits.at_least
     if not view.waiting and not view.family:  # it may be counted under its prefix
-        waiters, view, at_least = _in_its_line(store, view, uses, waiters)
+        waiters, view, at_least = _in_wait_list(store, view, uses, waiters)
     first = sorted(waiters, key=lambda one: one.place)[:READ_MAX]
     holders = list(dict.fromkeys(job_id for key, ids in uses.held.items() if covers(key) for job_id in ids))[:READ_MAX]
     ids = [*(one.id for one in first), *holders]
@@ -75,7 +75,7 @@ def one_key(store: JobStore, name: str) -> OneKey:
                   narrowed(uses.waits.tenants or (), lambda part: bool(part.key) and covers(part.key)))
 
 
-def _in_its_line(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[Waiter],
+def _in_wait_list(store: JobStore, view: KeyView, uses: KeyUses, seen: Sequence[Waiter],
                  ) -> tuple[list[Waiter], KeyView, bool]:
     named = {line: jobs for crowd in uses.waits.crowds for line, jobs in crowd.lines if key_of_line(line) == view.name}
     line = KEY + view.name

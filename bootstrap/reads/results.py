@@ -119,8 +119,8 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
         ResultTimeout: It has not ended by the deadline, or by `until_s`. The message names `timeout`.
         StoreUnavailable: An outage lasted until the deadline, or for OUTAGE_MAX_S.
     """
-    rung = threading.Event()
-    bell = store.listen(f"job-{job_id}", rung.set)  # before the first check, so that no completion is missed
+    notified = threading.Event()
+    subscription = store.listen(f"job-{job_id}", notified.set)  # before the first check, so no completion is missed
     try:
         while True:
             record, is_over = with_retries(partial(check, store, job_id, step), deadline_s)
@@ -129,10 +129,10 @@ def wait_end(store: JobStore, job_id: str, deadline_s: float, timeout: object,
             left_s = min(deadline_s, until_s) - time.monotonic()
             if left_s <= 0:
                 raise too_late(store, record, timeout, step)
-            rung.wait(min(LOOK_S, left_s))
-            rung.clear()
+            notified.wait(min(LOOK_S, left_s))
+            notified.clear()
     finally:
-        bell.close()
+        subscription.close()
 
 
 def check(store: JobStore, job_id: str, step: AwaitedStep | None) -> tuple[JobRecord, bool]:

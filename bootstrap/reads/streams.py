@@ -130,7 +130,7 @@ class _Hub:
     def __init__(self, store: JobStore, first: Reader) -> None:
         self._store = store
         self._readers = {first}
-        self._bells: dict[str, Subscription] = {}
+        self._subscriptions: dict[str, Subscription] = {}
         self._notified: set[str] = set()
         self._changed = threading.Condition()
         self._is_over = False
@@ -166,8 +166,8 @@ class _Hub:
                 except Exception as error:  # noqa: BLE001 - it is raised where each reader waits
                     for reader in readers:
                         reader.fail(error)
-        for bell in self._bells.values():
-            bell.close()
+        for subscription in self._subscriptions.values():
+            subscription.close()
 
     def _wait(self) -> list[Reader]:
         """Return the readers to read for; none once all have left."""
@@ -187,8 +187,8 @@ class _Hub:
         store, now_s = self._store, time.monotonic()
         for reader in readers:
             reader.is_notified = False
-        for topic in {reader.topic for reader in readers} - self._bells.keys():
-            self._bells[topic] = store.listen(topic, partial(self._notify, topic))
+        for topic in {reader.topic for reader in readers} - self._subscriptions.keys():
+            self._subscriptions[topic] = store.listen(topic, partial(self._notify, topic))
         # States first: a job that has ended has written its last piece.
         polled = sorted({reader.job_id for reader in readers if reader.poll_s <= now_s})
         states = states_of(store, polled)

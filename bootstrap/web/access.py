@@ -117,7 +117,7 @@ def is_ours(headers: Mapping[str, str], hosts: Collection[str] = ()) -> bool:
     return origin.removesuffix(usual) in known
 
 
-def not_ours(headers: Mapping[str, str], what: str) -> str:
+def origin_error(headers: Mapping[str, str], what: str) -> str:
     """Explain a failed origin check. A proxy that rewrites the Host header makes our own pages fail it."""
     origin = headers.get("origin", "")
     if headers.get("sec-fetch-site") is not None or "://" not in origin:

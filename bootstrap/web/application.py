@@ -33,7 +33,7 @@ from callboard.web.access import (
     host_typed,
     is_ours,
     is_served,
-    not_ours,
+    origin_error,
     role_of,
 )
 from callboard.web.axis import marks_of_minutes
@@ -208,7 +208,7 @@ class Site:
         role = role_of(who[1])
         return Person(printable(who[0])[:BY_MAX], role, sees=role >= self._seeing, masks=self._masks)
 
-    def _stranger(self, request: Request, query: Mapping[str, str]) -> Response:
+    def _unauthenticated(self, request: Request, query: Mapping[str, str]) -> Response:
         """Redirect an unauthenticated user to the sign-in page, remembering the requested page."""
         if self._passwords is None:
             raise RefusedError("you do not have permission to view this page")
@@ -217,9 +217,9 @@ class Site:
     def _check_ours(self, request: Request, what: str) -> None:
         """Raise RefusedError for a cross-origin request."""
         if not is_ours(request.headers, (*self._hosts, *RequestOrigin.of(request.scope).hosts)):
-            raise RefusedError(not_ours(request.headers, what))
+            raise RefusedError(origin_error(request.headers, what))
 
-    def _look(self, request: Request, person: Person) -> PageContext:
+    def _context(self, request: Request, person: Person) -> PageContext:
         return PageContext(self._client, self._reads.round(), self._kept, self._tasks, person, Times.of(request),
                     Links.of(request), dict(request.query_params))
 
@@ -228,12 +228,12 @@ class Site:
         person = await self._who(request)
         if person is None:
             page = "jobs" if path in KINDS else path  # a download would leave the sign-in page on screen
-            return self._stranger(request, asked_for(page, request.query_params))
-        return await run_in_threadpool(answer, path, request, self._look(request, person))
+            return self._unauthenticated(request, asked_for(page, request.query_params))
+        return await run_in_threadpool(answer, path, request, self._context(request, person))
 
     def _answer(self, path: str, request: Request, look: PageContext) -> Response:
         """Return the page, or 304 if the browser's copy is current."""
-        key = (path, str(request.query_params), look.person, look.times.name, look.times.is_his, look.to.root)
+        key = (path, str(request.query_params), look.person, look.times.name, look.times.is_local, look.to.root)
         try:
             body = look.reads.get(key, lambda: self._draw(path, look))
         except ElsewhereError as elsewhere:
@@ -279,7 +279,7 @@ class Site:
     async def _ask_name(self, request: Request, place: str | None = None) -> Response:
         """Show the sign-in form. After a wrong password, `place` is the page that the user asked for."""
         wrong, query = place is not None, request.query_params
-        body = self._render("signin.html", self._look(request, ANYBODY), title="Sign in", wrong=wrong,
+        body = self._render("signin.html", self._context(request, ANYBODY), title="Sign in", wrong=wrong,
                             place=query.get("to", "") if place is None else place, late=query.get("late") == "yes")
         return Response(body, 403 if wrong else 200, media_type="text/html", headers={"Cache-Control": "no-store"})
 
@@ -310,10 +310,10 @@ class Site:
         fields = await _form(request)
         if person is None:
             page, _, query = _back(Links(""), fields).lstrip("/").partition("?")
-            return self._stranger(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
-        return await run_in_threadpool(self._obey, self._look(request, person), fields)
+            return self._unauthenticated(request, {**asked_for(page, dict(parse_qsl(query))), "late": "yes"})
+        return await run_in_threadpool(self._run_command, self._context(request, person), fields)
 
-    def _obey(self, look: PageContext, fields: Mapping[str, str]) -> Response:
+    def _run_command(self, look: PageContext, fields: Mapping[str, str]) -> Response:
         try:
             order = order_of(fields)
             if not look.may(order.role):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 GAP: Final = 7.5
 """The minimum distance between markers in percent: their width on the narrowest axis. Closer changes share one."""
-ORDERS_SHOWN: Final = 5
+COMMANDS_SHOWN: Final = 5
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _FORM: Final = "%Y-%m-%dT%H:%MZ"
 _MS: Final = re.compile(r"[0-9]{1,15}")
@@ -96,9 +96,9 @@ def marks_of_minutes(look: PageContext, now_ms: int, minutes: int) -> Markup:
     return marks(look, last_ms - minutes * MINUTE_MS, last_ms)
 
 
-def orders_about(look: PageContext, queue: str) -> list[tuple[str, str, str]]:
+def recent_commands(look: PageContext, queue: str) -> list[tuple[str, str, str]]:
     """Return time, user and text of a queue's latest commands, newest first, including the last pause or resume."""
     about = [one for one in reversed(changes_since(look, 0).changes) if one.fields.get("queue") == queue]
     pause = next((one for one in about if one.what == "SetPaused"), None)
     return [(look.times.day(one.at_ms, look.now.now_ms), words.parts[0], words._replace(who="", about="it").text)
-            for at, one in enumerate(about) if at < ORDERS_SHOWN or one is pause for words in (words_of(one),)]
+            for at, one in enumerate(about) if at < COMMANDS_SHOWN or one is pause for words in (words_of(one),)]

@@ -9,7 +9,7 @@ from markupsafe import Markup
 from callboard.core.monitoring.attention import most_telling
 from callboard.web import charts
 from callboard.web.access import Role
-from callboard.web.failures import acts_of
+from callboard.web.failures import buttons_of
 from callboard.web.headline import sentence, under
 from callboard.web.upcoming import (
     SOON_MINUTES,
@@ -88,7 +88,7 @@ def _urgent(look: PageContext) -> list[Want]:
     found = [Want(f"{group.number} {group.cause.name} failed", f"{group.cause.kind}: {look.message(group)}",
                   "View", href, "fail",
                   charts.marks(group.known.minutes, f"Failures of {group.cause.name} by the minute"),
-                  tuple(acts_of(look, group)))
+                  tuple(buttons_of(look, group)))
              for group in groups[:WANTS_MAX]]
     more = len(groups) - len(found)
     return [*found, Want(f"{more:,} more", f"reason{'s' * (more != 1)}", "See all", href, "fail")] if more else found

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 SOON_S: Final = 1.0
 """The time a request waits for its task to finish."""
-NEWS_S: Final = 60.0
+SHOWN_S: Final = 60.0
 """The time a finished task's outcome stays on the pages."""
 _KEPT_MAX: Final = 5
 
@@ -92,7 +92,7 @@ class Tasks:
         except QueueError as error:  # the next command could not be generated
             task.refused[error.message] += task.total - task.given - task.refused.total()
         finally:
-            task.told_s = time.monotonic() + NEWS_S
+            task.told_s = time.monotonic() + SHOWN_S
             task.over.set()
             self._ended()
 

@@ -17,7 +17,7 @@ from callboard.web.axis import changes_since, link_to, marks, minute_in, sign_of
 from callboard.web.charts import number
 from callboard.web.comparison import SLOWER, Focus, last_steps
 from callboard.web.periods import period_of, scale_of
-from callboard.web.undo import way_back
+from callboard.web.undo import undo_button
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -236,7 +236,7 @@ class _Lines:
     """A builder of rows for changes."""
 
     def __init__(self, look: PageContext, changes: Sequence[Changed], then: Then, cause: Changed | None) -> None:
-        self._look = look
+        self._context = look
         self._newest = {one.subject: one for one in changes}
         self._trouble = then.trouble
         self._cause = cause
@@ -250,9 +250,9 @@ class _Lines:
         return line._replace(kind="cause", note=f"{note}. {found.sign}".strip())
 
     def line(self, found: RankedChange) -> Line:
-        look, one = self._look, found.change
+        look, one = self._context, found.change
         when = look.times.day(one.at_ms, look.now.now_ms)
         was = was_of(one, lambda ms: look.times.day(ms, look.now.now_ms))
         note = was if one is self._cause else ". ".join(filter(None, (was, found.sign)))
         return Line(*sign_of(one), when, link_to(look, one.at_ms // MINUTE_MS), words_of(one).parts, note,
-                    way_back(look, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")
+                    undo_button(look, one) if self._newest[one.subject] is one else None, f"{one.about}, {when}")

@@ -41,7 +41,7 @@ def export(look: PageContext, kind: str) -> Iterator[str]:
     rows = _read(look, ids)
     if kind != "csv":
         return _json(rows)
-    if look.times.is_his:  # the request comes from a browser
+    if look.times.is_local:  # the request comes from a browser
         return _csv((*_FIELDS, "zone"), (_for_a_person(row, look.times) for row in rows))
     return _csv(_FIELDS, ([_cell(value) for value in _plain(row).values()] for row in rows))
 

@@ -69,11 +69,11 @@ def _row(look: PageContext, group: Group) -> Row:
     place = group.cause.place if group.cause.in_code else ""
     return Row(
         group.cause.kind, look.message(group), group.cause.name, place, _when(look, group), group.number,
-        charts.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(acts_of(look, group)),
+        charts.marks(group.known.minutes, f"{group.number} failed"), said, tone, tuple(buttons_of(look, group)),
         look.to.job(group.known.newest.id), look.to.flow(group.remedy.undo) if group.remedy.undo else "")
 
 
-def acts_of(look: PageContext, group: Group) -> list[Ask]:
+def buttons_of(look: PageContext, group: Group) -> list[Ask]:
     """Return the button to retry one job or, once that has succeeded, the rest."""
     if group.tried == "waits" or group.remedy.compensated or not look.may(ORDERS["retry-one"].role):
         return []

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from callboard.core.monitoring.forecast import Backlog, headline
 from callboard.core.monitoring.waiting import Waits, earliest
-from callboard.web.upcoming import empties, reasons_of, stop_told
+from callboard.web.upcoming import describe_stop, empties, reasons_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -51,7 +51,7 @@ def _apart(snapshot: Snapshot, at: Callable[[float], str]) -> str:
     queues = snapshot.status.queues
     keyed = sorted((one for one in queues if one.waits.keys), key=lambda one: -one.waits.limit.jobs)
     keys = tuple(dict.fromkeys(key for one in keyed for key in one.waits.keys))
-    stop = next(filter(None, (stop_told(snapshot, one, at) for one in keyed)), "")
+    stop = next(filter(None, (describe_stop(snapshot, one, at) for one in keyed)), "")
     failed = ", some for one that failed" * any(one.waits.failed_flow for one in queues)
     longest = f"; the longest has waited {age}" if (age := _longest_step(snapshot)) else ""
     said = ""

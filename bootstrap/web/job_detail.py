@@ -89,7 +89,7 @@ class JobOutput(NamedTuple):
     kind: str
 
 
-def said_of(look: PageContext, job_id: str) -> dict[str, Any]:
+def output_of(look: PageContext, job_id: str) -> dict[str, Any]:
     """Return the template's variables for the job's output and admin commands."""
     events = look.reads.get(("events", job_id), lambda: _events(look, job_id))
     orders = [JobOutput(look.times.at(at_ms, "%H:%M:%S"), f"{event.get('by', '')}: {event.get('command', '')}", "order")
@@ -185,9 +185,9 @@ def page(look: PageContext) -> dict[str, Any]:
         "marks": marks(look, scale.start_ms, scale.end_ms),
         "pinned": look.times.at(scale.end_ms, form), "runs": _runs(look, record, scale), "error": error,
         "frames": own_lines(error.traceback), "facts": _facts(look, record),
-        "deeds": [_deed(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
+        "deeds": [_history_row(look, record, entry) for entry in history.entries[-ENTRIES_MAX:]],
         "left_out": [*([f"{earlier:,} earlier lines are left out"] if earlier > 0 else []), *history.left_out],
-        "arguments": _arguments(look, record), **said_of(look, job_id), **_editing(look, found),
+        "arguments": _arguments(look, record), **output_of(look, job_id), **_editing(look, found),
         "stream": look.reads.get(("stream", job_id), lambda: look.kept.streams.read(
             look.client.store, job_id, look.masks)) if look.person.sees else None,
         "job_keys": [(key, look.to.page("work", key=key)) for key in tenant_and_keys(record.gate)[1]],
@@ -261,7 +261,7 @@ bring({"retry-now": Command(Role.OPERATE, _ask_now, gives(_retry_now), lambda to
                             fields: to.job(field(fields, "job")))})
 
 
-def _deed(look: PageContext, record: JobRecord, entry: Entry) -> HistoryRow:
+def _history_row(look: PageContext, record: JobRecord, entry: Entry) -> HistoryRow:
     said = told_entry(entry, record, "" if entry.until_ms is None else look.times.day(entry.until_ms, look.now.now_ms))
     if entry.has_value:
         said += f": {value_text(_step_value(look, record, entry), CALL_MAX) if look.person.sees else HIDDEN}"

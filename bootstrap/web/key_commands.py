@@ -89,7 +89,7 @@ def _next_ms(typed: str, zone_name: str, now_ms: int) -> int:
     return round((today if today.timestamp() * 1000 > now_ms else today + timedelta(days=1)).timestamp() * 1000)
 
 
-def limit_order(fields: Fields) -> SetKeyLimit:
+def limit_command(fields: Fields) -> SetKeyLimit:
     """Build the command from the submitted limits. An empty field is unset. Raises InvalidArgument."""
     running, rate = (number_in(fields, name) if fields.get(name, "").strip() else None for name in ("running", "rate"))
     try:
@@ -108,5 +108,5 @@ bring({
     STOP: Command(Role.OPERATE, _plain(STOP, "Stop"), _stop, _back),
     START: Command(Role.OPERATE, _plain(START, "Start now"), gives(lambda f: StopKey(field(f, "key"), stopped=False)),
                  _back),
-    LIMIT: Command(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_order), _back),
+    LIMIT: Command(Role.OPERATE, _plain(LIMIT, "Set"), gives(limit_command), _back),
 })

@@ -66,16 +66,16 @@ class Times:
     """A formatter of times in the user's zone.
 
     Attributes:
-        is_his: True if the browser sent a known zone. Otherwise times are in UTC.
+        is_local: True if the browser sent a known zone. Otherwise times are in UTC.
     """
 
     def __init__(self, name: str) -> None:
         """Use the time zone that the browser reported."""
         self._zone: tzinfo
         try:  # not cron.zone, which scans all zones for a suggestion: this runs every two seconds
-            self._zone, self.name, self.is_his = ZoneInfo(name), name, True
+            self._zone, self.name, self.is_local = ZoneInfo(name), name, True
         except (KeyError, ValueError, OSError):
-            self._zone, self.name, self.is_his = UTC, "UTC", False
+            self._zone, self.name, self.is_local = UTC, "UTC", False
 
     @classmethod
     def of(cls, request: Request) -> Self:

@@ -14,17 +14,17 @@ from callboard.core.records import JobState
 from callboard.core.text.printable import span
 from callboard.web import charts
 from callboard.web.access import Role
-from callboard.web.axis import orders_about
+from callboard.web.axis import recent_commands
 from callboard.web.commands import ORDERS, Ask
 from callboard.web.upcoming import (
     MINUTE_MS,
     SOON_MINUTES,
+    describe_stop,
     empties,
     empty_at,
     outlook,
     pace_of,
     reasons_of,
-    stop_told,
     stuck_of,
     waiting_told,
 )
@@ -152,7 +152,7 @@ def page(look: PageContext) -> dict[str, Any]:
         "ordered": ", ".join(f"{slots:,} on {'each node' if node == '*' else node}" for node, slots in
                              sorted(queue.ordered.items())), "unscale": ORDERS["unscale"].ask({"queue": name}),
         "running": [look.line(one, _since(look, one)) for one in details.running],
-        "nexts": [look.line(one, _waits(look, one)) for one in details.nexts], "orders": orders_about(look, name),
+        "nexts": [look.line(one, _waits(look, one)) for one in details.nexts], "orders": recent_commands(look, name),
     }
 
 
@@ -199,7 +199,7 @@ def _sentence(look: PageContext, queue: QueueView, reason: Stuck | None, minutes
         return f"{waits}{runs if queue.running else ''}."
     some = f", {queue.waits.limit.jobs:,} of them" if queue.ready else ""
     why = f"{some} for {queue.waits.limits}" if queue.waits.keys else ""
-    goes = stop_told(look.now, queue, lambda minutes: empty_at(look, minutes)) or (
+    goes = describe_stop(look.now, queue, lambda minutes: empty_at(look, minutes)) or (
         f"it grows by {queue.grows:,} a minute" if queue.grows else
         f"at this pace it is empty at {empty_at(look, minutes)}" if minutes is not None else "")
     return f"{wait} in {queue.queue}{why}{'; ' * bool(goes)}{goes}."

@@ -49,7 +49,7 @@ class Serving(NamedTuple):
     started: Started | None
 
 
-def way_back(look: PageContext, one: Changed) -> Ask | None:
+def undo_button(look: PageContext, one: Changed) -> Ask | None:
     """Return the undo button for a subject's latest change, or None if nothing can be undone."""
     place = {name: look.query[name] for name in _PLACE if name in look.query}
     if one.what == DEPLOY:

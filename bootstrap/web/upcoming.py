@@ -57,7 +57,7 @@ def reasons_of(snapshot: Snapshot) -> dict[str, Stuck]:
     return {one.queue: one for one in reversed(stuck_of(snapshot)) if one.kind != "step"}
 
 
-def stop_told(snapshot: Snapshot, queue: QueueView, at: Callable[[float], str]) -> str:
+def describe_stop(snapshot: Snapshot, queue: QueueView, at: Callable[[float], str]) -> str:
     """Describe a timed stop of a key that the queue's jobs wait for. `at` formats minutes from now."""
     ends = [(one.until_ms, one.key) for one in queue.stopped if one.until_ms is not None]
     if not ends:
@@ -80,7 +80,7 @@ def outlook(snapshot: Snapshot, queue: QueueView, reason: Stuck | None, at: Call
         return {"paused": "paused", "stopped": f"{reason.about} is stopped", "limit": f"{reason.about} lets none run",
                 }.get(reason.kind) or (f"no node knows {reason.name}" if reason.name else "no node serves it")
     minutes = empties(snapshot, queue)
-    return stop_told(snapshot, queue, at) or (f"grows by {queue.grows:,} a minute" if queue.grows else (
+    return describe_stop(snapshot, queue, at) or (f"grows by {queue.grows:,} a minute" if queue.grows else (
         f"empty at {at(minutes)}" if minutes is not None and minutes >= 1 else ""))
 
 

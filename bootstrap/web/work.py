@@ -56,7 +56,7 @@ def _toast(look: PageContext, uses: KeyUses) -> tuple[str, Ask | None] | None:
     undo = key_commands.undo(query)
     try:
         check_key_name(name)
-        was = key_commands.limit_order(undo.fields)
+        was = key_commands.limit_command(undo.fields)
     except InvalidArgument:
         return None
     view, stop = uses.view(name), own_stop(name, uses.keys)
