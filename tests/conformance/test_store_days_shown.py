@@ -357,7 +357,7 @@ def test_bad_children_are_one_cause_whose_buttons_retry_the_topmost_parents(days
         assert "`callboard failed retry a`" in days.why(job_id).sentence
     for page in (days.page("job", id=f"{pages}~jobs~1"), days.page("workflow", id=pages)):
         assert re.findall(">(Retry[^<]*)</button>", page) == ["Retry parent shown.folder"]
-    assert heading(days.page("failures")) == "6 jobs failed for good, for 1 reason."
+    assert heading(days.page("failures")) == "6 jobs failed permanently, for 1 reason."
     (cause,) = causes(days)
     BAD_PAGES.clear()
     days.board.give("retry-one", cause=cause)

@@ -98,4 +98,4 @@ def test_notes_that_can_not_be_read_are_said_to_be_left_out(rig: Rig):
     rig.store.note_minute("odd", 120_000, b"\x01")
     hour = read_period(rig.store, HOUR)
     assert (hour.total.runs().completed, hour.left_out) == (
-        20, ("Notes of the history that can't be read are left out: 2.",))
+        20, ("History entries that can't be read are left out: 2.",))

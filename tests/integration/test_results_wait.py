@@ -132,7 +132,7 @@ def test_a_job_that_does_not_end_in_time(bench, wait):
 def test_a_job_that_failed_says_why_in_text(bench, wait):
     bench.push("j")
     bench.run(OutcomeKind.FAILED, error=encode_error(ErrorRecord("ValueError", "no such order", "Traceback ...")))
-    with pytest.raises(JobFailed, match="failed for good: ValueError: no such order") as found:
+    with pytest.raises(JobFailed, match="failed permanently: ValueError: no such order") as found:
         wait(bench.store, "j", 0)
     assert (found.value.kind, found.value.traceback, found.value.job) == ("ValueError", "Traceback ...", "j")
 
@@ -147,7 +147,7 @@ def test_a_cancelled_job(bench):
 def test_a_damaged_error_is_no_reason_to_hide_the_failure(bench):
     bench.push("j")
     bench.run(OutcomeKind.FAILED, error=b"\xc1")
-    with pytest.raises(JobFailed, match="failed for good"):
+    with pytest.raises(JobFailed, match="failed permanently"):
         wait_result(bench.store, "j", 0)
 
 

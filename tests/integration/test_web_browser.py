@@ -120,7 +120,7 @@ def retries_one_and_then_the_rest(window, place):
     window.until("tr:first-child .next", "One was tried: it works.")
     window.click("tr:first-child button", "Retry the other 11")
     window.click("dialog button", "Retry the other 11")
-    window.until("h1", "3 jobs failed for good, for 1 reason.")
+    window.until("h1", "3 jobs failed permanently, for 1 reason.")
 
 
 def scales(window, url, place):
@@ -128,7 +128,7 @@ def scales(window, url, place):
     window.click("label", "4")
     window.click(".choices button", "Set")
     place.until("the node has four slots", lambda status: queue_of(status, "emails")["slots"] == 4)
-    window.click("button", "Lift this order")
+    window.click("button", "Clear override")
     place.until("the node has its own two", lambda status: queue_of(status, "emails")["slots"] == 2)
 
 

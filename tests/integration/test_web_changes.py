@@ -80,7 +80,7 @@ def test_each_span_comes_to_the_same_minute_and_a_calm_one_says_so(board, now):
     assert "dotted: the week before" in board.page("changes", span="week")
     assert headline(board, at=(now - 30) * 60_000) == f"At {clock(now - 30)}, nothing began to go wrong."
     old = board.page("changes", at=(now - 3 * DAY) * 60_000, span="hour")
-    assert "No node has noted how it was" in old
+    assert "No node recorded statistics for" in old
     assert "Version 2.13.2 came" in read(old)
     assert ">Hour<" not in old
 

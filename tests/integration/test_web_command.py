@@ -38,7 +38,7 @@ def sign_in(url, name, password):
 def test_elsewhere_than_here_it_wants_to_know_who_comes(place, address):
     done = place.run("web", "--address", address)
     assert done.code == 2
-    assert "nobody would ask who comes" in done.err
+    assert "has no authentication" in done.err
     node = place.run("node", "--web", "--app", "shop", CALLBOARD_WEB_ADDRESS=address)
     assert node.code == 2
 
@@ -52,7 +52,7 @@ def test_it_says_what_is_wrong(place, users):
     users.chmod(0o600)
     users.write_text("ada operate secret\n")
     done = place.run("web", "--users", str(users))
-    assert "line 1: that is no password's hash" in done.err
+    assert "line 1: that is not a password hash" in done.err
     assert "secret" not in done.err
     with board(place) as url:
         port = re.search(r":(\d+)/", url)[1]
@@ -82,7 +82,7 @@ def test_signing_in(place, users):
         for name, password in (("ada", "eve's password"), ("nobody", ""), ("", ""), ("ada", "x" * 50_000)):
             code, cookie, text = sign_in(url, name, password)
             assert (code, cookie) == (403, "")
-            assert "don't belong together" in text
+            assert "Wrong name or password" in text
         _, ada, _ = sign_in(url, "ada", "ada's password")
         _, eve, _ = sign_in(url, "eve", "eve's password")
         assert "ada <i>operator</i>" in ask(url, Cookie=ada)[2]

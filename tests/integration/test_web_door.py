@@ -215,7 +215,7 @@ def test_an_order_after_the_session_ran_out(serve, users):
     board = serve(web_users=str(users))
     asked = board.post("/order", data=PAUSE, headers=OURS).headers["location"]
     page = board.get(urljoin("/order", asked)).text
-    assert "your order was not given" in page
+    assert "your command was not run" in page
     assert 'name="to" value="queue?name=emails"' in page
     assert board.post("/order", data={"order": "x"}, headers=OURS).headers["location"] == "./sign-in?late=yes"
 
@@ -233,7 +233,7 @@ def test_a_users_file_that_became_wrong_says_so(serve, users):
     ada = cookie_of(sign_in(board))
     users.write_text("ada operate\nada operate secret\n")
     answer = board.get("/", headers=ada)
-    assert (answer.status_code, "line 2: that is no password's hash" in answer.text) == (503, True)
+    assert (answer.status_code, "line 2: that is not a password hash" in answer.text) == (503, True)
     assert "secret" not in answer.text
 
 

@@ -110,5 +110,5 @@ def test_a_workflow_s_drawing_is_open_to_screen_readers():
 def test_buttons_tell_what_they_are_about_and_a_reader_why_he_has_none(board, url):
     assert re.findall(r'<button[^>]*aria-label="([^"]*)"', board.page("schedule")) == [
         "Run now: books", "Pause: books", "Remove: books"]
-    assert "orders need the role operate" in Board(url, "read").page("schedule")
-    assert "orders need the role" not in board.page("schedule")
+    assert "admin commands need the role operate" in Board(url, "read").page("schedule")
+    assert "admin commands need the role" not in board.page("schedule")

@@ -92,7 +92,7 @@ def test_a_stop_is_put_off_and_ended_and_each_can_be_taken_back(board):
 
 
 def test_other_numbers_can_be_taken_back(board):
-    for key, had in (("stripe", "3 at once"), ("account:*", "no numbers of its own")):
+    for key, had in (("stripe", "3 at once"), ("account:*", "no limit of its own")):
         before = board.client.store.key_limits()
         page = press(board, board.page("work", key=key), "Set", running="1,000", rate="9", per_s="60")
         assert f"{key} has 1,000 at once, 9 in 60 s now; it had {had}." in page

@@ -70,7 +70,7 @@ def test_jobs_behind_a_limit_of_0_wait_for_a_person(board, node, capsys):
     assert 'href="/work?key=stripe"' in page
     assert re.search(r"All queues 200 .* charges 200 [\d.]+ m?s 0 of 2 stripe lets none run", read(page))
     own = read(board.page("queue", name="charges"))
-    assert re.search(r"200 wait for stripe 200 .* 200 wait for room under stripe \(stopped\) longest: \d", own)
+    assert re.search(r"200 wait for stripe 200 .* 200 wait for the limit of stripe \(stopped\) longest: \d", own)
     assert all(said in text for text in in_terminals(board, capsys))
     note_waiting(node.store)
     (minute,) = node.store.minutes(0, 1 << 40)
@@ -126,7 +126,7 @@ def test_among_many_queues_the_paused_one_is_named_and_the_quiet_one_is_found(bo
     assert wants.endswith("zebra is paused 1 job waits Resume 209 more of these See all")
     assert 'href="/queue?q="' in page
     assert board.page("queue", q="").count('href="/queue?name=') == 231
-    assert read(board.page("queue", q="", stuck="yes"), "h1") == "229 of 231 queues waiting for a person."
+    assert read(board.page("queue", q="", stuck="yes"), "h1") == "229 of 231 queues needing attention."
     assert re.findall(r'href="/queue\?name=([^"]*)', board.page("queue", q="EBR")) == ["zebra"]
     reader = Board(url, "read")
     assert "Resume" not in reader.page()

@@ -184,7 +184,7 @@ def test_orders_are_asked_about_given_and_told_with_the_user_s_name(board, caplo
 def test_a_cron_entry_rests_until_somebody_resumes_it(board):
     fill(board.client.store)
     assert "Every 5 minutes" in board.page("schedule")
-    assert "What comes due until somebody resumes it never runs." in board.give("pause-entry", entry=EVIL).text
+    assert "Runs that fall due while it is paused are skipped." in board.give("pause-entry", entry=EVIL).text
     assert board.give("pause-entry", entry=EVIL, sure="yes").headers["location"] == "/schedule"
     page = board.page("schedule")
     assert "<b>paused</b>" in page
@@ -281,11 +281,11 @@ def test_a_search_says_what_it_looked_at_and_goes_on(board, monkeypatch):
     assert "u50@x" in board.http.get(older).text
     some = board.page("jobs", q="state:delayed to:u11*@x")
     assert "11 jobs match." in some
-    assert "All 120 delayed jobs were looked at." in some
+    assert "All 120 delayed jobs were searched." in some
     monkeypatch.setattr("callboard.web.search.LOOKS_S", -1.0)
     monkeypatch.setattr("callboard.web.search._SLICE", 50)
     board.site._reads.renew()
-    assert "jobs were looked at; there are more" in board.page("jobs", q="state:delayed to:u11*")
+    assert "jobs were searched; there are more" in board.page("jobs", q="state:delayed to:u11*")
 
 
 def test_ready_jobs_are_shown_queue_by_queue(board):

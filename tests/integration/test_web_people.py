@@ -195,7 +195,7 @@ def test_a_page_whose_board_is_gone_says_since_when_it_is_old(window, client, mo
     with served(board_of(client, "read")) as url:
         window.open(url)
         window.until(".live", "Live")
-    window.until("#old", "The board does not answer.")
+    window.until("#old", "The dashboard does not answer.")
     assert window.one(".live").text.startswith("Not live since ")
     assert window.run("return document.title").startswith("Not live")
     with served(board_of(client, "read"), url.split("/")[2]):

@@ -64,7 +64,7 @@ def test_a_search_goes_on_until_it_has_shown_each_job_that_matches(board, state)
     ids = board.client.queue.push_many(map(mail.bind, range(320)))
     first = board.page("jobs", q=f"{state}number:319")
     assert "No match so far." in first
-    assert "100 " + state[6:] + "jobs were looked at; there are more" in first
+    assert "100 " + state[6:] + "jobs were searched; there are more" in first
     assert walk(board, f"{state}number:319")[0] == ids[-1:]
     assert walk(board, f"{state}name:search.mail")[0] == ids, "also those behind the first 50 that match"
 

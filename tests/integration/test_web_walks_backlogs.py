@@ -58,7 +58,7 @@ def test_one_retry_and_then_the_rest(walk):
     node.end("refunds", 1)
     window.click("button", "Retry the other 119")
     window.click("dialog button", "Retry the other 119")  # the answer to its question
-    window.until("h1", "No job is on the failed list.")
+    window.until("h1", "There are no failed jobs.")
     assert node.store.counts(["refunds"])[0].ready == 119
 
 
