@@ -1,4 +1,4 @@
-"""In-process notifications ("bells"). One thread, never the notifier's, calls all listeners of a topic.
+"""In-process notifications. One thread, never the notifier's, calls all listeners of a topic.
 
 That is the thread of `Notifier`. A thread that receives notifications from other processes can use `Listeners`
 directly,

@@ -1,4 +1,4 @@
-"""Notifications ("bells") between one user's processes on one machine: a datagram to each listener's socket.
+"""Notifications between one user's processes on one machine: a datagram to each listener's socket.
 
 They are only hints. Each listener is a socket file, named after its topic, in a private directory. A notification sends
 one byte to each socket of the topic. Other users' processes get none, and a full socket has already been notified.

@@ -1,6 +1,7 @@
 """The cluster backend on any job store's database: terms, locks, members and broadcasts are key-value entries.
 
 The decisions are in `core/kv/leases.py` and `broadcasts.py`. This module has the reads, writes and polling.
+It also keeps a membership renewed (`RenewedMembership`).
 """
 
 from __future__ import annotations
@@ -93,7 +94,7 @@ class _Read(NamedTuple):
 
 
 class KvCluster(ClusterBase):
-    """A `callboard.core.ports.ClusterBackend` on key-value entries ("notes").
+    """A `callboard.core.ports.ClusterBackend` on key-value entries.
 
     A subclass opens the store, creates the follower, and closes both.
     """

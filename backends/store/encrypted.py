@@ -1,15 +1,16 @@
-"""A store whose rows keep jobs' data sealed: arguments, results and errors can be read and made with the key alone.
+"""A store wrapper that encrypts job data: only key holders can read or create arguments, results and errors.
 
-Stands before any store, which sees opaque bytes in their place. Each piece is bound to its job's id and to what it is,
-so that none can be put in another's place. Names, queues, options, progress and times stay readable.
+The wrapped store sees opaque bytes. Each value is bound to its job's id and to its purpose, so values can't be swapped.
+Names, queues, options, progress and times stay readable.
 
-A piece is SEALED, the key's id (4 bytes), a random salt (16), and what AES-256-GCM makes of the data with a key of this
-piece's own: HMAC-SHA256 of the salt by the payload key. So no nonce is used twice with a key, however many pieces there
-are.
+An encrypted value is SEALED, the key id (4 bytes), a random salt (16), and the AES-256-GCM ciphertext. Each value has
+its own key, the HMAC-SHA256 of the salt under the payload key, so no nonce is used twice with one key.
 
-Arguments are bound to their job's name, too: `keep(path)` can't be made `delete(path)`. Their salt is not random: it is
-NAMED, then a mac of the name, the place and the arguments by the payload key. Stored jobs may have been sealed by a
-version that bound no name: NAMED tells the two apart.
+Arguments are also bound to the job's name, so `keep(path)` can't be turned into `delete(path)`. Their salt is NAMED
+followed by a MAC of the name, purpose, owner and arguments under the payload key. NAMED distinguishes them from
+arguments stored by versions that did not bind the name.
+
+In a workflow's own body, only the tags are encrypted.
 """
 
 from __future__ import annotations
@@ -61,19 +62,19 @@ if TYPE_CHECKING:
 
 _PLAIN: Final = "t"
 _SEALED: Final = "T"
-"""Their keys in a body."""
+"""The keys of the plain and the encrypted tags in a workflow's body."""
 _WHAT: Final = "tags"
 _KEY_ID, _SALT, _TAG = KEY_ID_BYTES, 16, 16
 _HEAD: Final = len(SEALED) + _KEY_ID + _SALT
 _NONCE: Final = bytes(12)
 _KINDS: Final = frozenset({*OF_USERS, DEBOUNCED})
-"""Of notes whose data are sealed."""
+"""The kinds of key-value entries whose data is encrypted."""
 _NAMED: Final = b"name"
-"""A random salt begins so once in four billion times."""
+"""The prefix of name-bound salts. One random salt in four billion has it too."""
 
 
 def seal_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
-    """A workflow's body for the store. Raises CodecError, PayloadTooLarge."""
+    """Encrypt the tags in a workflow's body. Raises CodecError or PayloadTooLarge."""
     if not (sealing.seals and may_have_tags(body)):
         return body
     found: dict[str, Any] = decode(body)
@@ -84,7 +85,7 @@ def seal_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
 
 
 def open_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
-    """The body as it was pushed; as it is stored, without tags, for who can't open them."""
+    """Decrypt the tags in a workflow's body. If that fails, return the stored body, which shows no tags."""
     if encode(_SEALED) not in body:
         return body
     try:
@@ -100,16 +101,16 @@ def open_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
 
 
 class OtherKey(CodecError):
-    """This process can't open it, and one with another setting can."""
+    """Raised when this process can't decrypt a value that one with another payload key setting can."""
 
 
 class Encryptor:
-    """Seals and opens pieces."""
+    """Encryption and decryption of single values."""
 
     def __init__(self, keys: PayloadKeys) -> None:
-        """Raises UsageError where the package `cryptography` is missing."""
+        """Load the keys. Raises UsageError if the package `cryptography` is missing."""
         try:
-            from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - only who has a payload key needs it
+            from cryptography.exceptions import InvalidTag  # noqa: PLC0415 - needed only with a payload key
             from cryptography.hazmat.primitives.ciphers.aead import AESGCM  # noqa: PLC0415 - as above
         except ImportError as error:
             raise not_installed("a payload key needs", "cryptography", "sealing", error) from error
@@ -122,24 +123,24 @@ class Encryptor:
         self.seals = "" if self._first is None else mark(self._first[0])
 
     def seal_body(self, job: NewJob, what: str, owner: str) -> bytes:
-        """A job's arguments, for a job of this name alone; equal ones of one owner become equal pieces."""
+        """Encrypt a job's arguments, bound to its name. The same input always gives the same ciphertext."""
         if self._first is None:
             return job.body
         salt = _named_salt(self._first[1], job.body, job.name, what, owner)
         return self._piece(*self._first, salt, job.body, f"{what}\0{owner}")
 
     def open_body(self, data: bytes, name: str, what: str, owner: str) -> bytes:
-        """The arguments of a job of this name. Raises as `open`."""
+        """Decrypt arguments and check that they belong to a job of this name. Raises the same as `open`."""
         body, salt = self.open(data, what, owner), data[_HEAD - _SALT : _HEAD]
         if data is body or not salt.startswith(_NAMED):
-            return body  # not sealed, or by a version that did not bind the name
+            return body  # not encrypted, or by a version that did not bind the name
         key = self._keys[data[len(SEALED) : len(SEALED) + _KEY_ID]]
         if not hmac.compare_digest(salt, _named_salt(key, body, name, what, owner)):
             raise CodecError(f"the {what} of job {owner!r} were sealed for a job of another name than {name!r}")
         return body
 
     def seal(self, data: bytes, what: str, owner: str) -> bytes:
-        """With the first key; as it is where nothing is sealed yet."""
+        """Encrypt with the first key, or return the data unchanged if encryption is not on yet."""
         if self._first is None:
             return data
         return self._piece(*self._first, os.urandom(_SALT), data, f"{what}\0{owner}")
@@ -149,11 +150,11 @@ class Encryptor:
         return SEALED + key_id + salt + made
 
     def open(self, data: bytes, what: str, owner: str) -> bytes:
-        """What was sealed.
+        """Decrypt a value.
 
         Raises:
-            OtherKey: Raised when it was sealed with another key, or is not sealed.
-            CodecError: Raised when it was sealed for another place, or was changed.
+            OtherKey: It was encrypted with another key, or is not encrypted.
+            CodecError: It was modified, or encrypted for another owner or purpose.
         """
         if not data.startswith(SEALED):
             if self._plain:
@@ -166,11 +167,11 @@ class Encryptor:
         try:
             return bytes(self._of(key, data[_HEAD - _SALT : _HEAD]).decrypt(
                 _NONCE, data[_HEAD:], f"{what}\0{owner}".encode()))
-        except (self._invalid, ValueError) as error:  # ValueError: cut short
+        except (self._invalid, ValueError) as error:  # ValueError: truncated
             raise CodecError(f"the {what} of job {owner!r} were changed, or put in another's place") from error
 
     def digests(self, data: bytes) -> list[bytes]:
-        """See `KeyFingerprints`. Without a key nobody can try whether a text is behind one."""
+        """Return the data's digests; see `KeyFingerprints`. Testing a guess against a keyed one needs the key."""
         keyed = [hmac.digest(key, b"callboard digest 1\0" + data, "sha256") for key in self._keys.values()]
         plain = [sha256(data).digest()] if self._plain else []
         return [*plain, *keyed] if self._first is None else [*keyed, *plain]
@@ -189,12 +190,12 @@ def _sealed_as(kind: str) -> str:
 
 
 def _in(row: ScheduleRow, step: NewJob) -> str:
-    """Whose the arguments of a job in an entry's workflow are. No entry's name has a blank."""
+    """Return the owner of a job's arguments in a scheduled workflow. Schedule names contain no spaces."""
     return f"{row.name} {step.id}"
 
 
 class _Encrypted:
-    """What has data of jobs in it; everything else is the store's own."""
+    """A wrapper of the store methods that carry job data. All others are delegated unchanged."""
 
     def __init__(self, inner: JobStore, sealer: Encryptor) -> None:
         self._inner = inner
@@ -207,7 +208,7 @@ class _Encrypted:
     # Producers and schedules
 
     def _job(self, job: NewJob) -> NewJob:
-        if job.name == FLOW_NAME:  # names and numbers of steps, which the leader reads whatever keys it has
+        if job.name == FLOW_NAME:  # step names and numbers, which the leader must read whatever its keys
             return replace(job, body=seal_tags(self.sealing, job.id, job.body))
         return replace(job, body=self.sealing.seal_body(job, "arguments", job.id))
 
@@ -245,7 +246,7 @@ class _Encrypted:
         return self._inner.sync_schedules(program, [self._sealed_row(row) for row in rows])
 
     def _sealed_row(self, row: ScheduleRow) -> ScheduleRow:
-        """An unchanged entry is the same again, and is not written."""
+        """Encrypt a schedule deterministically, so that an unchanged one is not rewritten."""
         seal = self.sealing.seal_body
         return row._replace(job=replace(row.job, body=seal(row.job, "schedule", row.name)),
                             steps=tuple(replace(one, body=seal(one, "schedule", _in(row, one))) for one in row.steps))
@@ -261,7 +262,7 @@ class _Encrypted:
         return {place: data and self.sealing.open(data, "result", id_in_step(step_id, place))
                 for place, data in found.items()}
 
-    # Notes
+    # Key-value entries
 
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
         return self._inner.note([
@@ -282,7 +283,7 @@ class _Encrypted:
             for ask, some in zip(asks, found.notes, strict=True)))
 
     def _note(self, kind: str, note: KvEntry) -> KvEntry:
-        """What can't be opened is there all the same; whoever decodes it hears that it is sealed."""
+        """Decrypt an entry. If that fails, substitute a marker whose decoding reports that it is encrypted."""
         opened = partial(self.sealing.open, note.data, _sealed_as(kind), note.id)
         return note._replace(data=self._as_it_is(opened, WITHHELD))
 
@@ -305,9 +306,10 @@ class _Encrypted:
         return self._inner.hear(session, pool, tell)
 
     def _taken(self, session: SessionId, jobs: Sequence[TakenJob]) -> TakenJobs:
-        """What was tampered with goes to the failed list at once, and says why: an operator may retry it.
+        """Decrypt fetched jobs. Tampered ones fail permanently with the reason, and an operator may retry them.
 
-        What another node may open keeps its seal: this one hands it back (`core/storage/key_fingerprints.py`).
+        Jobs that another node may be able to decrypt stay encrypted, and this node releases them
+        (`core/storage/key_fingerprints.py`).
         """
         opened: list[TakenJob] = []
         refused: list[Outcome] = []
@@ -338,7 +340,7 @@ class _Encrypted:
     # Reading
 
     def _readable(self, data: bytes | None, what: str, owner: str) -> bytes | None:
-        """An error of the store's own is not sealed; what can't be opened is shown as what it is."""
+        """Decrypt an error, or return one that says why that failed. Errors written by the store are not encrypted."""
         if data is None or not data.startswith(SEALED):
             return data
         try:
@@ -347,7 +349,7 @@ class _Encrypted:
             return encode_error(ErrorRecord("Unsealed", str(error)))
 
     def _as_it_is(self, read: Callable[[], bytes], data: bytes) -> bytes:
-        """Opened, or as it is: whoever decodes it says that it is no data of ours, and the job's rest can be seen."""
+        """Return `read()`, or `data` if decryption fails: decoding reports that, and the other fields stay visible."""
         try:
             return read()
         except CodecError:
@@ -370,7 +372,7 @@ class _Encrypted:
         return found and self._record(found)
 
     def body_to_run(self, record: JobRecord) -> bytes:
-        """The arguments of a job of `job`, as a node would take them. Raises as `Encryptor.open_body`."""
+        """Return a job's arguments as a node would fetch them. Raises the same as `Encryptor.open_body`."""
         found = self._inner.job(record.id)
         return b"" if found is None else self.sealing.open_body(found.body, found.stored_name, "arguments", found.id)
 
@@ -405,7 +407,7 @@ class _Encrypted:
 
 
 class _Joining(_Encrypted):
-    """Before a store that can push in a caller's transaction."""
+    """The wrapper for stores that can push in the caller's transaction."""
 
     def push_within(self, jobs: Sequence[NewJob], connection: object) -> PushReceipt:
         inner = cast("Any", self._inner)
@@ -417,7 +419,7 @@ class _Joining(_Encrypted):
 
 
 class _Ahead(_Encrypted):
-    """Before a store that prepares a batch while it waits for the one before."""
+    """The wrapper for stores that prepare the next batch while the previous one is in flight."""
 
     def push_in_turn(self, batches: Iterable[Sequence[NewJob]]) -> Iterator[PushReceipt]:
         inner = cast("Any", self._inner)
@@ -425,10 +427,10 @@ class _Ahead(_Encrypted):
 
 
 def sealed(store: JobStore, keys: PayloadKeys) -> JobStore:
-    """The store, with what jobs carry sealed; the store itself where there is no key.
+    """Wrap a store so that job data is encrypted. Without keys, return the store itself.
 
     Raises:
-        UsageError: Raised when the package `cryptography` is missing.
+        UsageError: The package `cryptography` is missing.
     """
     if not keys:
         return store

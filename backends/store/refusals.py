@@ -1,4 +1,4 @@
-"""What every store refuses, in the same words: errors to raise, and checks of what operators give."""
+"""Errors and argument checks that all stores share."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ if TYPE_CHECKING:
     from callboard.core.records import PoolReport, TermClaim, Token
 
 LOOK_AT: Final = 10_000
-"""Rows that one page in order looks at, and how many of them at a time."""
+"""The most rows scanned for one page of `in_order`. `LOOK_AT_ONCE` is the most per read."""
 LOOK_AT_ONCE: Final = 1_000
 PLANS_MAX: Final = 1_000
-"""Where there are no more workflows, each is looked at, rather than jobs of all kinds for those among them."""
+"""Up to this many workflows are read one by one. With more, jobs of all kinds are scanned for them."""
 ENDED: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.CANCELLED})
 ORDERED: Final = ENDED | {JobState.WAITING, JobState.DELAYED, JobState.READY}
-"""States whose jobs have an order of their own."""
+"""States whose jobs have a natural sort order."""
 
 
 def name_taken(node: str, pid: int, host: str, ttl_s: float) -> Conflict:
-    """Return the error for a node whose name a living one has, of which the rest is told."""
+    """Return the error for a name in use by a live node, which the other arguments describe."""
     return Conflict(f"a node named {node} is alive already (pid {pid} on {host or 'an unnamed host'}); give this one "
                     f"another name, or wait until the leader has ended that session ({ttl_s:g} s after its last sign "
                     "of life)")
@@ -48,12 +48,12 @@ def session_ended(session: int) -> SessionEnded:
 
 
 def stale_epoch(number: int, owner: str) -> StaleEpoch:
-    """Return the error for a leader that is none any more; the epoch is the store's."""
+    """Return the error for a deposed leader. The arguments are the store's current epoch."""
     return StaleEpoch(f"the epoch is not the store's epoch {number} of {owner}; this node leads no more")
 
 
 def other_cluster(claim: TermClaim, cluster_id: str, backend: str) -> TermRefused:
-    """Return the error for a term of another cluster than the one that the store obeys."""
+    """Return the error for a term from a cluster that does not own the store."""
     return TermRefused(f"the store belongs to cluster {cluster_id} on {backend}, not to {claim.cluster_id} on "
                        f"{claim.backend}; `callboard cluster adopt` hands it over")
 
@@ -69,12 +69,12 @@ def no_job(job_id: str) -> NotFound:
 
 
 def not_failed(job_id: str) -> NotFound:
-    """Return the error for an id that is not on the failed list."""
+    """Return the error for an id that no failed job has."""
     return NotFound(f"no failed job {job_id!r}", job=job_id)
 
 
 def ran_again(job_id: str, token: Token | None) -> Conflict:
-    """Return the error for a failed job that is not the one which its operator looked at."""
+    """Return the error for a failed job that has run again since the operator read it."""
     return Conflict(f"job {job_id} has run again since (its token is {token}); look at it again", job=job_id)
 
 
@@ -84,12 +84,12 @@ def key_held(job_id: str, holder: str, key: str | None) -> Conflict:
 
 
 def not_fresh() -> Conflict:
-    """Return the error for jobs that were all to be new."""
+    """Return the error for a push of jobs that must all be new, when one exists."""
     return Conflict("one of the jobs is there already, and none was pushed")
 
 
 def check_order(state: JobState, queue: str | None, limit: int) -> None:
-    """Raise InvalidArgument unless jobs of this state have an order of their own; see `BoardStore.in_order`."""
+    """Raise InvalidArgument unless jobs of this state have a natural sort order; see `BoardStore.in_order`."""
     check_page(limit)
     if state not in ORDERED:
         raise InvalidArgument(f"{state.name.lower()} jobs have no order of their own: use `jobs`")
@@ -105,7 +105,7 @@ def check_workflows(state: JobState, limit: int) -> None:
 
 
 def no_page_mark(job_id: str) -> NotFound:
-    """Return the error for a page that is to begin behind an unknown job."""
+    """Return the error for a page cursor that names an unknown job."""
     return NotFound(f"no job {job_id!r} to page on from", job=job_id)
 
 
@@ -124,13 +124,13 @@ def pool_view(report: PoolReport, held: Mapping[str, int]) -> PoolView:
 
 
 def spoiled(what: str) -> StoreError:
-    """The store's own record, on which all acts depend, can't be ours."""
+    """Return the error for corrupt store metadata, on which all operations depend."""
     return StoreError(f"the job store's own record says {what}, which callboard never writes: another program changed "
                       "it, or the disk is failing; restore the store from a copy")
 
 
 def too_old(name: str, *, begun: bool) -> SchemaTooOld:
-    """The store has the format of an older version; begun: a migration of it has not ended."""
+    """Return the error for an old store format. `begun` means that a migration is incomplete."""
     if begun:
         return SchemaTooOld(f"job store {name}: it is half migrated; wait for `callboard migrate`, or run it again")
     return SchemaTooOld(f"job store {name}: it has the format of an older version; stop all nodes, take a backup, and "
@@ -138,24 +138,24 @@ def too_old(name: str, *, begun: bool) -> SchemaTooOld:
 
 
 def never_released(name: str, version: int) -> StoreError:
-    """The store has a format that only builds between two releases wrote."""
+    """Return the error for a format that only unreleased builds wrote."""
     return StoreError(f"job store {name}: it has schema version {version}, which was never released and can't be "
                       "migrated; let the build that wrote it finish its jobs, and begin with an empty store")
 
 
 def too_new(name: str, has: int, known: int) -> SchemaTooNew:
-    """A newer version has changed what this one needs."""
+    """Return the error for an incompatible format of a newer version."""
     return SchemaTooNew(f"job store {name}: has schema version {has}, this callboard knows {known}; upgrade callboard "
                         "on this machine")
 
 
 def unreadable_version(name: str) -> StoreError:
-    """Where its version should be stands no number."""
+    """Return the error for a schema version that is not a number."""
     return StoreError(f"job store {name}: its schema version can't be read; restore it from a copy")
 
 
 def may_not_create(name: str, cause: BaseException) -> StoreError:
-    """The database has no tables, and its user no right to make them."""
+    """Return the error for missing tables that the database user may not create."""
     return StoreError(f"job store {name}: its tables are missing, and this user may not make them; run `callboard "
                       "migrate` as a user who may", cause=cause)
 

@@ -1,4 +1,4 @@
-"""The base of all etcd operations ("acts"): the installation's keys and id, leases, and transaction results."""
+"""The base of all etcd operations: the installation's keys and id, leases, and transaction results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the memory store's acts share: the table, its lock, its clock and its bells."""
+"""The state that the memory store's operations share: table, lock, clock and notifier."""
 
 from __future__ import annotations
 
@@ -28,16 +28,19 @@ if TYPE_CHECKING:
 
 
 class MemoryBase:
-    """Every public act takes the lock once; bells are rung under it, and heard on their own thread."""
+    """The base of all operations.
+
+    Each takes the lock once and notifies under it. Listeners run on the notifier's thread.
+    """
 
     def __init__(self, max_jobs: int, clock: Clock, aging_s: float, retention: Retention) -> None:
-        """An empty store."""
+        """Create an empty store."""
         self._lock = threading.Lock()
         self._clock = clock
         self._anchor = drop_anchor("", clock.boot_s(), clock.wall_s())
         self._max_jobs = max_jobs
         self._bells = Notifier("callboard-memory-bells")
-        self._table = Table(aging_s, retention, lambda topic: self._bells.ring(topic))  # noqa: PLW0108 - a simulation has other bells
+        self._table = Table(aging_s, retention, lambda topic: self._bells.ring(topic))  # noqa: PLW0108 - simulations replace the notifier
         self._closed = False
 
     def _now_ms(self) -> int:
@@ -49,7 +52,7 @@ class MemoryBase:
         return self._table
 
     def _write(self, table: Table, jobs: Sequence[NewJob], now_ms: int, *, orders: bool = False) -> PushReceipt:
-        """Write new jobs, all or none; with `orders`, a lone one may go where the waiting leader said."""
+        """Write new jobs atomically. With `orders`, a single job may be dispatched directly."""
         ids: list[str] = []
         new: dict[str, NewJob] = {}
         holders: dict[str, str] = {}
@@ -84,11 +87,11 @@ class MemoryBase:
         return PushReceipt(tuple(ids), len(new), self._wake_leader(table))
 
     def _wake_leader(self, table: Table, *, room: bool = False) -> bool:
-        """Ring the leader, if it waits, for a ready job in a queue that it saw empty.
+        """Notify the waiting leader if a job became ready in a queue that it saw empty.
 
         Args:
-            table: what the act has changed.
-            room: the act made room on a node, or opened a queue: any ready job is a reason.
+            table: The table after the operation.
+            room: Notify for any ready job, because the operation freed capacity or resumed a queue.
         """
         made_ready, table.made_ready = table.made_ready, set()
         if not table.waiting:
@@ -104,7 +107,7 @@ class MemoryBase:
         """Ask the node of a running job to stop it."""
         row.cancel_asked = True
         self._bells.ring(f"session-{row.session}")
-        self._bells.ring("nodes")  # which a node's Heartbeat hears, who tells it what to stop
+        self._bells.ring("nodes")  # the node's Heartbeat listens, and passes on which jobs to stop
 
     def _end(self, table: Table, session: SessionId, reason: str) -> Released:
         row = table.sessions.get(session)
@@ -117,6 +120,6 @@ class MemoryBase:
 
 
 def views(table: Table, since: int = 0) -> tuple[SessionView, ...]:
-    """Live sessions as the leader sees them; `since`: only those that have changed after this number."""
+    """Return the leader's views of live sessions: all, or those changed after the change number `since`."""
     rows = [table.sessions[one] for one in table.changes.since(since)] if since else table.sessions.values()
     return tuple(row.view(draining=table.drains(row.info.node)) for row in rows)

@@ -1,4 +1,4 @@
-"""What the operators' page reads of the memory store."""
+"""The dashboard's reads of the memory store."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ class BoardReads(MemoryBase):
     def in_order(
         self, state: JobState, queue: str | None, limit: int, after: PageMark | None = None
     ) -> JobsInOrder:
-        """Jobs of one state in its own order; it looks at those that match only."""
+        """Return a page of jobs in their state's natural order. Only matching jobs count as scanned."""
         refusals.check_order(state, queue, limit)
         return self._page(state, limit, after, lambda job: queue in {None, job.queue},
                           backwards=state is not JobState.READY and state not in SPANS)
 
     def workflows(self, state: JobState, limit: int, after: PageMark | None = None) -> JobsInOrder:
-        """Workflows' own jobs of one state."""
+        """Return a page of workflows' own jobs in one state."""
         refusals.check_workflows(state, limit)
         return self._page(state, limit, after, lambda job: job.name == FLOW_NAME, backwards=True)
 
@@ -51,14 +51,14 @@ class BoardReads(MemoryBase):
             return JobsInOrder(records, marks[-1] if len(found) > limit else None, len(marks))
 
     def waiting(self) -> tuple[WaitingCount, ...]:
-        """How many jobs of each queue wait for something else than time."""
+        """Count each queue's jobs that wait for other jobs or for admission."""
         with self._lock:
             found = [(row.job.queue, row.line.startswith(FOR_GATE)) for row in _of(self._open(), JobState.WAITING)]
             return tuple(WaitingCount(queue, found.count((queue, False)), found.count((queue, True)))
                          for queue in sorted({queue for queue, _ in found}))
 
     def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
-        """The first jobs of lines, and the lengths of those of a kind."""
+        """Return the heads of wait lists, and the lengths of the lists with the prefix `lengths_of`."""
         with self._lock:
             table = self._open()
             return WaitLists(

@@ -1,4 +1,4 @@
-"""Standing orders in the memory store: `core/leader/direct_dispatch.py` says what they are."""
+"""Direct dispatch in the memory store; see `core/leader/direct_dispatch.py`."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Taker(NamedTuple):
-    """Who gets the job that is being pushed, by the order of this epoch."""
+    """The pool that receives a pushed job, and the epoch of the rule that chose it."""
 
     session: SessionRow
     pool: str
@@ -24,19 +24,19 @@ class Taker(NamedTuple):
 
 
 def leave_orders(table: Table, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
-    """In place of those before; none where a job waits to run alone, for a node that holds nothing."""
+    """Replace the dispatch rules. None are kept while an isolated job waits for an idle node."""
     alone = any(queue.isolated and not queue.paused for queue in table.queues.values())
     table.standing = epoch, {order.queue: order for order in orders if not alone}
 
 
 def taker_of(table: Table, queue: str, now_ms: int, listened: Collection[str]) -> Taker | None:
-    """The pool that a lone job of the queue goes to, if an order says so and still holds.
+    """Return the pool for a single pushed job, if its queue has a dispatch rule that still applies.
 
     Args:
-        table: as it is before the push.
-        queue: the job's.
-        now_ms: the store's time.
-        listened: the topics that anybody listens to.
+        table: The table before the push.
+        queue: The job's queue.
+        now_ms: The store's time.
+        listened: The topics that have listeners.
     """
     epoch, order = table.standing[0], table.standing[1].get(queue)
     if order is None or epoch is None or not _in_force(table, epoch) or _overtakes(table, queue):
@@ -60,9 +60,9 @@ def _overtakes(table: Table, queue: str) -> bool:
 
 
 def hand(table: Table, row: JobRow, taker: Taker, now_ms: int) -> str:
-    """Give the new job to the pool, running; returns the topic to ring."""
+    """Assign the new job to the pool as running, and return the topic to notify."""
     token = table.next_token(taker.epoch)
-    table.queue(row.job.queue).ready.pop()  # nobody else waits there; left in it, it would be found in a later life
+    table.queue(row.job.queue).ready.pop()  # the only entry; if left, it would match when the job is ready again
     table.give(row, taker.session, token, now_ms)
     table.take(row, now_ms)
     table.made_ready.discard(row.job.queue)

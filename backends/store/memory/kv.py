@@ -1,4 +1,4 @@
-"""The memory store's acts on notes."""
+"""The memory store's key-value operations."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class KvOperations(MemoryBase):
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
     ) -> Found:
-        """Read notes, news and the lengths of lines."""
+        """Read entries, the change feed and the lengths of wait lists."""
         with self._lock:
             table, now_ms = self._open(), self._now_ms()
             if epoch is not None:
@@ -51,8 +51,8 @@ class KvOperations(MemoryBase):
                          table.notes.lengths(lengths_of))
 
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
-        """Carry out the changes whose conditions hold."""
-        del durable  # nothing is
+        """Apply the changes whose conditions hold."""
+        del durable  # nothing is durable here
         check(changes)
         with self._lock:
             table, now_ms = self._open(), self._now_ms()
@@ -83,13 +83,13 @@ class KvOperations(MemoryBase):
             self._write(table, jobs, now_ms)
 
     def _move(self, table: Table, changes: Sequence[Change], facts: Facts) -> int:
-        """How many jobs became ready."""
+        """Apply the job moves, and return how many jobs became ready."""
         moves, stops = moves_of(changes, facts.jobs)
         for job_id in stops:
             self._stop(table.by_id[job_id])
         rows = [table.by_id[move.job_id] for move in moves]
         for move, row in zip(moves, rows, strict=True):
-            if row.state is not JobState.FORGOTTEN:  # a failed job that the end of another one has pruned just now
+            if row.state is not JobState.FORGOTTEN:  # a failed job may just have been pruned by another's end
                 table.move(row, move.event, facts.now_ms, delay_s=delay_of(move, facts.now_ms), error=move.error,
                            ordered=Spot(move.line, move.place))
         return sum(row.state is JobState.READY for row in rows)
@@ -108,7 +108,7 @@ def _facts(table: Table, changes: Sequence[Change], now_ms: int) -> Facts:
 
 
 def _write(table: Table, writes: Writes) -> int:
-    """The version of the notes that were put."""
+    """Apply the writes, and return the new entries' version."""
     book, version = table.notes, table.notes.next_version()
     for sweep in writes.sweeps:
         book.sweep(sweep)

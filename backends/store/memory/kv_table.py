@@ -1,4 +1,4 @@
-"""The memory store's notes, by id and by line."""
+"""The memory store's key-value entries, indexed by id and by wait list."""
 
 from __future__ import annotations
 
@@ -14,29 +14,29 @@ if TYPE_CHECKING:
 
 
 class KvTable:
-    """Nothing here locks."""
+    """The entries of all kinds. The caller holds the lock."""
 
     def __init__(self) -> None:
-        """No notes."""
+        """Create an empty table."""
         self._by_id: dict[str, dict[str, KvEntry]] = {}
         self._by_line: dict[str, dict[str, dict[str, KvEntry]]] = {}
         self._last_version = 0
 
     def next_version(self) -> int:
-        """A version that no note had."""
+        """Return an unused version."""
         self._last_version += 1
         return self._last_version
 
     def of_kind(self, kind: str) -> Mapping[str, KvEntry]:
-        """All notes of a kind, by id."""
+        """Return all entries of a kind, by id."""
         return self._by_id.get(kind, {})
 
     def lengths(self, kind: str) -> dict[str, int]:
-        """How many notes each line of a kind has."""
+        """Return the length of each wait list of a kind."""
         return {line: len(notes) for line, notes in self._by_line.get(kind, {}).items()}
 
     def find(self, ask: Ask, now_ms: int) -> tuple[KvEntry, ...]:
-        """What is asked for."""
+        """Return the entries that match a query."""
         if isinstance(ask, ByIds):
             notes = self.of_kind(ask.kind)
             return tuple(notes[one] for one in dict.fromkeys(ask.ids) if one in notes)
@@ -45,13 +45,13 @@ class KvTable:
         return tuple(nsmallest(ask.limit, [note for note in line if ask.first <= note.place <= last], key=_order))
 
     def put(self, kind: str, note: KvEntry) -> None:
-        """Add a note, or replace it."""
+        """Add or replace an entry."""
         self.drop(kind, note.id)
         self._by_id.setdefault(kind, {})[note.id] = note
         self._by_line.setdefault(kind, {}).setdefault(note.line, {})[note.id] = note
 
     def drop(self, kind: str, note_id: str) -> None:
-        """Remove a note, if it is there."""
+        """Remove an entry if it exists."""
         note = self._by_id.get(kind, {}).pop(note_id, None)
         if note is not None:
             lines = self._by_line[kind]
@@ -60,13 +60,13 @@ class KvTable:
                 del lines[note.line]
 
     def write(self, put: Put, now_ms: int) -> None:
-        """Put a note that a store's own act writes."""
+        """Write an entry for one of the store's own operations."""
         if isinstance(put.data, bytes):
             self.put(put.kind,
                      KvEntry(put.id, self.next_version(), put.line, put.place + put.from_now * now_ms, put.data))
 
     def sweep(self, sweep: Sweep) -> None:
-        """Remove the notes that it names."""
+        """Remove the entries that the sweep matches."""
         lines = self._by_line.get(sweep.kind, {})
         names = [line for line in lines if line.startswith(sweep.line)] if sweep.prefix else [sweep.line]
         for note in [note for name in names for note in lines.get(name, {}).values() if note.place <= sweep.last]:

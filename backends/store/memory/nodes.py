@@ -1,4 +1,4 @@
-"""A node's acts on the memory store."""
+"""A node's operations on the memory store."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class NodeOperations(MemoryBase):
     def open_session(
         self, info: NodeInfo, ttl_s: float, pools: Sequence[PoolReport], known: Collection[str] = ()
     ) -> SessionId:
-        """Begin a life of a node; the same boot id again gets the session that it has."""
+        """Open a session for a node. The same boot id gets its existing session."""
         with self._lock:
             table = self._open()
             live = table.session_of_node.get(info.node)
@@ -57,7 +57,7 @@ class NodeOperations(MemoryBase):
                 if live.info.boot_id != info.boot_id:
                     raise refusals.name_taken(info.node, live.info.pid, live.info.host, live.ttl_s)
                 live.ttl_s, live.known = ttl_s, pack_known(known)
-                live.counter += 1  # a sign of life: the node goes by the answer as by a beat's
+                live.counter += 1  # the node treats the reply as that of a heartbeat
                 live.heard_ms = self._now_ms()
                 table.changes.note(live.session)
                 self._replace_pools(table, live, pools)
@@ -70,7 +70,7 @@ class NodeOperations(MemoryBase):
             return row.session
 
     def beat(self, session: SessionId, pools: Sequence[PoolReport]) -> BeatReply:
-        """Move the session's counter and replace its pools' reports."""
+        """Increment the session's heartbeat counter and replace its pool reports."""
         with self._lock:
             table = self._open()
             row = table.live_session(session)
@@ -88,7 +88,7 @@ class NodeOperations(MemoryBase):
             return BeatReply(desired, table.drains(node), tuple(cancels), waiting, running, unreadable)
 
     def report(self, session: SessionId, pools: Sequence[PoolReport]) -> None:
-        """Replace the pools' reports between two beats."""
+        """Replace the pool reports between heartbeats."""
         with self._lock:
             table = self._open()
             self._replace_pools(table, table.live_session(session), pools)
@@ -115,7 +115,7 @@ class NodeOperations(MemoryBase):
             return TakenJobs(hands_of(job.taken(job.token) for job in found if job.token is not None))
 
     def hear(self, session: SessionId, pool: str, callback: Callable[[TakenJob], None]) -> Subscription:
-        """Call back with each job that a push gave to this pool."""
+        """Call back with each job that is dispatched directly to this pool."""
         def tell() -> None:
             with self._lock:
                 row = self._table.sessions.get(session)
@@ -127,7 +127,7 @@ class NodeOperations(MemoryBase):
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome | Completed]) -> FinishReceipt:
         """Apply outcomes whose token matches, each at most once; the others are stale."""
-        del session  # the token says enough: it was issued to one session
+        del session  # the token suffices: it was issued to one session
         with self._lock:
             table = self._open()
             now_ms = self._now_ms()
@@ -146,7 +146,7 @@ class NodeOperations(MemoryBase):
     def mark_started(
         self, session: SessionId, jobs: Sequence[Held], meanwhile: Callable[[], None] | None = None
     ) -> tuple[Held, ...]:
-        """Note that these runs have begun; returns those that were refused."""
+        """Record that these executions have started, and return those that were refused."""
         del meanwhile  # there is no server
         with self._lock:
             table = self._open()
@@ -185,7 +185,7 @@ def _may_end(row: JobRow, outcome: Outcome) -> bool:
 
 
 def _has_ended(row: JobRow, outcome: Outcome) -> bool:
-    """This very outcome was applied before: its reply was lost."""
+    """Return True if this outcome was already applied and its reply was lost."""
     return row.job.id == outcome.held.id and row.token == outcome.held.token and row.done is outcome.kind
 
 

@@ -1,4 +1,4 @@
-"""A job, a queue and a session as the memory store keeps them."""
+"""The memory store's rows for jobs, queues and sessions."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 
 class JobRow:
-    """One job. `done` is what a finish made of its token: the same again changes nothing."""
+    """One job. `done` is the outcome applied under its token, which makes a repeated finish harmless."""
 
     __slots__ = ("assigned_ms", "attempts", "awaited", "cancel_asked", "done", "doubts", "due_ms", "error",
                  "expires_ms", "finished_ms", "history", "job", "line", "losses", "node", "place", "pushed_ms",
@@ -37,7 +37,7 @@ class JobRow:
                  "token")
 
     def __init__(self, ref: int, job: NewJob, now_ms: int) -> None:
-        """A row that is in no index yet."""
+        """Create a row that is not indexed yet."""
         self.ref = ref
         self.job = job
         self.pushed_ms = now_ms
@@ -62,54 +62,54 @@ class JobRow:
         self.history: bytes | None = None
         self.result: bytes | None = None
         self.result_until_ms: int | None = None
-        self.awaited = False  # somebody wants to hear of its end
+        self.awaited = False  # its end must send a notification
 
     @property
     def gated(self) -> bool:
-        """It must be let in."""
+        """True if the job needs admission."""
         return self.job.gate is not None
 
     @property
     def flow(self) -> bool:
-        """It is a workflow's own job."""
+        """True for a workflow's own job."""
         return self.job.name == FLOW_NAME
 
     @property
     def key_expiry(self) -> int:
-        """When it expires, if it can."""
+        """The expiry time in milliseconds, or -1 if the job can't expire."""
         return -1 if self.expires_ms is None or self.step is not Step.HANDLE else self.expires_ms
 
     def expired(self, now_ms: int) -> bool:
-        """It must not be assigned any more."""
+        """Return True if the job has expired and must not be assigned."""
         return 0 <= self.key_expiry <= now_ms
 
     def holding(self, *, planned: bool) -> Holding:
-        """What decides when its session ends; planned: its node was stopping."""
+        """Return the facts that decide the job's fate when its session ends. `planned`: the node was stopping."""
         once = self.job.at_most_once
         return Holding(self.state, self.step, self.losses, started=self.started_ms is not None,
                        careful=self.doubts > 0 or once, once=once, has_hook=self.job.has_failed_hook,
                        cancel_asked=self.cancel_asked, planned=planned)
 
     def begin_run(self, token: Token, session: SessionRow, now_ms: int) -> None:
-        """A new assignment: nothing is known of its run yet."""
+        """Record a new assignment and clear the previous execution."""
         self.token, self.session, self.node = token, session.session, session.info.node
         self.assigned_ms, self.taken_ms, self.started_ms = now_ms, None, None
         self.done = None
 
     def tell_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
-        """Note how the run ended that is under way."""
+        """Add the end of the current execution to the history."""
         self._tell(RunRecord(self.token or Token(0, 0), self.node or "", self.assigned_ms or 0, self.taken_ms or 0,
                              self.started_ms, now_ms, event.value, error))
 
     def tell_retry(self, now_ms: int) -> None:
-        """Note that an operator let it begin anew."""
+        """Add an operator's retry to the history."""
         self._tell(RunRecord(self.token or Token(0, 0), "", 0, 0, None, now_ms, Event.OPERATOR_RETRY.value))
 
     def _tell(self, run: RunRecord) -> None:
         self.history = add_run(self.history, run)
 
     def taken(self, token: Token) -> TakenJob:
-        """What its node gets."""
+        """Return the job as its node receives it."""
         job = self.job
         return TakenJob(
             self.ref, job.id, token, job.name, job.queue, job.body,
@@ -119,7 +119,7 @@ class JobRow:
         )
 
     def record(self, now_ms: int, progress: ProgressView | None) -> JobRecord:
-        """What an operator gets."""
+        """Return the job as operators see it."""
         job = self.job
         over = self.result_until_ms is not None and now_ms >= self.result_until_ms
         return JobRecord(
@@ -135,10 +135,13 @@ class JobRow:
 
 
 class Heap:
-    """Rows of some states by (key, ref). A row that leaves otherwise than by pop stays until it is met or most are."""
+    """Rows of some states, ordered by (key, ref).
+
+    Rows that leave without `pop` are removed lazily: when they reach the top, or when most entries are stale.
+    """
 
     def __init__(self, states: Collection[JobState], key: Callable[[JobRow], int]) -> None:
-        """Rows are alive in these states, at the key that they have then."""
+        """Create an empty heap. An entry is live while its row is in one of `states` and has the same key."""
         self._states = frozenset(states)
         self._key = key
         self._heap: list[tuple[int, int, JobRow]] = []
@@ -150,14 +153,14 @@ class Heap:
         heapq.heappush(self._heap, (self._key(row), row.ref, row))
 
     def left(self) -> None:
-        """A row has just left the state."""
+        """Record that a row has just left the state."""
         self.alive -= 1
         if len(self._heap) > 2 * self.alive + 64:
             entries = {entry[1]: entry for entry in self._heap if self._is_alive(entry)}
             self._heap = sorted(entries.values())
 
     def first(self) -> JobRow | None:
-        """The first row alive."""
+        """Return the first live row."""
         while self._heap:
             if self._is_alive(self._heap[0]):
                 return self._heap[0][2]
@@ -165,7 +168,7 @@ class Heap:
         return None
 
     def pop(self) -> JobRow | None:
-        """The same, taken out: its state must change at once, then left() be called."""
+        """Remove and return the first live row. The caller must change its state at once, then call `left`."""
         row = self.first()
         if row is not None:
             heapq.heappop(self._heap)
@@ -180,58 +183,58 @@ def _place(row: JobRow) -> int:
 
 
 def _due(row: JobRow) -> int:
-    return row.due_ms  # of one on a shelf it is 0, which no entry has
+    return row.due_ms  # 0 for an unroutable job, which matches no entry
 
 
 class QueueRow:
     """One queue: its ready rows by rank, those that must run alone, and counts by state."""
 
     def __init__(self) -> None:
-        """An empty queue."""
+        """Create an empty queue."""
         self.ready = Heap([JobState.READY], _place)
         self.delayed = Heap([JobState.DELAYED], _due)
         self.isolated: dict[int, JobRow] = {}
         self.counts: Counter[JobState] = Counter()
-        self.ever: Counter[JobState] = Counter()  # how many ended so, pruned ones too
+        self.ever: Counter[JobState] = Counter()  # totals by final state, including pruned jobs
         self.paused = False
         self.limits = QueueLimits()
-        self.idle = True  # had nothing ready when the leader last looked
+        self.idle = True  # nothing was ready at the leader's last poll
 
     @property
     def delayed_jobs(self) -> int:
-        """Those that wait for their time, and for other jobs."""
+        """The number of delayed and waiting jobs."""
         return self.counts[JobState.DELAYED] + self.counts[JobState.WAITING]
 
     def refuses(self, more: int) -> bool:
-        """So many more jobs would be too many."""
+        """Return True if `more` jobs would exceed the maximum depth."""
         depth = self.delayed_jobs + self.counts[JobState.READY] + more
         return self.limits.max_depth is not None and depth > self.limits.max_depth
 
     def has_ready(self) -> bool:
-        """A job could be assigned to any node."""
+        """Return True if a job could be assigned to any node."""
         return not self.paused and self.ready.alive > 0
 
     def has_waiting(self) -> bool:
-        """A job could be assigned, if only to a node that holds nothing."""
+        """Return True if a job could be assigned, counting isolated jobs, which need an idle node."""
         return not self.paused and (self.ready.alive > 0 or bool(self.isolated))
 
 
 class SessionRow:
-    """One life of a node."""
+    """One session of a node."""
 
     def __init__(self, session: SessionId, info: NodeInfo, ttl_s: float) -> None:
-        """A session that holds nothing and has no pools."""
+        """Create a session without jobs or pools."""
         self.session = session
         self.info = info
         self.ttl_s = ttl_s
         self.counter = 0
-        self.heard_ms = 0  # when it was opened, or beat last
+        self.heard_ms = 0  # the time of opening or of the last heartbeat
         self.held: dict[int, JobRow] = {}
         self.by_queue: Counter[str] = Counter()
         self.alone = 0
         self.pools: dict[str, PoolReport] = {}
         self.known = ""
-        self.given: dict[str, list[TakenJob]] = {}  # by pool: what pushes gave it, and its node has yet to hear of
+        self.given: dict[str, list[TakenJob]] = {}  # directly dispatched jobs not yet delivered, by pool
 
     def report(self, pools: Sequence[PoolReport]) -> bool:
         """Replace the pools. Returns True if any capacity rose."""
@@ -240,31 +243,31 @@ class SessionRow:
         return any(pool.capacity > before.get(pool.name, 0) for pool in pools)
 
     def hold(self, row: JobRow) -> None:
-        """The row is this session's now."""
+        """Add a job to this session."""
         self.held[row.ref] = row
         self.by_queue[row.job.queue] += 1
         self.alone += isolated(row.losses)
 
     def drop(self, row: JobRow) -> None:
-        """The row is no longer this session's; called before its losses change."""
+        """Remove a job from this session. Call this before its losses change."""
         del self.held[row.ref]
         self.by_queue[row.job.queue] -= 1
         self.alone -= isolated(row.losses)
 
     def free(self, pool: str, queue: str) -> int:
-        """Rows that the pool may still take from the queue."""
+        """Return how many more jobs the pool may take from the queue."""
         report = self.pools.get(pool)
         if report is None or all(share.queue != queue for share in report.queues):
             return 0
         return report.capacity - sum(self.by_queue[share.queue] for share in report.queues)
 
     def rows(self, state: JobState, queues: frozenset[str] | None = None) -> Iterator[JobRow]:
-        """Rows held in this state, of these queues, oldest token first."""
+        """Yield the held rows of this state and these queues, oldest token first."""
         for row in self.held.values():
             if row.state is state and (queues is None or row.job.queue in queues):
                 yield row
 
     def view(self, *, draining: bool) -> SessionView:
-        """What the leader sees."""
+        """Return the leader's view of this session."""
         pools = tuple(pool_view(report, self.by_queue) for report in self.pools.values())
         return SessionView(self.session, self.info, self.counter, self.ttl_s, pools, draining, self.alone > 0)

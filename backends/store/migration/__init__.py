@@ -1,5 +1,5 @@
-"""Carries a store of an older format over into today's. Only `callboard migrate` loads this.
+"""Migration of a store from an older format to the current one. Only `callboard migrate` loads this.
 
-`run.py` has the order of the steps. `jobs.py` decides what an old job becomes, and `entries.py` which notes all else
-becomes; the other modules read and write. See docs/internals/decisions/format.md.
+`run.py` sequences the steps. `jobs.py` converts old jobs, and `entries.py` converts all other data to key-value
+entries. The other modules read and write. See docs/internals/decisions/format.md.
 """

@@ -1,4 +1,4 @@
-"""The tables and columns that an old SQL store lacks, and those that it no longer needs once it is carried over."""
+"""The tables and columns to add to an old SQL store, and those to drop after the migration."""
 
 from __future__ import annotations
 
@@ -18,18 +18,18 @@ _NEWS_SINCE: Final = 8
 _ABOUT: Final = re.compile(r"(?:CREATE TABLE(?: IF NOT EXISTS)?|INTO|ON|SEQUENCE) callboard_([a-z]+)")
 _COLUMN: Final = re.compile(r"[(,]\s*`?([a-z_]+)`?\s+[A-Za-z]")
 _TABLES: Final = ("packs", "waits", "hands", "ends", "lives", "notes")
-"""Those of today's that no release had."""
+"""The current tables that no earlier release had."""
 _COLUMNS: Final = {
     "sqlite": (),
     "postgresql": (("queues", "standing", "text"), ("sessions", "heard_ms", "bigint")),
     "mariadb": (("queues", "standing", "VARCHAR(1000)"), ("sessions", "heard_ms", "BIGINT")),
 }
 _SEQUENCES: Final = {"packs_n": ("jobs_n", "n"), "hands_n": ("tokens", "seq")}
-"""On PostgreSQL: after which old sequence each goes on, and after which column: a logical replica has only that."""
+"""The old PostgreSQL sequence and column that each new sequence continues. A logical replica has only the column."""
 
 
 def additions(link: Link, source: int) -> list[str]:
-    """The statements that are missing, by a look at the tables: an administrator may have run them."""
+    """Return the DDL statements still needed. The tables are inspected, since an administrator may have run some."""
     lacking = {table for table in _new_tables(source) if not link.columns(table)}
     tables = [statement for statement in schema_statements(link.dialect)
               if (about := _ABOUT.search(statement)) and about[1] in lacking]
@@ -39,10 +39,10 @@ def additions(link: Link, source: int) -> list[str]:
 
 
 def refuse_strangers(link: Link, source: int) -> None:
-    """Refuse to take over a table that has the name of a new one, unless it is that one, and empty.
+    """Reject an existing table with a new table's name, unless it has the expected columns and is empty.
 
     Raises:
-        StoreError: Raised for the first such table.
+        StoreError: Such a table exists.
     """
     for statement in schema_statements(link.dialect):
         about = _ABOUT.match(statement) if statement.startswith("CREATE TABLE") else None
@@ -52,18 +52,18 @@ def refuse_strangers(link: Link, source: int) -> None:
         if found and found != set(_COLUMN.findall(statement)):
             raise StoreError(f"job store {link.name}: it needs a table {table}, and another application has one of "
                              "that name; rename that one. Nothing was changed")
-        if found and link.ask(f"SELECT 1 FROM callboard_{about[1]} LIMIT 1"):  # noqa: S608 - our own words
+        if found and link.ask(f"SELECT 1 FROM callboard_{about[1]} LIMIT 1"):  # noqa: S608 - constants only
             raise StoreError(f"job store {link.name}: it needs an empty table {table}, and that has rows; drop it if a "
                              "migration wrote them before a backup was restored. Nothing was changed")
 
 
 def old_tables(source: int) -> list[str]:
-    """Only those that the store's version had: a table of another such name is another application's."""
+    """Return the tables of the source version. A table named like one of a later version is another application's."""
     return [*job_tables(source), *(table for part in PARTS.values() if part.since <= source for table in part.tables)]
 
 
 def removals(link: Link, source: int) -> list[str]:
-    """The statements that drop what was carried over."""
+    """Return the statements that drop the migrated tables and sequences."""
     sequences = [old for old, _ in _SEQUENCES.values()] if link.dialect == "postgresql" else []
     return [*(f"DROP TABLE IF EXISTS callboard_{table}" for table in old_tables(source)),
             *(f"DROP SEQUENCE IF EXISTS callboard_{name}" for name in sequences)]
@@ -74,10 +74,13 @@ def _new_tables(source: int) -> tuple[str, ...]:
 
 
 def _sequences(link: Link, *, made: bool) -> list[str]:
-    """Refs and tokens go on above the old ones. The other databases count on in the same row, or from their rows."""
+    """Return statements that continue refs and tokens above the old ones.
+
+    The other databases need none: they keep counting in the same row, or from their rows.
+    """
     behind: list[str] = []
     for name, (old, column) in _SEQUENCES.items():
-        last = (f"greatest((SELECT max({column}) FROM callboard_jobs), "  # noqa: S608 - our own words
+        last = (f"greatest((SELECT max({column}) FROM callboard_jobs), "  # noqa: S608 - constants only
                 f"pg_sequence_last_value('callboard_{old}'), 1)")
         if not made or link.ask(f"SELECT pg_sequence_last_value('callboard_{name}') >= {last}") != [(True,)]:
             behind.append(f"SELECT setval('callboard_{name}', {last})")

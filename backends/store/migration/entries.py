@@ -1,4 +1,4 @@
-"""Which notes the old formats' values beside the jobs become. Payloads are not opened: sealed ones stay as they are."""
+"""Conversion of old data other than jobs to key-value entries. Encrypted payloads are copied without decrypting."""
 
 from __future__ import annotations
 
@@ -40,28 +40,28 @@ LOCKS: Final = "locks"
 BROADCASTS: Final = "broadcasts"
 MEMBERS: Final = "members"
 SESSIONS: Final = "sessions"
-"""What is not carried over."""
+"""Data that is not migrated."""
 
 _PAUSE_MS: Final = 126_227_808_000_000
-"""A paused entry's last tick was so much later."""
+"""The offset that the old formats added to a paused schedule's last tick."""
 _MINUTE_MS: Final = 60_000
 _ENTRY_MAX_BYTES: Final = 4 << 20
 _JOB_FIELDS: Final = (
     "id", "name", "queue", "body", "priority", "delay_s", "max_attempts", "timeout_s", "backoff", "unique",
     "has_failed_hook", "unique_until", "unique_period_s", "at_most_once", "expires_s", "result_ttl_s", "gate",
 )
-"""Of an entry's job: by name on SQL, in this order on Redis."""
+"""The fields of a schedule's job: stored by name on SQL, and in this order on Redis."""
 
 
 def cluster(cluster_id: str, term_number: int, lock_number: int) -> Sequence[Put]:
-    """The cluster goes on under its id, with the numbers that fence."""
+    """Convert the cluster's id and fencing numbers."""
     if not (cluster_id and 0 <= term_number < NUMBER_MAX and 0 <= lock_number < NUMBER_MAX):
         raise ValueError("its id or its numbers are none of ours")
     return first_notes(cluster_id, term_number, lock_number)
 
 
 def cron_of_sql(*row: Any) -> Sequence[Put]:
-    """An entry from its table's row. Program and newest firing stood beside the job's fields, since version 6."""
+    """Convert a schedule's row. Since version 6, its program and last firing were stored among the job's fields."""
     name, cron, timezone, missed, window_s, last_tick_ms, version, column = row
 
     def read() -> ScheduleRow:
@@ -74,7 +74,7 @@ def cron_of_sql(*row: Any) -> Sequence[Put]:
 
 
 def cron_of_redis(name: str, data: bytes, tick: bytes | None, program: str, fired: bytes | None) -> Sequence[Put]:
-    """An entry from its fields in four hashes."""
+    """Convert a schedule from its fields in four hashes."""
     def read() -> ScheduleRow:
         cron, timezone, missed, window_s, version, job, *_ = decode(data, max_bytes=_ENTRY_MAX_BYTES)
         last_tick_ms = int(tick or 0)
@@ -86,7 +86,7 @@ def cron_of_redis(name: str, data: bytes, tick: bytes | None, program: str, fire
 
 
 def desired(orders: Sequence[tuple[str, str, Any]]) -> list[Entry[Sequence[Put]]]:
-    """Orders, the newest last. A node's share one note, which goes with its first order."""
+    """Convert scale commands, given oldest first. Each node gets one entry, written with its first command."""
     sound = [Desired(queue, node, int(slots)) for queue, node, slots in orders if _is_order(queue, node, slots)]
     puts = {put.id: put for put in desired_puts(sound)}
 
@@ -99,28 +99,28 @@ def desired(orders: Sequence[tuple[str, str, Any]]) -> list[Entry[Sequence[Put]]
 
 
 def draining(node: str) -> Sequence[Put]:
-    """A node that gets no jobs."""
+    """Convert a node's draining flag."""
     return [draining_put(node)]
 
 
 def minute(number: int, part: str, data: bytes) -> Sequence[Put]:
-    """What a part of the cluster said of a minute."""
+    """Convert one minute of history from one part of the cluster."""
     return [minute_put(MinuteEntry(number, part, data))]
 
 
 def limit(key: str, running: int | None, rate: int | None, per_s: float | None, spent: bytes | None) -> Sequence[Put]:
-    """A key's numbers, which it has only with a period, and what it has spent."""
+    """Convert a key's rate usage, and its limits, which exist only if `per_s` is set."""
     numbers = [] if per_s is None else [put_limit(key, KeyLimit(running, rate, float(per_s)))]
     return [*numbers, put_spent(key, spent)] if spent else numbers
 
 
 def plan(flow: str, look_ms: int, data: bytes) -> Sequence[Put]:
-    """A workflow as the leader last wrote it."""
+    """Convert a workflow's state as the leader last wrote it."""
     return [put_plan(flow, data, look_ms)]
 
 
 def result(step: str, place: int | str, data: bytes) -> Sequence[Put]:
-    """What a workflow's job returned."""
+    """Convert the result of a workflow's job."""
     return [put_result(id_in_step(step, int(place)), data)]
 
 
@@ -129,7 +129,7 @@ def _is_order(queue: str, node: str, slots: object) -> bool:
 
 
 def _cron(name: str, read: Callable[[], ScheduleRow], program: str = "") -> Sequence[Put]:
-    """One that can't be read stays in the list, as before: it says why, and can be replaced or removed."""
+    """Convert a schedule. An unreadable one stays listed with the reason, and can be replaced or removed."""
     try:
         row = read()
         paused, last_tick_ms = divmod(row.last_tick_ms, _PAUSE_MS)
@@ -140,7 +140,7 @@ def _cron(name: str, read: Callable[[], ScheduleRow], program: str = "") -> Sequ
 
 
 def _fired_before(last_tick_ms: int) -> int | None:
-    """The first release did not write it down. Ticks are whole minutes; before the first, the last tick was none."""
+    """Infer the last firing, which the first release did not store. Only real ticks fall on whole minutes."""
     return None if last_tick_ms % _MINUTE_MS else last_tick_ms % _PAUSE_MS
 
 

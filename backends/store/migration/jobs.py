@@ -1,7 +1,7 @@
-"""What a job of the old formats becomes, on every store: a pack of one, in a line or at its end.
+"""Conversion of an old job, on any store, to a batch of one that is in a wait list or has ended.
 
-The old formats had no state for who waits for something else than time. Such a job was delayed until one of three
-dates thousands of years away, and one with limits had a row beside it that named its line.
+The old formats had no WAITING state. Such a job was delayed until one of three dates thousands of years ahead, and a
+job with limits had a separate row that named its wait list.
 """
 
 from __future__ import annotations
@@ -45,17 +45,17 @@ if TYPE_CHECKING:
 WAITS_FROM_MS: Final = 100_000_000_000_000
 LINES_FROM_MS: Final = 150_000_000_000_000
 SHELVES_FROM_MS: Final = 200_000_000_000_000
-"""From these instants on a delayed job waited: for other jobs; to be let in; on a shelf."""
+"""From these due times on, a delayed job waited for other jobs, waited for admission, or was unroutable."""
 PROGRESS_MAX: Final = 500
-"""Characters of a message of progress."""
+"""The most characters in a progress message."""
 DIGITS_MAX: Final = 16
-"""No instant and no ref has as many."""
+"""Every timestamp and ref has fewer digits than this."""
 WHY_ENDED: Final = "the store was migrated"
-"""Why the old sessions end."""
+"""The reason recorded for ending the old sessions."""
 HOLDERS_NEWS: Final = JobState.DELAYED, JobState.RUNNING
-"""The states of those news for who lets in that stay; see `stays_news`."""
+"""The states of the change feed's admission entries that are retained; see `stays_news`."""
 _NEWER: Final = "~"
-"""Stood in front of the names of jobs with limits or in workflows."""
+"""The old name prefix of jobs with limits or in workflows."""
 _LINES: Final = {"k:": KEY, "t:": TENANT, "q:": RESTS}
 _COUNTERS: Final = {
     JobState.WAITING: "delayed", JobState.DELAYED: "delayed", JobState.READY: "ready", JobState.FAILED: "failed",
@@ -64,11 +64,11 @@ _COUNTERS: Final = {
 
 
 class OldKeySpec(NamedTuple):
-    """The row beside a job with limits.
+    """The separate row of a job with limits.
 
     Attributes:
-        line: "" where it was let in, "!" where it stood in no line.
-        about: see `core/limits/key_spec.py`.
+        line: Its wait list: "" if it was admitted, "!" if it was in none.
+        about: See `core/limits/key_spec.py`.
     """
 
     line: str
@@ -87,10 +87,10 @@ class LastRun(NamedTuple):
 
 
 class Life(NamedTuple):
-    """What has happened to a job.
+    """A job's counters, error and history.
 
     Attributes:
-        history: as its store has packed it.
+        history: The history in its store's encoding.
     """
 
     attempts: int = 0
@@ -103,14 +103,14 @@ class Life(NamedTuple):
 
 
 class OldJob(NamedTuple):
-    """A job as either old format had it.
+    """A job in either old format.
 
     Attributes:
-        name: as it was stored.
-        state: as it was stored: never WAITING.
-        cancel: its run was asked to stop; of a forgotten one: its id is free.
-        gated: it must be let in; `gate` is its row, if that was there.
-        damage: why it must not run: what of it can't be read.
+        name: The stored name.
+        state: The stored state, never WAITING.
+        cancel: Its execution was asked to stop. For a forgotten job, its id is free.
+        gated: It needs admission. `gate` is its limits row, if found.
+        damage: A description of its unreadable part. A damaged job must not run.
     """
 
     ref: int
@@ -140,17 +140,17 @@ class OldJob(NamedTuple):
 
     @property
     def shelved(self) -> bool:
-        """Whether it waits for a node that knows it."""
+        """True if the job is unroutable."""
         return self.state is JobState.DELAYED and self.due_ms >= SHELVES_FROM_MS
 
 
 class Scene(NamedTuple):
-    """What else decides.
+    """The store-wide facts that a job's conversion depends on.
 
     Attributes:
-        aging_s: of the queues that have their own.
-        stopping: sessions whose nodes were stopping.
-        asked_ms: by id, from when on a job may ask to be let in, of which the leader had yet to hear that it asks.
+        aging_s: The aging of the queues that set their own.
+        stopping: The sessions whose nodes were stopping.
+        asked_ms: The earliest admission time by job id, for requests that the leader had not read yet.
     """
 
     now_ms: int
@@ -160,7 +160,7 @@ class Scene(NamedTuple):
 
 
 class Batch(NamedTuple):
-    """A pack of one; its number is the job's old ref."""
+    """A batch of one job, numbered with the job's old ref."""
 
     number: int
     id: str
@@ -177,10 +177,10 @@ class Batch(NamedTuple):
 
 
 class End(NamedTuple):
-    """How a job ended.
+    """A job's final state and result.
 
     Attributes:
-        free: it was purged or forgotten by an operator: its id may be another job's.
+        free: An operator purged or forgot it, so its id may be reused.
     """
 
     state: JobState
@@ -191,14 +191,14 @@ class End(NamedTuple):
 
 
 class Carried(NamedTuple):
-    """What a store has to write of a job.
+    """A converted job, ready to be written.
 
     Attributes:
-        was: the old job.
-        told: the run that ends with the migration, for its history.
-        notes: progress, steps, and that it holds its keys. The note of its expiry is each store's own.
-        is_news: the leader has to hear of its end, which comes with the migration.
-        frees_key: with that end.
+        was: The old job.
+        told: The execution that the migration ends, for the history.
+        notes: The entries for progress, steps and held limit keys. Each store writes the expiry entry itself.
+        is_news: The migration ends the job, and the change feed must report that.
+        frees_key: That end frees its unique key.
     """
 
     was: OldJob
@@ -212,22 +212,22 @@ class Carried(NamedTuple):
 
     @property
     def state(self) -> JobState:
-        """Its state from now on."""
+        """The state after the migration."""
         return state_in(self.where.line) if isinstance(self.where, Spot) else self.where.state
 
     @property
     def ends_now(self) -> bool:
-        """Whether it ends with the migration."""
+        """True if the migration ends the job."""
         return self.was.state in LIVE and isinstance(self.where, End)
 
     @property
     def noted(self) -> bool:
-        """Whether it has notes that go with it."""
+        """True if it has key-value entries that are removed with it."""
         return any(put.kind in OF_A_JOB for put in self.notes)
 
     @property
     def has_life(self) -> bool:
-        """Whether more has happened to it than its pack and its end say: these tell of one run that completed it."""
+        """True if it needs a `lives` row. Its batch and end alone can describe only one successful attempt."""
         life = self.life if isinstance(self.where, Spot) else self.life._replace(run=None)
         if self.state is JobState.COMPLETED:
             return self.noted or self.life.run is None or life != Life(attempts=1)
@@ -235,15 +235,15 @@ class Carried(NamedTuple):
 
     @property
     def expires(self) -> bool:
-        """Whether it waits, and may not do so for ever."""
+        """True if it is waiting and can expire."""
         return isinstance(self.where, Spot) and self.pack.expires_ms is not None and self.life.step is Step.HANDLE
 
 
 def carried(was: OldJob, scene: Scene) -> Carried:
-    """What becomes of a job."""
+    """Convert an old job."""
     if was.state is JobState.FORGOTTEN:
         was = was._replace(body=b"", life=Life(), progress=None, remembered=None)
-    if was.state in LIVE and was.gated and was.gate is None:  # without them it would run beyond its limits
+    if was.state in LIVE and was.gated and was.gate is None:  # without the row it would exceed its limits
         was = was._replace(damage=was.damage or "the row that names its limits is gone")
     job, told = _settled(was, scene)
     name = job.name if job.name == FLOW_NAME else job.name.removeprefix(_NEWER)
@@ -259,7 +259,7 @@ def carried(was: OldJob, scene: Scene) -> Carried:
 
 
 def counts_of(jobs: Iterable[Carried]) -> dict[str, Counter[str]]:
-    """What these jobs add to their queues' counters, of which only `completed` and `cancelled` are the old ones."""
+    """Return these jobs' additions to the queue counters. Only `completed` and `cancelled` keep their old values."""
     counts: dict[str, Counter[str]] = {}
     for job in jobs:
         if (counter := _COUNTERS.get(job.state)) is not None:
@@ -270,12 +270,12 @@ def counts_of(jobs: Iterable[Carried]) -> dict[str, Counter[str]]:
 
 
 def mended(text: str) -> str:
-    r"""A text that was read with `surrogateescape`, as it can be stored: bytes that are no UTF-8 become `\xff`."""
+    r"""Make text read with `surrogateescape` storable, by writing invalid UTF-8 bytes as escapes like `\xff`."""
     return text if text.isascii() else text.encode("utf-8", "surrogateescape").decode("utf-8", "backslashreplace")
 
 
 def with_sound_texts(job: OldJob) -> OldJob:
-    """A job whose texts were read so. One that has lost its id, name or queue is damaged."""
+    """Make a job's strings storable. Mark it as damaged if its id, name or queue is not UTF-8."""
     spoiled = next((what for what, text in (("id", job.id), ("name", job.name), ("queue", job.queue))
                     if mended(text) != text), None)
     if spoiled is not None:
@@ -285,23 +285,23 @@ def with_sound_texts(job: OldJob) -> OldJob:
 
 
 def stays_news(job_id: str, state: int) -> bool:
-    """Whether the leader has yet to hear old news.
+    """Return True if the leader still needs this old change feed entry.
 
-    Who stands in which line it reads when its term begins, and who has ended or waits has no keys by then: an old end
-    that it heard late would take the keys of a later run. It has to hear of holders that wait for their next attempt,
-    or were told to come later.
+    The leader reads the wait lists when its term begins, and ended or waiting jobs hold no keys by then. An old end,
+    read late, would free the keys of a later execution. It does need the entries of key holders that wait for their
+    next attempt or were postponed.
     """
     return not job_id.startswith(GATE) or (job_id != GATE and state in HOLDERS_NEWS)
 
 
 def asked_ms(news: Sequence[tuple[str, int, bytes | None]]) -> dict[str, int]:
-    """`Scene.asked_ms` of old news, oldest first: each an id, a state and data."""
+    """Build `Scene.asked_ms` from the old change feed's (id, state, data), given oldest first."""
     return {job_id.removeprefix(GATE): int(data) if data and data.isdigit() and len(data) < DIGITS_MAX else 0
             for job_id, state, data in news if state == JobState.WAITING and job_id.startswith(GATE) and job_id != GATE}
 
 
 def _settled(job: OldJob, scene: Scene) -> tuple[OldJob, RunRecord | None]:
-    """The job once no session and no shelf has it, and the run that ends with that."""
+    """Return the job released from its session or the unroutable jobs, and the execution that this ends."""
     if job.damage and job.state in LIVE:
         why = ErrorRecord("DamagedRow", f"{job.damage}: another program wrote it, or the disk is failing")
         life = job.life._replace(error=encode_error(why))
@@ -322,7 +322,7 @@ def _settled(job: OldJob, scene: Scene) -> tuple[OldJob, RunRecord | None]:
 
 
 def _after(job: OldJob, event: Event, error: bytes | None, scene: Scene) -> OldJob:
-    """The job after an event that makes it ready, or ends it."""
+    """Apply an event that makes the job ready or ends it."""
     life = job.life
     then = transition(job.state, life.step, event)
     if then is None:
@@ -344,7 +344,7 @@ def _ready(job: OldJob, scene: Scene) -> Spot:
 
 
 def _spot(job: OldJob, scene: Scene) -> Spot:
-    """A ready job keeps its rank, though its queue may have another aging by now: so the order stays."""
+    """Return the job's wait list and position. A ready job keeps its rank even if its queue's aging has changed."""
     if job.state is JobState.READY:
         spot = _ready(job, scene)._replace(place=job.rank)
     elif job.due_ms < WAITS_FROM_MS:
@@ -357,7 +357,7 @@ def _spot(job: OldJob, scene: Scene) -> Spot:
 
 
 def _gate_spot(job: OldJob, gate: OldKeySpec, scene: Scene) -> Spot:
-    """Where a job with limits waits. Only its line, or news, say that its step had begun: its row does not."""
+    """Return the position of a job with limits. Only its wait list or the change feed shows that its step began."""
     if gate.line == "later":
         return Spot(GATE_LATER, gate.place)
     if (kind := _LINES.get(gate.line[:2])) is not None:
@@ -377,7 +377,7 @@ def _end(job: OldJob, scene: Scene) -> End:
 
 
 def _notes(was: OldJob, pack: Batch, where: Spot | End, scene: Scene) -> list[Put]:
-    """Who is ready or delayed was let in, whatever its row said: it runs without asking again."""
+    """Return the job's key-value entries. A ready or delayed job counts as admitted, whatever its limits row said."""
     notes: list[Put] = []
     if pack.gate is not None and isinstance(where, Spot) and state_in(where.line) is not JobState.WAITING:
         notes.append(put_holds(was.id, pack.gate))

@@ -1,4 +1,4 @@
-"""How far a migration is: a record in the store, written with each batch, so that another run can go on from there."""
+"""A migration's progress record. It is stored with each batch, so that another run can resume."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ if TYPE_CHECKING:
     from .jobs import Carried, OldJob, Scene
 
 NAMED_MAX: Final = 1_000
-"""Unreadable entries, and damaged jobs, that the ledger names; it counts the others."""
+"""The most unreadable entries, and damaged jobs, that the ledger lists. The rest are only counted."""
 PROGRESS: Final = "progress of running jobs"
-"""Among what is not carried over."""
+"""A key of `Ledger.not_carried`."""
 WRITE_MAX_BYTES: Final = 4 << 20
 WRITE_MAX_NOTES: Final = 2_000
 _UNREADABLE: Final = (CodecError, InvalidArgument, AttributeError, LookupError, OverflowError, TypeError, ValueError)
@@ -33,11 +33,11 @@ _T = TypeVar("_T")
 
 
 class Entry(NamedTuple, Generic[_T]):
-    """One thing of the old format.
+    """One item of the old format.
 
     Attributes:
-        name: for the report.
-        read: gives the notes that it becomes, or the job that it is; raises where it can't be read.
+        name: Its name in the report.
+        read: A function that returns its key-value entries or its job, and raises if it is unreadable.
     """
 
     name: str
@@ -48,7 +48,7 @@ class Page(NamedTuple, Generic[_T]):
     """The next entries of a part.
 
     Attributes:
-        cursor: where the part goes on, in its reader's way; empty at its end.
+        cursor: The position to continue from, in the reader's own format. Empty at the end.
     """
 
     entries: Iterable[Entry[_T]]
@@ -56,20 +56,20 @@ class Page(NamedTuple, Generic[_T]):
 
 
 class Ledger(msgspec.Struct, frozen=True):
-    """What a migration has done.
+    """The progress and totals of a migration.
 
     Attributes:
-        source: the version that the store had.
-        not_carried: how many there were of what ends with the stop.
-        absent: the parts that the store never had: what has their names is another application's.
-        done: the parts that are copied.
-        cursor: where the next part goes on.
-        carried: entries, by part.
-        unreadable: the first entries that could not be read, each with the reason.
-        states: jobs, by the state that they have now.
-        released: the same of those that nodes held.
-        unshelved: jobs that lay on shelves.
-        damaged: the first jobs of which a part could not be read, each with the reason. None of them runs.
+        source: The store's original version.
+        not_carried: Counts of the transient data that is not migrated.
+        absent: The parts that the store never had. Data under their names is another application's.
+        done: The parts that are fully copied.
+        cursor: The position in the current part.
+        carried: Entry counts by part.
+        unreadable: The first unreadable entries, with reasons.
+        states: Job counts by new state.
+        released: The same counts for the jobs that nodes held.
+        unshelved: The number of jobs that were unroutable.
+        damaged: The first partly unreadable jobs, with reasons. None of them will run.
     """
 
     source: int
@@ -88,10 +88,10 @@ class Ledger(msgspec.Struct, frozen=True):
 
     @classmethod
     def read(cls, store: str, data: bytes) -> Self:
-        """From the store.
+        """Decode a stored ledger.
 
         Raises:
-            StoreError: Raised when they are none of ours.
+            StoreError: The data is malformed.
         """
         try:
             return msgspec.msgpack.decode(data, type=cls)
@@ -100,15 +100,15 @@ class Ledger(msgspec.Struct, frozen=True):
                              "backup, and run `callboard migrate` again", cause=error) from error
 
     def packed(self) -> bytes:
-        """As `read` takes it."""
+        """Encode the ledger for `read`."""
         return msgspec.msgpack.encode(self)
 
     def next_of(self, parts: Iterable[str]) -> str | None:
-        """The first of these parts that is not copied yet."""
+        """Return the first of these parts that is not copied yet."""
         return next((name for name in parts if name not in self.done + self.absent), None)
 
     def copy(self, part: str, page: Page[Sequence[Put]], write: Callable[[Sequence[Put]], None]) -> Self:
-        """Have the notes of a page written, a few megabytes at a time; return the ledger after that."""
+        """Write a page's key-value entries, a few megabytes at a time, and return the updated ledger."""
         puts: list[Put] = []
         unreadable: list[str] = []
         count = size = 0
@@ -129,7 +129,7 @@ class Ledger(msgspec.Struct, frozen=True):
         return self._after(part, page.cursor, count, unreadable)
 
     def carry(self, part: str, page: Page[OldJob], scene: Scene) -> tuple[list[Carried], Self]:
-        """What the jobs of a page become, and the ledger once they are written."""
+        """Convert a page of jobs. Return them and the ledger to store with them."""
         jobs: list[Carried] = []
         unreadable: list[str] = []
         for entry in page.entries:
@@ -148,7 +148,7 @@ class Ledger(msgspec.Struct, frozen=True):
             damaged=(*self.damaged, *damaged)[:NAMED_MAX], damaged_count=self.damaged_count + len(damaged))
 
     def moved(self, part: str, cursor: Sequence[Any], unreadable: Iterable[str]) -> Self:
-        """The ledger after a page of what belongs to jobs, and is not counted beside them."""
+        """Return the ledger after a page of data that belongs to jobs and is not counted separately."""
         return self._after(part, cursor, 0, [_named(part, name, ValueError("none of ours")) for name in unreadable])
 
     def _after(self, part: str, cursor: Sequence[Any], count: int, unreadable: Sequence[str]) -> Self:
@@ -168,8 +168,8 @@ def _with_states(counts: Mapping[str, int], jobs: Iterable[Carried]) -> dict[str
 
 
 def _checked(put: Put) -> Put:
-    """A note that every store takes: one that none does must not stop the others."""
-    (put.id + put.line).encode()  # raises for what was not UTF-8
+    """Validate an entry for every store, so that an invalid one can't fail the others' write."""
+    (put.id + put.line).encode()  # raises for invalid UTF-8
     check([Change([put])])
     if not isinstance(put.data, bytes):
         raise TypeError("its data are no bytes")

@@ -1,4 +1,4 @@
-"""What a migration needs of a SQL database, and SQLite's way. The servers' are in `postgresql.py` and `mariadb.py`."""
+"""A migration's interface to a SQL database, and its SQLite implementation. See also `postgresql.py`, `mariadb.py`."""
 
 from __future__ import annotations
 
@@ -20,28 +20,28 @@ if TYPE_CHECKING:
     from callboard.backends.store.sql.versions import Versions
 
 WAIT_S: Final = 60.0
-"""For another migration's batch, or a transaction of an older program."""
+"""The longest wait for another migration's batch or an older program's transaction."""
 
 
 class Denied(StoreError):
-    """Raised when the database's user lacks a right."""
+    """Raised when the database user lacks a privilege."""
 
 
 def denied(name: str, said: str, cause: BaseException) -> Denied:
-    """The error, with both remedies."""
+    """Return the error for a missing privilege, with both remedies."""
     return Denied(f"job store {name}: this user lacks a right ({said}); run `callboard migrate` as the tables' owner, "
                   "or have the owner run what `callboard migrate --sql` prints, and then run it again", cause=cause)
 
 
 class Link(Protocol):
-    """One connection. In statements values are `?`, and names of tables begin with `callboard_`.
+    """One connection. Statements use `?` for values and `callboard_` as the table prefix.
 
     Attributes:
-        name: for messages.
-        prefix: what the tables' names begin with there.
-        schema: of their own, on PostgreSQL.
-        text: stands for a value that is compared with a column of texts, and is given as bytes.
-        surely: ends a SELECT that has to wait for rows which are not committed yet, where `outwait` may not have.
+        name: The database's name in messages.
+        prefix: The actual table prefix.
+        schema: The tables' own schema, on PostgreSQL.
+        text: The placeholder for a bytes value that is compared with a text column.
+        surely: A suffix that makes a SELECT wait for uncommitted rows, in case `outwait` could not.
     """
 
     name: str
@@ -52,11 +52,11 @@ class Link(Protocol):
     surely: str
 
     def turn(self, *, writes: bool = True) -> AbstractContextManager[None]:
-        """A transaction; of those that write there is one at a time. The driver's errors leave it as ours."""
+        """Open a transaction. Writing ones are serialised. Driver errors are translated to store errors."""
         ...
 
     def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
-        """Run a statement; its rows."""
+        """Run a statement and return its rows."""
         ...
 
     def many(self, statement: str, rows: Sequence[tuple[object, ...]]) -> None:
@@ -64,7 +64,7 @@ class Link(Protocol):
         ...
 
     def alter(self, statements: Sequence[str]) -> None:
-        """Change tables. On MariaDB that commits, and the turn goes on in a new transaction."""
+        """Run DDL statements. MariaDB commits, and continues in a new transaction with the migration lock held."""
         ...
 
     def outwait(self) -> None:
@@ -72,15 +72,15 @@ class Link(Protocol):
         ...
 
     def columns(self, table: str) -> set[str]:
-        """Of a table, named without its prefix; none where it is not there."""
+        """Return the columns of a table named without its prefix, or an empty set if it is missing."""
         ...
 
     def now_ms(self) -> int:
-        """The store's time."""
+        """Return the store's time."""
         ...
 
     def versions(self) -> Versions:
-        """What the database says of itself."""
+        """Return the stored schema versions."""
         ...
 
     def close(self) -> None:
@@ -96,7 +96,7 @@ class SqliteLink:
     text = "CAST(? AS TEXT)"
 
     def __init__(self, path: str, prefix: str) -> None:
-        """Open it."""
+        """Open the file."""
         self.name, self.prefix = path, prefix
         try:
             self._connection = sqlite3.connect(f"{Path(path).absolute().as_uri()}?mode=rw", uri=True, timeout=WAIT_S,
@@ -107,7 +107,7 @@ class SqliteLink:
 
     @contextmanager
     def turn(self, *, writes: bool = True) -> Generator[None]:
-        """The file has one writer at a time."""
+        """Open a transaction. SQLite itself serialises writers."""
         try:
             self._connection.execute("BEGIN IMMEDIATE" if writes else "BEGIN")
             with self._connection:
@@ -116,7 +116,7 @@ class SqliteLink:
             raise translate(error, self.name) from error
 
     def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
-        """Run a statement; its rows."""
+        """Run a statement and return its rows."""
         return self._connection.execute(statement.replace(PREFIX, self.prefix), values).fetchall()
 
     def many(self, statement: str, rows: Sequence[tuple[object, ...]]) -> None:
@@ -124,23 +124,23 @@ class SqliteLink:
         self._connection.executemany(statement.replace(PREFIX, self.prefix), rows)
 
     def alter(self, statements: Sequence[str]) -> None:
-        """Change tables, within the transaction."""
+        """Run DDL statements within the transaction."""
         for statement in statements:
             self.ask(statement)
 
     def outwait(self) -> None:
-        """Who has the turn has waited for all writers."""
+        """Do nothing: a write transaction has already waited for all other writers."""
 
     def columns(self, table: str) -> set[str]:
-        """Of a table; none where it is not there."""
+        """Return a table's columns, or an empty set if it is missing."""
         return {name for (name,) in self.ask("SELECT name FROM pragma_table_info(?)", self.prefix + table)}
 
     def now_ms(self) -> int:
-        """The wall's time, which the file's clock follows."""
+        """Return the wall-clock time, which the store's clock follows."""
         return time.time_ns() // 1_000_000
 
     def versions(self) -> Versions:
-        """What the file says of itself."""
+        """Return the stored schema versions."""
         return version(self._connection, self.name, self.prefix, shared=True)
 
     def close(self) -> None:
@@ -149,5 +149,5 @@ class SqliteLink:
 
 
 def _as_it_is(data: bytes) -> str:
-    """A text that gives its bytes back, even where they are not UTF-8: a batch may end at it."""
+    """Decode text reversibly even if it is invalid UTF-8, since it may become a batch's cursor."""
     return data.decode("utf-8", "surrogateescape")

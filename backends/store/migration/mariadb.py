@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class MariadbLink:
-    """A `links.Link`. After an error it is closed: only that ends its turn for sure."""
+    """A `links.Link`. It closes after an error, which is the only sure way to release the migration lock."""
 
     dialect = "mariadb"
     schema = ""
@@ -41,7 +41,7 @@ class MariadbLink:
 
     @contextmanager
     def turn(self, *, writes: bool = True) -> Generator[None]:
-        """A transaction; the turn outlasts the commits that changes of tables bring."""
+        """Open a transaction. The migration lock outlasts the implicit commits of DDL."""
         try:
             with turn(self._raw, self._address, WAIT_S, self.prefix) if writes else nullcontext():
                 self._send("START TRANSACTION")
@@ -54,7 +54,7 @@ class MariadbLink:
             raise translate(error, self.name) from error
 
     def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
-        """Run a statement; its rows."""
+        """Run a statement and return its rows."""
         return self._send(literals.statement(statement.replace(PREFIX, self.prefix)).filled(values))
 
     def many(self, statement: str, rows: Sequence[tuple[object, ...]]) -> None:
@@ -63,12 +63,12 @@ class MariadbLink:
             self._send(text)
 
     def alter(self, statements: Sequence[str]) -> None:
-        """Change tables, and begin a new transaction."""
+        """Run DDL statements, and begin a new transaction."""
         for statement in (*statements, "START TRANSACTION"):
             self._send(statement.replace(PREFIX, self.prefix))
 
     def outwait(self) -> None:
-        """The lock is granted when all who have read the table are done. Who may not lock has `surely` instead."""
+        """Wait for the store table's readers by locking it. Users without that privilege rely on `surely`."""
         try:
             self.alter(["LOCK TABLES callboard_store WRITE", "UNLOCK TABLES"])
         except MySQLError as error:
@@ -77,17 +77,17 @@ class MariadbLink:
             self.alter([])
 
     def columns(self, table: str) -> set[str]:
-        """Of a table; none where it is not there."""
+        """Return a table's columns, or an empty set if it is missing."""
         return {name for (name,) in self.ask(
             "SELECT column_name FROM information_schema.columns WHERE table_schema = database() AND table_name = ?",
             self.prefix + table)}
 
     def now_ms(self) -> int:
-        """The server's time."""
+        """Return the server's time."""
         return int(self.ask("SELECT timestampdiff(MICROSECOND, '1970-01-01', utc_timestamp(3)) DIV 1000")[0][0])
 
     def versions(self) -> Versions:
-        """What the database says of itself."""
+        """Return the stored schema versions."""
         return versions_at(self._raw, self.name, self.prefix)
 
     def close(self) -> None:

@@ -1,13 +1,13 @@
--- What a migration writes into the store's row: `schema`, at which versions stop; `id`, which each script of a running
--- program compares; `ledger`, how far it is. Each act does nothing where another migration has done it.
--- KEYS[1]: "{tag}:store". ARGV[1]: {act, schema while under way, today's schema, the act's own arguments}.
--- Each answers with the writes, schema and ledger from before it.
+-- A migration's writes to the store's row: `schema` locks out versions, `id` stops the scripts of running programs, and
+-- `ledger` is the progress. Each operation does nothing if another migration has done it.
+-- KEYS[1]: "{tag}:store". ARGV[1]: {operation, schema while migrating, current schema, the operation's arguments}.
+-- Returns the previous write count, schema and ledger.
 if redis.replicate_commands then redis.replicate_commands() end
 local CALL, P = redis.call, string.sub(KEYS[1], 1, -6)
 local act, UNDER_WAY, TODAY, first, second, third = unpack(cmsgpack.unpack(ARGV[1]))
 local row = CALL('HMGET', KEYS[1], 'id', 'schema', 'ledger', 'writes')
 local has_cluster = CALL('TYPE', P .. 'cluster').ok == 'hash'
--- A server that was cluster alone has no store's row.
+-- A server used only as a cluster backend has no store row.
 local schema = row[1] and (tonumber(row[2]) or 1) or has_cluster and 1 or 0
 local TYPE_OF = {HSET = 'hash', HDEL = 'hash', HINCRBY = 'hash', ZADD = 'zset', ZREM = 'zset', SADD = 'set'}
 
@@ -28,7 +28,7 @@ local function write(commands, ledger)
   for _, one in ipairs(commands) do CALL(one[1], P .. one[2], unpack(one[3])) end
 end
 
--- What these hashes have of the first of these fields, until it is so many bytes.
+-- Read these fields from each hash, stopping after `left` bytes.
 local function read(keys, fields, left)
   local found = {}
   for i, field in ipairs(fields) do

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class PostgresqlLink:
-    """A `links.Link`. Nothing of it outlives a transaction, so a pooler may be on the way."""
+    """A `links.Link`. It keeps no state between transactions, so it works through a connection pooler."""
 
     dialect = "postgresql"
     surely = ""
@@ -40,7 +40,7 @@ class PostgresqlLink:
 
     @contextmanager
     def turn(self, *, writes: bool = True) -> Generator[None]:
-        """A transaction that works in the tables' schema."""
+        """Open a transaction in the tables' schema."""
         try:
             with self._connection.transaction():
                 self._connection.execute(TAKE_TURN if writes else LONG_TIMEOUTS)
@@ -53,7 +53,7 @@ class PostgresqlLink:
             raise translate(error, self.name) from error
 
     def ask(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
-        """Run a statement; its rows."""
+        """Run a statement and return its rows."""
         cursor = self._connection.execute(self._ours(statement), values, binary=True)
         return cursor.fetchall() if cursor.description else []
 
@@ -63,27 +63,27 @@ class PostgresqlLink:
             cursor.executemany(self._ours(statement), rows)
 
     def alter(self, statements: Sequence[str]) -> None:
-        """Change tables, within the transaction."""
+        """Run DDL statements within the transaction."""
         for statement in statements:
             self.ask(statement)
 
     def outwait(self) -> None:
-        """Each transaction reads this table first: so it is over when this has the lock, or waits and holds nothing."""
+        """Lock the store table. Every transaction reads it first, so each has then ended or waits holding nothing."""
         self.ask("LOCK TABLE callboard_store IN ACCESS EXCLUSIVE MODE")
 
     def columns(self, table: str) -> set[str]:
-        """Of a table; none where it is not there."""
+        """Return a table's columns, or an empty set if it is missing."""
         return {name for (name,) in self.ask(
             "SELECT attname::text FROM pg_attribute "
             "WHERE attrelid = to_regclass(?) AND attnum > 0 AND NOT attisdropped",
             self.prefix + table)}
 
     def now_ms(self) -> int:
-        """The server's time."""
+        """Return the server's time."""
         return int(self.ask("SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint")[0][0])
 
     def versions(self) -> Versions:
-        """What the database says of itself."""
+        """Return the stored schema versions."""
         return versions_at(self._connection, self._address, self.prefix)
 
     def close(self) -> None:

@@ -1,4 +1,4 @@
-"""A Redis store on its way. Each write is one script, which does nothing unless the ledger is as it was read."""
+"""Migration of a Redis store. Each write is one script, which applies only if the ledger is unchanged."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class OldRedis:
     """A `run.OldStore` on Redis."""
 
     def __init__(self, url: str) -> None:
-        """Connect to nothing yet."""
+        """Create the client without connecting."""
         address = parse_address(url)
         self.name = address.shown
         self._client = RedisClient(address, connect_s=RedisStoreOptions().connect_s, answer_s=WAIT_S, most=1)
@@ -46,11 +46,11 @@ class OldRedis:
         self._jobs = RedisJobs(self._keys)
 
     def stage(self) -> Stage:
-        """Look.
+        """Read the store's stage.
 
         Raises:
-            SchemaTooNew: Raised when a newer callboard migrated it.
-            StoreError: Raised when no release wrote it.
+            SchemaTooNew: A newer callboard migrated it.
+            StoreError: An unreleased build wrote it.
         """
         _, schema, ledger, _ = self._keys.marks("look")
         if schema in NEVER_RELEASED:
@@ -64,15 +64,15 @@ class OldRedis:
         return Stage.CARRIED if ledger else Stage.CURRENT
 
     def pulses(self) -> Mapping[str, Pulse]:
-        """Of sessions, of the cluster's members, and of its lease."""
+        """Return the heartbeats of sessions, cluster members and the leader's lease."""
         found = pulses(self._keys)
         return found if self.stage() is Stage.OLD else {}
 
     def begin(self) -> None:
-        """Give it a schema and an id at which every version stops. Scripts run one by one: none is under way.
+        """Set a schema and an id that lock out every version. Scripts run serially, so none is in flight.
 
         Raises:
-            StoreError: Raised when another application has a key that the new layout needs.
+            StoreError: Another application has a key that the new layout needs.
         """
         keys = self._keys
         needed = [*NEW_KEYS, *(kind + queue for queue in keys.members("queues") for kind in NEW_KEYS_OF_A_QUEUE)]
@@ -83,19 +83,19 @@ class OldRedis:
         keys.marks("begin", secrets.token_hex(16), Ledger(RELEASED, not_carried(keys)).packed())
 
     def jobs_in_all(self) -> int:
-        """Those that are moved already, and the others."""
+        """Count all jobs, including those already moved."""
         _, schema, ledger, _ = self._keys.marks("look")
         if schema != UNDER_WAY:
             return 0
         return Ledger.read(self.name, ledger or b"").carried.get(JOBS, 0) + int(self._keys.ask("HLEN", "rows"))
 
     def copy_batch(self) -> Ledger | None:
-        """Copy the next entries; None when all are copied."""
+        """Copy the next entries and return the ledger, or None if all are copied."""
         writes, schema, before, _ = self._keys.marks("look")
         if schema != UNDER_WAY:
             return None
         ledger, out = Ledger.read(self.name, before or b""), Commands(writes + 1)
-        if not (ledger.done or ledger.cursor):  # only now no old program writes any more
+        if not (ledger.done or ledger.cursor):  # only now have old programs stopped writing
             ledger = msgspec.structs.replace(ledger, absent=absent(self._keys))
         name = ledger.next_of([*self._jobs.parts, *PARTS])
         if name is None:
@@ -108,7 +108,7 @@ class OldRedis:
         return ledger
 
     def finish(self) -> None:
-        """Let this version in."""
+        """Open the store to the current version."""
         self._keys.marks("finish")
 
     def remove_old(self) -> Report | None:
@@ -132,7 +132,7 @@ class OldRedis:
         self._client.close()
 
     def _put(self, writes: int, ledger: bytes, puts: Sequence[Put]) -> None:
-        """Notes go ahead of their batch's ledger: one that is written twice is the same."""
+        """Write entries ahead of their batch's ledger. Writing one twice is harmless."""
         out = Commands(writes + 1)
         for put in puts:
             out.put(put)

@@ -1,4 +1,4 @@
-"""A carried job as today's Redis layout has it; docs/internals/decisions/redis.md lists the keys."""
+"""Writing a converted job in the current Redis layout. docs/internals/decisions/redis.md lists the keys."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ NEW_KEYS: Final = (
     "told", "runs", "more", "counting",
 )
 NEW_KEYS_OF_A_QUEUE: Final = ("waits:", "later:", "asks:")
-"""No release wrote these."""
+"""Keys that no earlier release wrote."""
 _HAS_RESULTS, _FREE = 1, 2
 _HAS_ERROR, _HAS_HISTORY, _NOTED = 1, 2, 4
 
 
 def write_job(out: Commands, job: Carried) -> None:
-    """Add all that the store keeps of it, but for news and counters."""
+    """Add the commands that store a job, except for the change feed and the counters."""
     pack, where = job.pack, job.where
     number = f"{pack.number:014}"
     field, run = f"{number}0000", f"{number}00000001{pack.id}"
@@ -95,7 +95,7 @@ def _life(out: Commands, field: str, job: Carried) -> None:
 
 
 def _run(run: LastRun | None) -> tuple[object, ...]:
-    """An old token is taken for a hand and a place in it, and so stays what it was."""
+    """Return an execution's fields. The old token keeps its value, split into an assignment and an offset."""
     if run is None:
         return 0, 0, 0, 0, "", 0, 0, 0
     return (*parts_of(run.token), 0, run.node, run.assigned_ms or 0, run.taken_ms or 0,
@@ -103,9 +103,9 @@ def _run(run: LastRun | None) -> tuple[object, ...]:
 
 
 def _with_run(history: bytes | None, run: RunRecord) -> bytes:
-    """As `core.storing.history.add_run`, of a list of lists."""
+    """Append an execution like `core.storage.history.add_run`, but to a list of lists."""
     runs: list[Any] = []
-    with suppress(ValueError, TypeError):  # what can't be read is begun anew
+    with suppress(ValueError, TypeError):  # an unreadable history starts over
         runs = [*of_lua(history or b"\x90")]
     runs = [*runs, [*run.token, run.node, run.assigned_ms, run.taken_ms, run.started_ms or 0, run.ended_ms, run.end,
                     run.error or b""]][-HISTORY_MAX:]

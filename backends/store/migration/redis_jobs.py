@@ -1,7 +1,7 @@
-"""The jobs of an old Redis store, and what names them: forgotten ids, unique keys, news.
+"""Migration of an old Redis store's jobs, forgotten ids, unique keys and change feed.
 
-These are moved, not copied: one script writes a batch and removes what it was read from. So the server needs no room
-for the jobs twice, and a scan that meets a field again does not count it twice.
+One script writes a batch and deletes its source. So the server needs no memory for two copies, and a scan that returns
+a field again does not count it twice.
 """
 
 from __future__ import annotations
@@ -32,22 +32,22 @@ if TYPE_CHECKING:
 BATCH_MAX_JOBS: Final = 1_000
 BATCH_MAX_BYTES: Final = 8 << 20
 BATCH_MAX_NEWS: Final = 100
-"""Each may have a megabyte."""
+"""Small, because a change feed entry can be a megabyte."""
 _AGAIN: Final = (b"0",)
-"""A cursor that is not at the end, where what was read is removed."""
+"""A cursor that restarts from the beginning, for sources that are deleted as they are read."""
 
 
 class RedisJobs:
-    """The parts that are moved, in their order. Each adds a batch to the commands, and gives the ledger after it."""
+    """The parts that are moved, in order. Each adds a batch to the commands and returns the updated ledger."""
 
     def __init__(self, keys: Keys) -> None:
-        """Of this store."""
+        """Use this store's keys."""
         self._keys = keys
         self.parts: Mapping[str, Callable[[Ledger, Commands], Ledger]] = {
             JOBS: self._jobs, FORGOTTEN: self._forgotten, KEYS: self._unique, NEWS: self._news}
 
     def old_keys(self, ledger: Ledger) -> Iterator[str]:
-        """Those that are removed when all is carried over."""
+        """Yield the keys to delete after the migration."""
         for queue in self._keys.members("queues"):
             yield from (f"{kind}:{queue}" for kind in ("ready", "alone", "delayed"))
         yield from ("rows", *BESIDE, "ids", "gone", "results", "failed", "finished", "expiring", "unique", "periods",
@@ -60,7 +60,7 @@ class RedisJobs:
         keys = self._keys
         found, cursor = keys.scan("rows", ledger.cursor, BATCH_MAX_JOBS)
         beside = keys.marks("read", BESIDE, [*map(raw, found)][:BATCH_MAX_JOBS], BATCH_MAX_BYTES)[-1]
-        if len(beside) < len(found):  # the others are met once more
+        if len(beside) < len(found):  # the rest are scanned again
             cursor = ledger.cursor or _AGAIN
         rows = {ref: row_of(data) for (ref, data), _ in zip(found.items(), beside, strict=False)}
         nodes = keys.beside("nodes", {str(row.session) for row in rows.values() if row})
@@ -84,7 +84,7 @@ class RedisJobs:
 
     @cached_property
     def _settings(self) -> tuple[set[int], dict[str, float]]:
-        """The sessions that were stopping, and queues' aging. As `_asked_ms`, they stay until the last job is moved."""
+        """The stopping sessions and the queues' aging. Like `_asked_ms`, they are fixed until the last job is moved."""
         keys = self._keys
         stopping = {number(session) for _, session in keys.fields("sessions")
                     if stops(_slots(keys.ask("HGET", f"s:{text(session)}", "pools")))}
@@ -100,7 +100,7 @@ class RedisJobs:
         return found
 
     def _open(self, out: Commands) -> None:
-        """Failed jobs are counted anew, and no job is held; tokens go on above the old ones."""
+        """Reset the counts of failed and held jobs, and continue tokens above the old ones."""
         for queue in self._keys.members("queues"):
             out.add("HDEL", f"q:{queue}", "assigned", "running", "failed", "order")
         last_token = number(self._keys.ask("HGET", "store", "seq"))
@@ -108,7 +108,7 @@ class RedisJobs:
         out.add("HDEL", "store", "seq", "spared")
 
     def _close(self, out: Commands) -> None:
-        """The old sessions end."""
+        """End the old sessions."""
         for _, session in self._keys.fields("sessions"):
             for part in ("", ":a", ":r", ":q", ":c"):
                 out.then("UNLINK", f"s:{text(session)}{part}")
@@ -134,7 +134,7 @@ class RedisJobs:
                 out.add("HDEL", "unique", key)
 
     def _forgotten(self, ledger: Ledger, out: Commands) -> Ledger:
-        """Half a millisecond in its instant said that an id is free."""
+        """Move forgotten ids. Half a millisecond in the timestamp marked an id as free."""
         def job(job_id: str, since_ms: float) -> OldJob:
             return with_sound_texts(OldJob(ref_of(text(refs[job_id] or b"")), job_id, JobState.FORGOTTEN,
                                            finished_ms=int(since_ms), cancel=since_ms % 1 > 0))
@@ -150,7 +150,7 @@ class RedisJobs:
         return ledger
 
     def _unique(self, ledger: Ledger, out: Commands) -> Ledger:
-        """A key whose job could not be read would never be freed, unless it is held for a period."""
+        """Move unique keys. Drop those of unreadable jobs, which would never be freed, unless held for a period."""
         found, cursor = self._keys.scan("unique", ledger.cursor, BATCH_MAX_JOBS)
         holders = {key: holder for key, value in found.items() if (holder := _holder(value))}
         packs = self._keys.beside("packs", {job_id for _, _, job_id in holders.values()})
@@ -169,13 +169,13 @@ class RedisJobs:
         for data, (n, job_id, state, _) in read.items():
             if stays_news(job_id, state):
                 out.add("ZADD", "told", n, data)
-        # The number in the cursor makes this ledger another than the last one.
+        # The count in the cursor makes this ledger differ from the previous one.
         return ledger.moved(NEWS, (len(found) + sum(ledger.cursor),) if found else (),
                             [text(data[:40]) for data in found if data not in read])
 
 
 def _holder(value: bytes | None) -> tuple[int, int, str] | None:
-    """Until when a unique key is held, and by which ref and id; None where that can't be read."""
+    """Parse a unique key's expiry and its holder's ref and id. Return None if malformed."""
     match (value or b"").split(b" ", 2):
         case [until_ms, ref, job_id] if all(one.isdigit() and len(one) < DIGITS_MAX for one in (until_ms, ref)):
             return int(until_ms), int(ref), text(job_id)
@@ -184,7 +184,7 @@ def _holder(value: bytes | None) -> tuple[int, int, str] | None:
 
 
 def _news_of(data: bytes) -> tuple[int, str, int, bytes] | None:
-    """Number, id, state and data; None where they can't be read."""
+    """Parse a change feed entry into number, id, state and data. Return None if malformed."""
     found: Any = None
     with suppress(ValueError, TypeError):
         found = of_lua(data)
@@ -196,7 +196,7 @@ def _news_of(data: bytes) -> tuple[int, str, int, bytes] | None:
 
 
 def _slots(pools: bytes | None) -> list[int]:
-    """Of each pool of a session; none where they can't be read."""
+    """Return the slots of each of a session's pools, or an empty list if malformed."""
     with suppress(ValueError, TypeError, LookupError):
         return [int(pool[2]) for pool in of_lua(pools or b"")]
     return []

@@ -1,4 +1,4 @@
-"""The keys of a Redis store as a migration reads them, and the commands that it gathers for one write."""
+"""A migration's access to Redis keys, and the commands that it collects for one write."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from callboard.core.kv.values import Put
 
 _AT_ONCE: Final = 1_000
-"""Fields, keys, or arguments of a command: an even number, and far fewer than Lua can pass."""
+"""The most fields, keys or arguments per command. It is even, and far below Lua's limit."""
 
 
 class Keys:
-    """The keys of one store, named without what all begin with."""
+    """The keys of one store, named without their common prefix."""
 
     def __init__(self, client: RedisClient, store_key: bytes) -> None:
-        """Those beside this one on this server."""
+        """Use the keys with the same prefix as `store_key`."""
         self._client = client
         self._store_key = store_key
         self._head = store_key.removesuffix(b"store")
         self._marks = Script.of("marks", files(__package__ or "").joinpath("marks.lua").read_text(encoding="utf-8"))
 
     def marks(self, act: str, *arguments: object) -> Sequence[Any]:
-        """Run an act of marks.lua; writes, schema and ledger as they were before it, and what it has read."""
+        """Run an operation of marks.lua. Return the previous write count, schema and ledger, and any data read."""
         found: list[Any] = run_script(self._client, self._marks, self._store_key,
                                       pack_arguments(act, UNDER_WAY, SCHEMA, *arguments))
         return found[1:]
@@ -43,21 +43,21 @@ class Keys:
         """Run a command on a key.
 
         Raises:
-            StoreError: Raised when the key is of another type.
+            StoreError: The key has another type.
         """
         return self._call(command, key, self._head + raw(key), *map(raw, arguments))
 
     def whole_name(self, key: str) -> str:
-        """As the server has it."""
+        """Return the key's name with its prefix."""
         return text(self._head) + key
 
     def scan(self, key: str, cursor: Sequence[Any], count: int) -> tuple[dict[str, bytes], Sequence[Any]]:
-        """Some fields of a hash, and the cursor behind them."""
+        """Return some fields of a hash, and the next cursor."""
         then, found = self.ask("HSCAN", key, *(cursor or (0,)), "COUNT", count)
         return pairs(found), () if int(then) == 0 else (then,)
 
     def fields(self, key: str, count: int = _AT_ONCE) -> Iterator[tuple[str, bytes]]:
-        """All fields of a hash, some at a time."""
+        """Yield all fields of a hash, reading `count` at a time."""
         found, cursor = self.scan(key, (), count)
         yield from found.items()
         while cursor:
@@ -65,21 +65,21 @@ class Keys:
             yield from found.items()
 
     def beside(self, key: str, fields: Iterable[str]) -> dict[str, bytes | None]:
-        """These fields of a hash."""
+        """Read these fields of a hash."""
         names = list(fields)
         return dict(zip(names, self.ask("HMGET", key, *names), strict=True)) if names else {}
 
     def members(self, key: str) -> list[str]:
-        """Of a set."""
+        """Return a set's members, sorted."""
         return sorted(map(text, self.ask("SMEMBERS", key)))
 
     def now_ms(self) -> int:
-        """The server's time."""
+        """Return the server's time."""
         seconds, microseconds = self._call("TIME", "")
         return int(seconds) * 1000 + int(microseconds) // 1000
 
     def remove(self, keys: Iterable[str]) -> None:
-        """In their order: what names others comes behind them."""
+        """Delete keys in the given order. A key that lists others must come after them."""
         left = iter(keys)
         while some := list(islice(left, _AT_ONCE)):
             self._call("UNLINK", some[0], *(self._head + raw(key) for key in some))
@@ -94,56 +94,56 @@ class Keys:
 
 
 class Commands:
-    """What is written in one script, or not at all. Commands run in the order in which each first named its key."""
+    """The commands of one atomic write. They run in the order in which each first named its key."""
 
     def __init__(self, version: int) -> None:
-        """Notes get this version."""
+        """Start an empty write whose key-value entries get this version."""
         self._version = version
         self._lists: dict[tuple[str, str], list[bytes]] = {}
         self._single: list[tuple[str, bytes, list[bytes]]] = []
 
     def add(self, command: str, key: str, *arguments: object) -> None:
-        """One field or member more for a command that takes any number of them."""
+        """Append fields or members to a variadic command."""
         self._lists.setdefault((command, key), []).extend(map(raw, arguments))
 
     def then(self, command: str, key: str, *arguments: object) -> None:
-        """A command by itself, after those."""
+        """Add a separate command that runs after the variadic ones."""
         self._single.append((command, raw(key), [*map(raw, arguments)]))
 
     def put(self, put: Put) -> None:
-        """A note that is not there yet, or is the same."""
+        """Write a key-value entry, which must be new or unchanged."""
         key = f"notes:{put.kind}"
         self.add("HSET", key, put.id, pack_arguments(self._version, put.line, put.place, put.data))
         self.add("ZADD", f"{key}:in:{put.line}", put.place, put.id)
         self.add("ZADD", f"{key}:lines", 0, put.line)
 
     def packed(self) -> list[tuple[str, bytes, list[bytes]]]:
-        """As marks.lua takes them."""
+        """Return the commands in the format of marks.lua."""
         return [*((command, raw(key), arguments[start : start + _AT_ONCE])
                   for (command, key), arguments in self._lists.items() for start in range(0, len(arguments), _AT_ONCE)),
                 *self._single]
 
 
 def of_lua(data: bytes) -> Any:
-    """What a script has packed: it knows no texts, only bytes."""
+    """Decode msgpack from a script. Its strings are bytes."""
     return msgpack.unpackb(data, raw=True)
 
 
 def raw(value: object) -> bytes:
-    """An argument of a command."""
+    """Encode a command argument."""
     return value if isinstance(value, bytes) else str(value).encode("utf-8", "surrogateescape")
 
 
 def text(data: bytes) -> str:
-    """What is not UTF-8 gives its bytes back, and makes its entry unreadable."""
+    """Decode reversibly. Invalid UTF-8 later makes its entry count as unreadable."""
     return data.decode("utf-8", "surrogateescape")
 
 
 def pairs(found: Sequence[bytes]) -> dict[str, bytes]:
-    """Of an answer that has names and values by turns."""
+    """Convert a reply of alternating names and values to a dict."""
     return dict(zip(map(text, found[::2]), found[1::2], strict=True))
 
 
 def number(data: bytes | None) -> int:
-    """0 for what is none."""
+    """Parse a number, or return 0 if it is missing or malformed."""
     return int(data) if data and data.isdigit() else 0

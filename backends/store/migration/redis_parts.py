@@ -1,6 +1,6 @@
-"""The parts of the copy on Redis that become notes: which old keys there are, and how each is read.
+"""The old Redis keys that become key-value entries, and their readers.
 
-No key is searched for: each is named by another one, or by the clock.
+The keyspace is never scanned: each key's name comes from another key or from the clock.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ if TYPE_CHECKING:
     from .redis_keys import Keys
 
 LARGE_MAX_FIELDS: Final = 100
-"""Where a value may have a megabyte."""
+"""The page size for hashes whose values can be a megabyte."""
 _MINUTES_KEPT: Final = 24 * 60 + 3
 _MINUTES_AT_ONCE: Final = 200
 
 
 class Part(NamedTuple):
-    """What goes together.
+    """Related data that is migrated together.
 
     Attributes:
-        read: the page behind a cursor.
-        keys: those that are removed when all is carried over.
+        read: A function that returns the page after a cursor.
+        keys: A function that lists the keys to delete after the migration.
     """
 
     read: Callable[[Keys, Sequence[Any]], Page[Sequence[Put]]]
@@ -43,14 +43,14 @@ class Part(NamedTuple):
 
 
 def pulses(keys: Keys) -> dict[str, Pulse]:
-    """Of all who may be at work on an old store."""
+    """Return the heartbeats of all nodes that may be using an old store."""
     found: dict[str, Pulse] = {}
     for node, session in keys.fields("sessions"):
         counter, ttl_ms = keys.ask("HMGET", f"s:{text(session)}", "counter", "ttl")
         found[f"session {text(session)}"] = Pulse(f"node {node}", counter, number(ttl_ms) / 1000)
     now_ms, names = keys.now_ms(), {boot_id: _node(info, boot_id) for boot_id, info in keys.fields("member_infos")}
     for boot_id, ends_ms in pairs(keys.ask("ZRANGE", "members", 0, -1, "WITHSCORES")).items():
-        # A member's time to live is not stored: until what is left of it is over, a living one has renewed it.
+        # A member's TTL is not stored, but a live member renews before the remaining time runs out.
         found[f"member {boot_id}"] = Pulse(names.get(boot_id, boot_id), ends_ms, 2 * (number(ends_ms) - now_ms) / 1000)
     owner, ends_ms, ttl_ms = keys.ask("HMGET", "term", "owner", "ends", "ttl")
     if owner:
@@ -59,13 +59,13 @@ def pulses(keys: Keys) -> dict[str, Pulse]:
 
 
 def not_carried(keys: Keys) -> dict[str, int]:
-    """How many there are of what ends with the stop."""
+    """Count the transient data that is not migrated."""
     return {entries.LOCKS: keys.ask("ZCARD", "locks"), entries.BROADCASTS: keys.ask("XLEN", "messages"),
             entries.MEMBERS: keys.ask("ZCARD", "members"), entries.SESSIONS: keys.ask("HLEN", "sessions")}
 
 
 def absent(keys: Keys) -> tuple[str, ...]:
-    """The parts that the first release did not have, unless they were used: each use of them was news."""
+    """Return the parts added after the first release, if unused. Any use wrote to the change feed."""
     used = keys.ask("HEXISTS", "store", "news")
     return () if used else (entries.NEWS, entries.LIMITS, entries.RESULTS, entries.PLANS)
 
@@ -98,7 +98,7 @@ def _draining(keys: Keys, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
 
 
 def _kept_minutes(keys: Keys) -> range:
-    """Each minute was a hash, which expired after a day."""
+    """Return the minutes that may have history. Each was a hash that expired after a day."""
     now = keys.now_ms() // 60_000
     return range(now - _MINUTES_KEPT, now + 2)
 
@@ -135,7 +135,7 @@ def _plans(keys: Keys, cursor: Sequence[Any]) -> Page[Sequence[Put]]:
 
 
 def _results(keys: Keys, cursor: Sequence[Any]) -> Page[Sequence[Put]]:
-    """Of some workflows. They were kept only while their workflow had a plan."""
+    """Read the step results of a page of workflows. They were retained only while the workflow had a plan."""
     flows, cursor = keys.scan("plans", cursor, LARGE_MAX_FIELDS)
     return Page((Entry(f"{step} {place}", partial(entries.result, step, place, data))
                  for flow in flows for step in keys.members(f"steps:{flow}")

@@ -1,4 +1,4 @@
-"""A job as the old Redis layout had it: a row of fixed places, and its fields in six hashes beside."""
+"""A job in the old Redis layout: a binary row, and its fields in six other hashes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 BESIDE: Final = ("jobs", "error", "result", "progress", "history", "remembered")
-"""The hashes that have more of a job under its ref."""
+"""The hashes with the rest of a job's data, by ref."""
 _ROW: Final = struct.Struct("<BBxHQQIIQQQQBHBBQQQqQbB")
 _LENGTH: Final = struct.Struct("<H")
 _HOOK, _CANCEL, _ONCE, _GATED = 1, 2, 4, 4096
@@ -29,7 +29,7 @@ _NOT_OURS: Final = (CodecError, AttributeError, TypeError, ValueError, struct.er
 
 
 class Row(NamedTuple):
-    """Its fixed places, then its three names. An instant that has not come to pass is 0."""
+    """A job's fixed-width fields and three strings. A timestamp that is not set is 0."""
 
     version: int
     state: int
@@ -59,12 +59,12 @@ class Row(NamedTuple):
 
     @property
     def gated(self) -> bool:
-        """Whether it must be let in."""
+        """True if the job needs admission."""
         return bool(self.flags & _GATED)
 
 
 def row_of(data: bytes) -> Row | None:
-    """None where the bytes are none of ours."""
+    """Parse a row, or return None if it is malformed."""
     names: list[str] = []
     place = _ROW.size
     try:
@@ -80,7 +80,7 @@ def row_of(data: bytes) -> Row | None:
 
 
 def ref_of(field: str) -> int:
-    """Raises ValueError for what is none."""
+    """Parse a ref, or raise ValueError."""
     if not (len(field) == _REF_DIGITS and field.isascii() and field.isdigit()):
         raise ValueError("it has no ref of ours")
     return int(field)
@@ -88,14 +88,14 @@ def ref_of(field: str) -> int:
 
 def old_job(ref: str, row: Row | None, beside: Sequence[bytes | None], nodes: Mapping[str, bytes | None],
             gates: Mapping[str, bytes | None]) -> OldJob:
-    """The job.
+    """Assemble an old job.
 
     Args:
-        ref: its field in the hashes.
-        row: None: it can't be read, which raises ValueError.
-        beside: what BESIDE have of it.
-        nodes: their names, by session.
-        gates: rows of limits, by id.
+        ref: Its field in the hashes.
+        row: Its row. None, for an unreadable one, raises ValueError.
+        beside: Its values in the hashes of BESIDE.
+        nodes: Node names by session.
+        gates: Limits rows by job id.
     """
     if row is None:
         raise ValueError("its row is none of ours")
@@ -128,7 +128,7 @@ def _header(data: bytes) -> tuple[str, BatchOptions]:
 
 
 def _progress(data: bytes | None) -> ProgressView | None:
-    """What can't be read was shown as none before, too."""
+    """Parse progress. Malformed data counts as none, as it did in the old versions."""
     with suppress(*_NOT_OURS):
         at_ms, said = of_lua(data) if data else (0, None)
         match said and decode(said), at_ms:
@@ -140,7 +140,7 @@ def _progress(data: bytes | None) -> ProgressView | None:
 
 
 def _gate(data: bytes | None) -> OldKeySpec | None:
-    """None also where it can't be read: the job is damaged then."""
+    """Parse a limits row. Return None if it is missing or malformed, which marks the job as damaged."""
     with suppress(*_NOT_OURS):
         match data and of_lua(data):
             case [_, bytes(line), int(place), bytes(about)]:

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from .ledger import Ledger
 
     Bar = Callable[[str, int], AbstractContextManager[Callable[[int], None]]]
-    """Of a label and a number of jobs: a progress bar, which is told how many more are done."""
+    """A progress bar factory that takes a label and a total. The bar is called with each increment."""
 
 WATCH_MIN_S: Final = 5.0
 WATCH_MAX_S: Final = 120.0
@@ -27,12 +27,12 @@ _NAMED_MAX: Final = 10
 
 
 class Stage(Enum):
-    """Where a store is on its way."""
+    """A store's stage of migration."""
 
     EMPTY = auto()
-    OLD = auto()  # older versions work on it
-    UNDER_WAY = auto()  # no version does
-    CARRIED = auto()  # this one does; what was copied has yet to be removed
+    OLD = auto()  # older versions can use it
+    UNDER_WAY = auto()  # no version can use it
+    CARRIED = auto()  # this version can use it; the old data is not removed yet
     CURRENT = auto()
 
 
@@ -45,10 +45,10 @@ class Pulse(NamedTuple):
 
 
 class Report(NamedTuple):
-    """What a migration did.
+    """The result of a migration.
 
     Attributes:
-        left: old tables that this user may not drop.
+        left: The old tables that this user may not drop.
     """
 
     ledger: Ledger
@@ -56,35 +56,35 @@ class Report(NamedTuple):
 
 
 class OldStore(Protocol):
-    """A store, or a cluster's database, in any stage. Each act does nothing where another process has done it."""
+    """A store or cluster database in any stage. Each step does nothing if another process has done it."""
 
     @property
     def name(self) -> str:
-        """For messages."""
+        """The store's name in messages."""
         ...
 
     def stage(self) -> Stage:
-        """Look."""
+        """Read the store's stage."""
         ...
 
     def pulses(self) -> Mapping[str, Pulse]:
-        """Of all who may be at work on it, while it is OLD."""
+        """Return the heartbeats of all nodes that may be using the store, while it is OLD."""
         ...
 
     def begin(self) -> None:
-        """Shut all versions out, and wait for what they have under way."""
+        """Lock out all versions, and wait for their open transactions."""
         ...
 
     def jobs_in_all(self) -> int:
-        """How many the ledger is to count, while it is UNDER_WAY; else 0."""
+        """Return the total of jobs that the ledger will count, or 0 unless the store is UNDER_WAY."""
         ...
 
     def copy_batch(self) -> Ledger | None:
-        """Copy the next entries; None when all are copied."""
+        """Copy the next entries and return the ledger, or None if all are copied."""
         ...
 
     def finish(self) -> None:
-        """Let this version in."""
+        """Open the store to the current version."""
         ...
 
     def remove_old(self) -> Report | None:
@@ -97,27 +97,27 @@ class OldStore(Protocol):
 
 
 def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None], bar: Bar | None = None) -> list[Report | None]:
-    """Bring stores that one installation uses into today's format.
+    """Migrate the stores of one installation to the current format.
 
     Args:
-        stores: none of them is changed while somebody works on any.
-        tell: gets lines that say how far it is.
-        bar: shows that instead, while jobs are copied.
+        stores: The stores. None is changed while a node uses any of them.
+        tell: A function that receives progress messages.
+        bar: A progress bar that replaces the messages while jobs are copied.
 
     Returns:
-        For each what was done; None where there was nothing to do.
+        A report for each store, or None if it needed no migration.
 
     Raises:
-        Conflict: Raised when a node is at work.
+        Conflict: A node is still running.
     """
     refuse_the_living([store for store in stores if store.stage() is Stage.OLD], tell)
     return [_carry(store, tell, bar) for store in stores]
 
 
 def refuse_the_living(stores: Sequence[OldStore], tell: Callable[[str], None]) -> None:
-    """Watch the pulses for as long as two beats take; those of killed nodes stand still.
+    """Watch the heartbeats for two intervals, and raise Conflict if one changes. Those of killed nodes do not.
 
-    No clock is compared with another: stores of the first release don't say when a node beat last.
+    No clocks are compared, because the first release did not store the time of a heartbeat.
     """
     before = [store.pulses() for store in stores]
     ttl_s = max((pulse.ttl_s for pulses in before for pulse in pulses.values()), default=0.0)
@@ -127,7 +127,7 @@ def refuse_the_living(stores: Sequence[OldStore], tell: Callable[[str], None]) -
     tell(f"not every node has signed off: watching for {watch_s:.1f} s whether one is at work")
     deadline_s, over = time.monotonic() + watch_s, False
     while not over:
-        time.sleep(_LOOK_S)  # nothing rings at a beat
+        time.sleep(_LOOK_S)  # heartbeats send no notification
         over = time.monotonic() >= deadline_s
         for store, known in zip(stores, before, strict=True):
             living = sorted({pulse.holder for key, pulse in store.pulses().items()
@@ -162,9 +162,9 @@ def _copy_jobs(store: OldStore, jobs: int, bar: Bar) -> None:
             copied = ledger.carried.get(JOBS, 0)
             done(copied - shown)
             shown = copied
-        done(jobs - shown)  # with those that can't be read
+        done(jobs - shown)  # including unreadable jobs
 
 
 def counted(numbers: Mapping[str, int]) -> str:
-    """Those that are not 0, in words."""
+    """Format the counts that are not 0."""
     return ", ".join(f"{what}: {number:,}" for what, number in numbers.items() if number) or "nothing"

@@ -1,4 +1,4 @@
-"""A SQL store on its way. Each batch is one transaction, which also writes the ledger."""
+"""Migration of a SQL store. Each batch is one transaction, which also writes the ledger."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 FIRST_RELEASE: Final = 5
 KIND: Final = "migration"
 ID: Final = "ledger"
-"""The note that holds the ledger."""
-_FORGET: Final = f"DELETE FROM callboard_notes WHERE kind = '{KIND}' AND id = '{ID}'"  # noqa: S608 - our own words
+"""The key-value entry that holds the ledger."""
+_FORGET: Final = f"DELETE FROM callboard_notes WHERE kind = '{KIND}' AND id = '{ID}'"  # noqa: S608 - constants only
 _THEN: Final = ("-- This is not the whole migration. With all nodes stopped and a backup taken, run it, and then\n"
                 "-- `callboard migrate`, which carries the data over: for that, rights to rows are enough.\n")
 _CARRIED: Final = "-- What these tables had is carried over.\n"
@@ -46,29 +46,29 @@ class OldSql:
         self.name = link.name
 
     def stage(self) -> Stage:
-        """Look.
+        """Read the store's stage.
 
         Raises:
-            StoreError: Raised when the tables are older than those of any release.
+            StoreError: The tables are older than those of any release.
         """
         with self._link.turn(writes=False):
             return self._stage()
 
     def pulses(self) -> Mapping[str, Pulse]:
-        """Of sessions, of the cluster's members, and of its lease."""
+        """Return the heartbeats of sessions, cluster members and the leader's lease."""
         with self._link.turn(writes=False):
             return self._pulses() if self._stage() is Stage.OLD else {}
 
     def begin(self) -> None:
-        """Add what is missing, and write the numbers at which every version stops."""
+        """Add the missing tables and columns, and write version numbers that lock out every version."""
         link = self._link
         with link.turn():
             if self._stage() is Stage.OLD:
-                link.outwait()  # first: who holds a table that is changed later must not wait for one that is changed
+                link.outwait()  # first, or a transaction holding a table could deadlock with the DDL below
                 source = link.versions().has
                 refuse_strangers(link, source)
                 link.alter(additions(link, source))
-                counts = {what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - our own words
+                counts = {what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - constants only
                           for what, table in NOT_CARRIED.items()}
                 self._keep(Ledger(source, counts))
                 link.ask("UPDATE callboard_schema SET version_num = ?", f"{SCHEMA_VERSION:04}")
@@ -78,7 +78,7 @@ class OldSql:
                 link.outwait()
 
     def jobs_in_all(self) -> int:
-        """Without those of which only the id is left."""
+        """Count the jobs, except those of which only the id remains."""
         with self._link.turn(writes=False):
             if self._stage() is not Stage.UNDER_WAY:
                 return 0
@@ -86,7 +86,7 @@ class OldSql:
         return int(found[0][0])
 
     def copy_batch(self) -> Ledger | None:
-        """Copy the next entries; None when all are copied."""
+        """Copy the next entries and return the ledger, or None if all are copied."""
         with self._link.turn():
             if self._stage() is not Stage.UNDER_WAY:
                 return None
@@ -105,7 +105,7 @@ class OldSql:
             return ledger
 
     def finish(self) -> None:
-        """Let this version in."""
+        """Open the store to the current version."""
         with self._link.turn():
             self._link.ask("UPDATE callboard_store SET schema_version = ? WHERE schema_version = ?", NEEDS_VERSION,
                            UNDER_WAY)
@@ -125,7 +125,7 @@ class OldSql:
         return Report(ledger, [link.prefix + table for table in old_tables(ledger.source)])
 
     def administrators_sql(self) -> str:
-        """What is left to do to the tables themselves, for an owner who does not run the migration; "" for nothing."""
+        """Return the remaining DDL, if any, for a table owner who does not run the migration."""
         link = self._link
         with link.turn(writes=False):
             stage = self._stage()

@@ -1,4 +1,4 @@
-"""The jobs of an old SQL store: read from its table, and written into today's. `jobs.py` decides what each becomes."""
+"""Copying an old SQL store's jobs into the current tables. `jobs.py` converts each job."""
 
 from __future__ import annotations
 
@@ -57,11 +57,11 @@ _READ: Final = (
 )
 _RUN: Final = "epoch, hand, hand_place, node, assigned_ms, taken_ms, started_ms"
 _COUNTED: Final = ("delayed", "ready", "assigned", "running", "failed", "finished")
-"""Counted anew as the jobs are written."""
+"""The counters that are recomputed as the jobs are written."""
 
 
 class SqlJobs:
-    """The part of the copy that has the jobs. Each of its acts runs in a batch's transaction."""
+    """The migration's part for jobs. Each method runs in a batch's transaction."""
 
     def __init__(self, link: Link, write_notes: Callable[[Sequence[Put]], None]) -> None:
         """Work through this connection."""
@@ -70,10 +70,10 @@ class SqlJobs:
         self._counts = "queues" if link.dialect == "sqlite" else "counts"
 
     def copy(self, ledger: Ledger) -> Ledger:
-        """Copy the next jobs; the ledger after that."""
+        """Copy the next jobs, and return the updated ledger."""
         link = self._link
         if not ledger.cursor:
-            link.ask(f"SELECT count(*) FROM callboard_{self._counts}{link.surely}")  # noqa: S608 - our own words
+            link.ask(f"SELECT count(*) FROM callboard_{self._counts}{link.surely}")  # noqa: S608 - constants only
             zeros = ", ".join(f"{self._column(name)} = 0" for name in _COUNTED)
             link.ask(f"UPDATE callboard_{self._counts} SET {zeros}")  # noqa: S608 - as above
         scene = self._scene()
@@ -95,7 +95,7 @@ class SqlJobs:
 
     @cached_property
     def _asked_ms(self) -> Mapping[str, int]:
-        """These news stay as they are until the last job is copied."""
+        """The admission requests in the change feed, which are fixed until the last job is copied."""
         return asked_ms(self._link.ask("SELECT id, state, data FROM callboard_news WHERE state = ? AND id <> ? "
                                        "ORDER BY n", int(JobState.WAITING), GATE))
 
@@ -122,16 +122,16 @@ class SqlJobs:
     def _insert(self, into: str, rows: Sequence[tuple[object, ...]]) -> None:
         if rows:
             values = ", ".join("?" * len(rows[0]))
-            self._link.many(f"INSERT INTO callboard_{into} VALUES ({values})", rows)  # noqa: S608 - our own words
+            self._link.many(f"INSERT INTO callboard_{into} VALUES ({values})", rows)  # noqa: S608 - constants only
 
     def _count(self, jobs: Sequence[Carried]) -> None:
-        """Where a queue's counters are spread over rows, into its first."""
+        """Add the jobs to their queues' counters, in the first shard if those are sharded."""
         ask, table = self._link.ask, f"callboard_{self._counts}"
         row = "queue = ?" if self._counts == "queues" else "queue = ? AND shard = 0"
         for queue, counts in counts_of(jobs).items():
             if not ask("SELECT 1 FROM callboard_queues WHERE queue = ?", queue):
                 self._insert("queues (queue)", [(queue,)])
-            if not ask(f"SELECT 1 FROM {table} WHERE {row}", queue):  # noqa: S608 - our own words
+            if not ask(f"SELECT 1 FROM {table} WHERE {row}", queue):  # noqa: S608 - constants only
                 names = [self._column(name) for name in ("shard", *_COUNTED, "completed", "cancelled")]
                 self._insert(f"counts (queue, {', '.join(names)})", [(queue, *[0] * len(names))])
             sums = ", ".join(f"{name} = {name} + ?" for name in map(self._column, counts))
@@ -141,7 +141,7 @@ class SqlJobs:
         return f"`{name}`" if self._link.dialect == "mariadb" else name
 
     def _close(self, now_ms: int) -> None:
-        """End the old sessions, with what they had ordered; drop the news and keys that are over."""
+        """End the old sessions and dispatch rules, and drop obsolete change feed entries and unique keys."""
         ask = self._link.ask
         ask("UPDATE callboard_sessions SET ended_ms = ?, ended_reason = ? WHERE ended_ms IS NULL", now_ms, WHY_ENDED)
         ask("DELETE FROM callboard_pools")
@@ -168,7 +168,7 @@ def _rows(source: int) -> Rows[OldJob]:
 
 
 def job_tables(source: int) -> list[str]:
-    """The old tables that this part reads."""
+    """Return the old tables that this part reads."""
     return ["jobs", "gated"] if source >= _GATED_SINCE else ["jobs"]
 
 
@@ -191,7 +191,7 @@ def _old_job(*row: Any) -> OldJob:
 
 
 def _run(run: LastRun | None) -> tuple[object, ...]:
-    """The columns of `_RUN`. An old token is taken for a hand and a place in it, and so stays what it was."""
+    """Return the columns of `_RUN`. The old token keeps its value, split into an assignment and an offset."""
     if run is None:
         return (None,) * 7
     return (*parts_of(run.token), run.node or None, run.assigned_ms, run.taken_ms,

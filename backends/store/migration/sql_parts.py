@@ -1,4 +1,4 @@
-"""The parts of the copy on SQL that become notes: which old tables there are, and how each is read."""
+"""The old SQL tables that become key-value entries, and their readers."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ _T = TypeVar("_T")
 
 
 class Part(NamedTuple):
-    """What goes together.
+    """Related data that is migrated together.
 
     Attributes:
-        since: the schema's version that first had it.
-        tables: are dropped when all is carried over.
-        read: the page behind a cursor. It runs in the batch's transaction.
+        since: The schema version that introduced it.
+        tables: The tables to drop after the migration.
+        read: A function that returns the page after a cursor. It runs in the batch's transaction.
     """
 
     since: int
@@ -37,13 +37,13 @@ class Part(NamedTuple):
 
 
 class Rows(NamedTuple, Generic[_T]):
-    """Reads a table in the order of its key; each row is an entry.
+    """A reader of a table in key order, with one entry per row.
 
     Attributes:
-        key: one or two columns.
-        others: the columns behind them.
-        large: the columns that decide how many rows a batch has.
-        make: gives an entry's value of those of the columns.
+        key: One or two key columns.
+        others: The remaining columns.
+        large: The columns whose size limits a batch.
+        make: A function that builds an entry's value from the columns.
     """
 
     table: str
@@ -53,7 +53,7 @@ class Rows(NamedTuple, Generic[_T]):
     make: Callable[..., _T]
 
     def read(self, link: Link, cursor: Sequence[Any]) -> Page[_T]:
-        """The rows behind the key in the cursor, which has texts as bytes."""
+        """Read the rows after the cursor, which holds text keys as bytes."""
         where, values = "", list(cursor)
         places = [link.text if isinstance(value, bytes) else "?" for value in cursor]
         if len(cursor) == 1:
@@ -99,7 +99,7 @@ PARTS: Final[Mapping[str, Part]] = {
         "limits", ("name",), ("running", "rate", "per_s", "spent"), ("spent",), entries.limit)),
     entries.PLANS: _table(8, Rows("plans", ("id",), ("look_ms", "plan"), ("plan",), entries.plan)),
     entries.RESULTS: _table(8, Rows("results", ("step", "place"), ("data",), ("data",), entries.result)),
-    # Last: an older program that was running stops at the store's row, which its cluster does not read.
+    # Last: the store's row locks out a running older program, but not its cluster backend, which never reads it.
     entries.CLUSTER: Part(2, ("cluster", "cluster_nodes", "cluster_locks", "cluster_messages", "cluster_sent"),
                           _cluster),
 }
@@ -107,4 +107,4 @@ NOT_CARRIED: Final = {
     entries.LOCKS: "cluster_locks", entries.BROADCASTS: "cluster_messages", entries.MEMBERS: "cluster_nodes",
     entries.SESSIONS: "sessions WHERE ended_ms IS NULL",
 }
-"""The rows of each."""
+"""The rows to count for each kind of data that is not migrated."""

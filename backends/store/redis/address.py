@@ -1,4 +1,4 @@
-"""From an address to what a connection needs: redis://, rediss:// (TLS), redis+unix:// (a Unix socket), Sentinels."""
+"""Parsing of Redis addresses: redis://, rediss:// (TLS), redis+unix:// (a Unix socket) and Sentinel."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ class RedisAddress:
     """A server, and the name of the installation on it.
 
     Attributes:
-        shown: for messages, without the password.
-        name: the hash tag that all keys carry; two installations on one server have two names.
-        scheme: how a server is reached: redis, rediss or redis+unix.
-        arguments: for a connection to the first server.
-        servers: host and port of each that may be the primary, or of each Sentinel.
-        service: what the Sentinels call it; "" without any.
-        login: keeps user and password in `arguments` as they are now.
+        shown: The address without the password, for messages.
+        name: The hash tag of all keys, which separates installations on one server.
+        scheme: The transport: redis, rediss or redis+unix.
+        arguments: The connection arguments for the first server.
+        servers: The host and port of each possible primary, or of each Sentinel.
+        service: The Sentinel service name, or "" without Sentinel.
+        login: The object that keeps the credentials in `arguments` current.
     """
 
     shown: str
@@ -50,22 +50,22 @@ class RedisAddress:
 
     @property
     def store_key(self) -> bytes:
-        """The key of the store's own row, from which scripts make all others."""
+        """The key of the store's metadata, from which scripts derive all other keys."""
         return b"{%b}:store" % self.name.encode()
 
 
 def parse_address(url: str) -> RedisAddress:
-    """Read an address: redis:// for TCP, rediss:// for TLS, redis+unix:// (or unix://) for a socket.
+    """Parse an address: redis:// for TCP, rediss:// for TLS, redis+unix:// (or unix://) for a socket.
 
     redis://[USER:PASSWORD@]HOST[:PORT][,HOST2[:PORT2]...][/DB], rediss:// likewise,
     redis+sentinel://[USER:PASSWORD@]HOST[:PORT][,...][/SERVICE[/DB]], rediss+sentinel:// likewise,
     redis+unix://[USER:PASSWORD@]/PATH?db=DB.
 
-    Options behind the question mark: `name` of the installation, `db`; with rediss:// also `ca`, `cert` and `key`,
-    files in PEM format. A server's certificate is always checked.
+    The query options are the installation's `name` and `db`. rediss:// also takes the PEM files `ca`, `cert` and `key`.
+    The server's certificate is always verified.
 
     Raises:
-        InvalidArgument: Raised when it is none, or has an option that is not known.
+        InvalidArgument: The address is malformed or has an unknown option.
     """
     parts, servers = _split(url)
     socket = parts.scheme in {"redis+unix", "unix"}
@@ -92,7 +92,7 @@ def parse_address(url: str) -> RedisAddress:
         place = ",".join(f"{host}:{port}" for host, port in servers)
         shown = f"{parts.scheme}://{place}/{f'{service}/' if service else ''}{arguments['db']}"
     if scheme == "rediss":
-        arguments |= {"ssl_check_hostname": True}  # which redis-py 5 does only if it is told
+        arguments |= {"ssl_check_hostname": True}  # not the default in redis-py 5
         arguments |= {_TLS_FILES[key]: options.pop(key) for key in tuple(options) if key in _TLS_FILES}
     if options:
         known = ("name", "db", *(_TLS_FILES if scheme == "rediss" else ()))
@@ -103,13 +103,13 @@ def parse_address(url: str) -> RedisAddress:
 
 
 def _kept(url: str, arguments: dict[str, Any]) -> Login:
-    """What keeps user and password in these arguments as they are now."""
+    """Return a Login that keeps the credentials in `arguments` current."""
     return Login(url, _is_refusal, lambda address: arguments.update(
         {"username": None, "password": None} | _login_of(_split(address)[0])))
 
 
 def _login_of(parts: SplitResult) -> dict[str, str]:
-    """For a connection; nothing for what is not given."""
+    """Return the given credentials as connection arguments."""
     given = {"username": parts.username or None, "password": parts.password}
     return {name: unquote(value) for name, value in given.items() if value is not None}
 
@@ -128,9 +128,9 @@ def _database(option: str | None, path: str) -> int:
 
 
 def _split(url: str) -> tuple[SplitResult, tuple[tuple[str, int], ...]]:
-    """The parts, and host and port of each server.
+    """Return the URL's parts, and each server's host and port.
 
-    One server after the other, for urlsplit takes several for one, and newer Pythons refuse IPv6 addresses among them.
+    Servers are parsed singly: urlsplit treats a list as one host, and newer Pythons reject IPv6 addresses in it.
     """
     scheme, slashes, rest = url.partition("://")
     authority = _AUTHORITY.match(rest)

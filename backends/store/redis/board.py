@@ -1,4 +1,4 @@
-"""What the operators' page reads: it costs the same however much the store holds."""
+"""The dashboard's reads, whose cost does not depend on the store's size."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class BoardPart(Part):
               ) -> JobsInOrder:
         page: list[JobRecord] = []
         looked_at = 0
-        while True:  # in several scripts: others get their turn in between
+        while True:  # several scripts, so that other clients can run in between
             found, last, looked = self._call("order", int(state), queue or "", after or False, limit - len(page),
                                              refusals.LOOK_AT_ONCE, flows and refusals.PLANS_MAX)
             page += readable(found, self._client.address.shown)
@@ -50,7 +50,7 @@ class BoardPart(Part):
                             for queue, others, lines in found))
 
     def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
-        """The first jobs of lines, and the lengths of those of a kind."""
+        """Return the heads of wait lists, and the lengths of the lists with the prefix `lengths_of`."""
         found, lengths = self._call("fronts", list(fronts), lengths_of)
         return WaitLists(
             tuple(tuple(Waiter(shown_text(job_id), shown_text(queue), int(place), int(due_ms),

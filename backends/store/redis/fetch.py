@@ -1,4 +1,4 @@
-"""What a node has taken, as jobs; what can't be read goes to the failed list."""
+"""Decoding of the jobs that a node has fetched. Unreadable ones fail permanently."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class FetchPart(Part):
-    """Reading what `take` and `assign` return."""
+    """The decoder for the replies of `take` and `assign`."""
 
     def _read_taken(self, session: SessionId, found: Sequence[Any], beside: Sequence[object]) -> TakenJobs:
         hands: list[AssignedRange] = []
@@ -51,7 +51,7 @@ class FetchPart(Part):
         return TakenJobs(hands)
 
     def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
-        """Each is a run of one, its epoch and hand, and what is wrong with it."""
+        """Fail damaged jobs, each given as a range of one, its epoch, its assignment and the reason."""
         runs, epochs, hands, reasons = zip(*damaged, strict=True)
         _LOG.warning("%d jobs of session %d in job store %s can't be read, and go to the failed list: %r",
                      len(runs), session, self._client.address.shown, [id_in(run)[:100] for run in runs[:10]])

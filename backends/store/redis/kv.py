@@ -1,4 +1,4 @@
-"""A Redis store's acts on notes; `lua/noting.lua` says how changes are packed."""
+"""The Redis store's key-value operations. `lua/noting.lua` describes the encoding of changes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class KvPart(Part):
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
     ) -> Found:
-        """Read notes, news and the lengths of lines."""
+        """Read entries, the change feed and the lengths of wait lists."""
         now_ms, found, news, lengths = self._call(
             "notes", epoch is not None and self._fence(epoch), [_ask(ask) for ask in asks], news_max, lengths_of)
         return Found(
@@ -37,7 +37,7 @@ class KvPart(Part):
             {shown_text(line): length for line, length in lengths if length})
 
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
-        """Carry out the changes whose conditions hold."""
+        """Apply the changes whose conditions hold."""
         del durable  # the server's appendfsync decides
         check(changes)
         act = "note_moves" if any(change.moves for change in changes) else "note"
@@ -61,7 +61,7 @@ def _note(note_id: bytes, version: float, line: bytes, place: float, data: bytes
 
 
 def pack_change(change: Change) -> tuple[object, ...]:
-    """A change as `lua/noting.lua` takes it."""
+    """Encode a change for `lua/noting.lua`."""
     moves = [(one.job_id, EVENT_NUMBERS[one.event], round(one.delay_s * 1000), one.error or b"", one.needed, one.stops,
               one.leaves, one.line, one.place) for one in change.moves]
     return (

@@ -1,7 +1,7 @@
-"""Bells through the server's publish and subscribe: a hint, which may be late, doubled or lost.
+"""Notifications through Redis pub/sub. They are hints that may be late, duplicated or lost.
 
-One connection hears; its thread alone uses it. Who listens to a new topic wakes that thread by publishing to it. One
-thread sends: a ring never waits for the server, and rings of one topic that gather meanwhile are one.
+One thread owns the listening connection, and is woken for a new topic by a message on its private channel. Another
+thread publishes, so notifying never waits for the server. Pending notifications of one topic are coalesced.
 """
 
 from __future__ import annotations
@@ -33,22 +33,22 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 _SUBSCRIBED_S: Final = 2.0
-"""How long listen() waits until the server knows of it; then it goes on without."""
+"""The longest that `listen` waits for the server to confirm a subscription before it returns anyway."""
 _QUIET_S: Final = 15.0
-"""After so long without a word the connection is asked whether it lives."""
+"""The silence after which the connection is checked with PING."""
 _PAUSE_MIN_S: Final = 0.05
 _PAUSE_MAX_S: Final = 2.0
 
 
 class RedisNotifier:
-    """Topics of one store; threads start with the first listener and the first ring."""
+    """The topics of one store. Its threads start with the first listener and the first notification."""
 
     def __init__(self, client: RedisClient, prefix: bytes) -> None:
-        """Start nothing yet.
+        """Create the notifier without starting threads.
 
         Args:
-            client: the server.
-            prefix: of the channels: a topic's name follows.
+            client: The server's client.
+            prefix: The channel prefix, to which a topic's name is appended.
         """
         self._client = client
         self._prefix = prefix
@@ -57,12 +57,12 @@ class RedisNotifier:
         self._ringing: threading.Thread | None = None
         self._listeners = Listeners()
         self.said = b""
-        """What came with the ring that listeners are called back for; empty for most. For their callbacks alone."""
+        """The payload of the notification being delivered, usually empty. Valid only inside callbacks."""
         self._begin()
         renew_in_children(self)
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
-        """Call back, from the bells' thread, when topic is rung; the callback must not block."""
+        """Call back from the listener thread when the topic is notified. The callback must not block."""
         handle = self._listeners.listen(topic, callback)
         with self._wake:
             known = topic in self._heard
@@ -75,7 +75,7 @@ class RedisNotifier:
         return handle
 
     def ring(self, topic: str) -> None:
-        """Wake who listens. Never blocks, never raises."""
+        """Notify the topic's listeners. Never blocks or raises."""
         with self._wake:
             if self._closed or topic in self._to_ring:
                 return
@@ -85,7 +85,7 @@ class RedisNotifier:
             self._wake.notify_all()
 
     def hears(self) -> bool:
-        """Whether the server tells of rings now."""
+        """Return True if the subscription to the server is active."""
         return self._own in self._heard
 
     def close(self) -> None:
@@ -95,26 +95,26 @@ class RedisNotifier:
             connection = self._connection
             self._wake.notify_all()
         if connection is not None:
-            connection.disconnect()  # ends the read that the hearing thread waits in
+            connection.disconnect()  # interrupts the listener thread's read
         for thread in (self._hearing, self._ringing):
             if thread is not None and thread is not threading.current_thread():
                 thread.join(timeout=5.0)
         self._listeners.clear()
 
     def after_fork(self) -> None:
-        """In a child: the parent's threads are not here."""
+        """Reset in a forked child, which lacks the parent's threads."""
         self._begin()
 
     def _begin(self) -> None:
         self._own = f"own-{secrets.token_hex(8)}"
         self._wake = threading.Condition()
-        self._heard: set[str] = set()  # what the server has said that it tells
+        self._heard: set[str] = set()  # subscriptions that the server has confirmed
         self._before: set[str] = set()  # topics of a connection that has ended
         self._to_ring: dict[str, None] = {}
         self._hearing = self._ringing = None
         self._connection: Wire | None = None
 
-    # The thread that rings --------------------------------------------------------------------------------------------
+    # The publisher thread
 
     def _ring(self) -> None:
         while True:
@@ -128,10 +128,10 @@ class RedisNotifier:
             for topic in topics:
                 try:
                     self._client.call(pack(b"PUBLISH", self._prefix + topic.encode(), b""))
-                except Exception as error:  # noqa: BLE001 - a hint: who does not hear it polls
+                except Exception as error:  # noqa: BLE001 - only a hint: listeners also poll
                     _LOG.debug("the bell %s was not rung: %s", topic, error)
 
-    # The thread that hears --------------------------------------------------------------------------------------------
+    # The listener thread
 
     def _hear(self) -> None:
         pause_s = _PAUSE_MIN_S
@@ -146,7 +146,7 @@ class RedisNotifier:
             with self._wake:
                 heard, self._heard = self._heard, set()
                 self._before |= heard - {self._own}
-                if heard:  # it went well for a time: again at once
+                if heard:  # the connection had worked, so reconnect at once
                     pause_s = _PAUSE_MIN_S
                     continue
                 self._wake.wait_for(lambda: self._closed, pause_s * random.uniform(0.5, 1.0))  # noqa: S311 - jitter
@@ -165,14 +165,14 @@ class RedisNotifier:
             connection.disconnect()
 
     def _attend(self, connection: Wire, missed: set[str]) -> None:
-        """Hear until the connection ends. What was rung since the one before it ended was missed: it counts as rung."""
+        """Listen until the connection ends. Topics in `missed` count as notified, to cover the gap in connections."""
         asked = False
         told: set[str] = set()
         sock = plain_socket(connection)
         while not self._closed:
             self._subscribe(connection, told)
             wait_s = _QUIET_S
-            if sock is not None and not (asked or missed or connection.can_read(timeout=0)):  # redis-py has nothing
+            if sock is not None and not (asked or missed or connection.can_read(timeout=0)):  # redis-py has no data
                 if self._hear_quickly(sock):
                     continue
                 wait_s = 0.0
@@ -190,23 +190,23 @@ class RedisNotifier:
                 self._before.clear()
 
     def _hear_quickly(self, sock: socket.socket) -> bool:
-        """Hear rings on the socket itself: a job that comes with one has the core sooner.
+        """Read notifications from the raw socket, so that a directly dispatched job starts sooner.
 
-        Returns True behind a ring without words, which may mean a new topic, and at the end. Else it is redis-py's
-        turn: something else has come, or nothing for long.
+        Return True after an empty notification, which may signal a new topic, and when closed. Otherwise redis-py takes
+        over: other data has arrived, or nothing for a long time.
         """
         while readable(_QUIET_S, sock.fileno()) and (message := quick_message(sock)) is not None:
             self._rung(*message)
             if not message[1] or self._closed:
                 return True
-        return self._closed  # redis-py would connect anew
+        return self._closed  # redis-py would reconnect
 
     def _subscribe(self, connection: Wire, told: set[str]) -> None:
-        """Hear what is listened to now, and nothing else; `told` is what the server was told to tell."""
+        """Subscribe to exactly the topics with listeners. `told` tracks the subscriptions already requested."""
         with self._wake:
             topics = self._listeners.topics() | {self._own}
             new = topics - told
-            gone = self._heard - topics  # not those told and not yet heard: their answer could be taken for a later one
+            gone = self._heard - topics  # confirmed ones only: a pending reply could be mistaken for a later one
             self._heard -= gone
         told |= new
         told -= gone
@@ -216,7 +216,7 @@ class RedisNotifier:
                 connection.send_packed_command([pack(word, *channels)], check_health=False)
 
     def _note(self, said: Any) -> None:
-        if not isinstance(said, list) or len(said) != 3 or not isinstance(said[1], bytes):  # noqa: PLR2004 - as Redis says
+        if not isinstance(said, list) or len(said) != 3 or not isinstance(said[1], bytes):  # noqa: PLR2004 - the reply's shape
             return
         kind, channel, _ = said
         if kind == b"message":

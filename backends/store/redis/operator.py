@@ -1,4 +1,4 @@
-"""What operators order."""
+"""Admin commands on the Redis store."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from callboard.core.records import QueueLimits, Token
 
 _AT_ONCE: Final = 2_000
-"""Runs that one script forgets: more go in several, so that none keeps the server for long."""
+"""The most ranges that one script processes, so that none blocks the server for long."""
 
 
 class OperatorPart(KvPart):
-    """Orders of `callboard.core.ports.OperatorStore` and `LifeStore`."""
+    """The commands of `callboard.core.ports.OperatorStore` and `LifeStore`."""
 
     def retry_failed(self, job_id: str, token: Token | None) -> None:
         try:
@@ -45,7 +45,7 @@ class OperatorPart(KvPart):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """More than 2,000 go in several acts."""
+        """Retry failed jobs, up to 2,000 per script."""
         retried = kept = place = 0
         more, last_ms = True, until_ms or 0
         while more:
@@ -59,7 +59,7 @@ class OperatorPart(KvPart):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """More than 2,000 go in several acts."""
+        """Delete failed jobs, up to 2,000 per script."""
         if job_ids is not None:
             ids = list(map(stored_id, dict.fromkeys(job_ids)))
             return sum(self._call("forget", ids[at : at + _AT_ONCE], queue or "", 0, 0, 0)[0]
@@ -73,7 +73,7 @@ class OperatorPart(KvPart):
         return went
 
     def prune_finished(self, *, until_ms: int | None = None, told: Told | None = None) -> int:
-        """More than 2,000 go in several acts."""
+        """Remove finished jobs, up to 2,000 ranges per script."""
         last_ms = self.notes(()).now_ms if until_ms is None else until_ms
         gone, went = 0, _AT_ONCE
         while went >= _AT_ONCE:
@@ -91,12 +91,12 @@ class OperatorPart(KvPart):
         return CancelResult(what)
 
     def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
-        """More than 2,000 go in several acts."""
+        """Purge a queue, about 2,000 ranges per script."""
         went, last = self._purge_until(0, queue, tenant, told)
-        return went and went + self._purge_until(last, queue, tenant, told)[0]  # what nodes returned behind the scan
+        return went and went + self._purge_until(last, queue, tenant, told)[0]  # jobs released behind the scan
 
     def _purge_until(self, last: int, queue: str, tenant: str | None, told: Told | None) -> tuple[int, int]:
-        """Scan the queue once for the packs up to `last` (0: the newest). Return the jobs purged, and that pack."""
+        """Scan the queue once for batches up to `last` (0: the newest). Return the number purged, and that batch."""
         went, more = 0, True
         mark: list[object] = [1, "", "0"]
         while more:
@@ -110,7 +110,7 @@ class OperatorPart(KvPart):
         return went, last
 
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
-        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        """Change the given settings. Pausing withdraws assigned jobs without using an attempt."""
         numbers: list[int] = []
         if limits is not None:
             max_depth, aging_s = refusals.checked_limits(limits)

@@ -19,22 +19,20 @@ RETENTION = Retention(
 
 @dataclass(frozen=True, slots=True)
 class RedisStoreOptions:
-    """Settings of a Redis store; every process on the same data should give the same.
+    """Settings of a Redis store. All processes that share a store should use the same.
 
     Attributes:
-        connect_s: how long opening a connection may take.
-        act_s: how long the server may take to answer an act; then StoreUnavailable is raised.
-        beat_s: the same for a heartbeat, which has a connection of its own.
-        connections_max: connections for acts; two more are used, for heartbeats and for bells.
-        retention: how long what is over is kept. Ids are remembered at least `ids_age_s` after their job's end, which
-            is longer than a push is retried.
-        full_share: of the server's `maxmemory`: where more is used, jobs that are over lose their arguments at the next
-            pruning, the oldest first.
-        queue_max_jobs: jobs of one queue that may wait or run; a push that would exceed it raises QueueFull.
-        aging_s: seconds of waiting that make up for one step of priority, for queues without a setting of their own.
-        goes_on: once StoreReset was raised, use the store as it is then: for programs, which hold nothing of it. A node
-            holds jobs, and must end.
-        clock_ms: the store's time instead of the server's clock, for tests only.
+        connect_s: The connect timeout.
+        act_s: An operation's reply timeout, after which StoreUnavailable is raised.
+        beat_s: The reply timeout of a heartbeat, which has its own connection.
+        connections_max: The most connections for operations. Heartbeats and notifications use two more.
+        retention: Limits on finished jobs. Ids are retained for at least `ids_age_s` after a job ends, which is longer
+            than a push is retried.
+        full_share: The fraction of `maxmemory` above which pruning drops finished jobs' arguments, oldest first.
+        queue_max_jobs: The most jobs of one queue that may wait or run. A push beyond it raises QueueFull.
+        aging_s: Seconds of waiting that equal one step of priority, unless a queue sets its own.
+        goes_on: Keep using the store after raising StoreReset. This suits producers; a node holds jobs and must stop.
+        clock_ms: A replacement for the server's clock, for tests only.
     """
 
     connect_s: float = 3.0

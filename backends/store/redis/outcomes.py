@@ -1,4 +1,4 @@
-"""Outcomes as finish.lua takes them, and what its answer means."""
+"""Encoding of outcomes for finish.lua, and decoding of its reply."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 
 class Outcomes:
-    """Those of one finish: single ones in their order, then runs that have completed."""
+    """The outcomes of one finish: single ones in order, then completed ranges."""
 
     def __init__(self, ends: Sequence[Outcome | Completed]) -> None:
-        """Of these."""
+        """Split the outcomes into single jobs and ranges."""
         self._ends = ends
         self._runs: list[EndedRange] = []
         singles = [end for end in ends if isinstance(end, Outcome) and end.held.id[12:13] != COUNTS]
@@ -36,7 +36,7 @@ class Outcomes:
                 self._singles += run.each()
 
     def packed(self) -> tuple[object, ...]:
-        """The script's arguments behind the session."""
+        """Return the script's arguments after the session."""
         runs: list[str | bytes] = []
         epochs: list[int] = []
         hands: list[str] = []
@@ -62,7 +62,7 @@ class Outcomes:
         return runs, epochs, hands, kinds, more, several
 
     def stale(self, found: Sequence[Any]) -> tuple[Held, ...]:
-        """The jobs that the script names, in the order in which they were given."""
+        """Return the jobs that the script reports as stale, in their original order."""
         stale: list[Held] = []
         for place, offset, jobs in found:
             if place <= len(self._singles):
@@ -71,5 +71,5 @@ class Outcomes:
                 stale += [one.held for one in self._runs[place - len(self._singles) - 1].each()[offset : offset + jobs]]
         if not (stale and self._reordered):
             return tuple(stale)
-        named = set(stale)  # where there are runs, no job is named twice
+        named = set(stale)  # if there are ranges, no job occurs twice
         return tuple(one.held for one in outcomes_in(self._ends) if one.held in named)

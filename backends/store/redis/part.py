@@ -1,4 +1,4 @@
-"""What the parts of a Redis store share: calling a script, and what its refusals mean."""
+"""The base of the Redis store's parts: calling scripts and translating their refusals."""
 
 from __future__ import annotations
 
@@ -28,28 +28,28 @@ if TYPE_CHECKING:
     from .scripts import Script
 
 ROOM_BYTES: Final = 8 << 20
-"""What is freed at once, at least, where a push finds the server's memory full: the next ones need not ask again."""
+"""The least that a push frees when the server's memory is full, so that the next pushes need not."""
 _LOOK_AT: Final = 2_000
 SCHEMA: Final = 4
-"""The layout of the keys. A version that only adds leaves it as it is: no other number may work on a store."""
+"""The key layout's version, which must match exactly. Purely additive changes keep the number."""
 UNDER_WAY: Final = 1004
-"""Stands for it while `callboard migrate` carries a store over."""
+"""The layout version stored while `callboard migrate` runs."""
 NEVER_RELEASED: Final = {2: 2, 1002: 2, 3: 3, 1003: 3}
-"""The same two of builds between releases, with the layout that each means: nothing carries their stores over."""
+"""The SCHEMA and UNDER_WAY values of unreleased builds, mapped to their layouts. These can't be migrated."""
 
 
 class Refusal(Exception):
     """Raised when a script refused for a reason that its caller knows."""
 
     def __init__(self, why: str, details: Sequence[Any]) -> None:
-        """Keep both."""
+        """Store the reason and its details."""
         super().__init__(why)
         self.why = why
         self.details = details
 
 
 class Part:
-    """What the parts of a Redis store share."""
+    """The shared state and script calls of the Redis store's parts."""
 
     _client: RedisClient
     _beats: RedisClient
@@ -59,22 +59,22 @@ class Part:
     _seen: int
 
     def _open(self) -> bytes:
-        """The id of the store that the server has now; from now on that one's writes are counted."""
+        """Return the id of the server's current store, and track that store's write count from now on."""
         raise NotImplementedError
 
     def _call(self, name: str, *arguments: object, client: RedisClient | None = None) -> Any:
-        """Run an act; its answer, strings as bytes.
+        """Run a script and return its reply, with strings as bytes.
 
         Raises:
-            StoreUnavailable: Raised when the server can't be reached, or does not answer in time.
-            StoreReset: Raised when the store is another, or has lost writes.
-            StoreError: Raised when a script fails: its keys were written by something else.
+            StoreUnavailable: The server can't be reached, or does not reply in time.
+            StoreReset: The store was replaced, or has lost writes.
+            StoreError: The script failed because another program wrote its keys.
         """
         return self._run(name, pack_arguments(*arguments), client=client)
 
     def _run(self, name: str, *packed: bytes, client: RedisClient | None = None,
              meanwhile: Callable[[], None] | None = None, whole: bool = False) -> Any:
-        """As `_call`, of packed arguments and what travels beside them; the others as for `run_script`."""
+        """Run a script like `_call`, with encoded arguments and any large bodies. See `run_script` for the options."""
         clock = self._options.clock_ms
         head = pack_arguments(self._store_id, 0 if clock is None else clock(), self._seen,
                               round(self._options.aging_s * 1000))
@@ -95,7 +95,7 @@ class Part:
         raise refusal
 
     def make_room(self, need_bytes: int) -> int:
-        """Take their arguments from jobs that are over, the oldest first, until so much is free; how much that was."""
+        """Drop finished jobs' arguments, oldest first, until `need_bytes` are freed. Return the bytes freed."""
         freed, more = 0, True
         while more and freed < need_bytes:
             gone, more = self._call("spare", need_bytes - freed, _LOOK_AT)
@@ -133,25 +133,25 @@ class Part:
 
 
 def pack_arguments(*arguments: object) -> bytes:
-    """What a script unpacks."""
+    """Encode a script's arguments."""
     return bytes(msgpack.Packer(use_bin_type=False, **SMALL).pack(arguments))
 
 
 def run_script(client: RedisClient, act: Script, key: bytes, *arguments: bytes,
                meanwhile: Callable[[], None] | None = None, whole: bool = False) -> Any:
-    """Run a script, load it first where the server does not know it (any more). Its answer, and what came beside it.
+    """Run a script, loading it if needed. Return its decoded reply, followed by any large bodies.
 
     Args:
-        client: to the server.
-        act: the script.
-        key: the store's.
-        arguments: as the script unpacks them.
-        meanwhile: as for `RedisClient.call`.
-        whole: send its text: once that is on its way, the server needs no more from us.
+        client: The server's client.
+        act: The script.
+        key: The store's key.
+        arguments: The encoded arguments.
+        meanwhile: See `RedisClient.call`.
+        whole: Send the script's text, so that the server never needs a second request.
 
     Raises:
-        StoreUnavailable: Raised when the server can't be reached, or does not answer in time.
-        StoreError: Raised when the script fails.
+        StoreUnavailable: The server can't be reached, or does not reply in time.
+        StoreError: The script failed.
     """
     how = (b"EVAL", act.text.encode()) if whole else (b"EVALSHA", act.sha.encode())
     answer = call_script(client, act, pack(*how, *keys_of(key), *arguments), meanwhile)
@@ -166,17 +166,17 @@ def run_script(client: RedisClient, act: Script, key: bytes, *arguments: bytes,
 
 
 def keys_of(key: bytes) -> tuple[bytes, ...]:
-    """How a script is told the store's key, and their number.
+    """Return a script's key count and keys.
 
-    With it goes a key that never exists: while a cluster moves ours, one by one, it refuses commands that name it, too.
+    The second key never exists. It makes Redis Cluster refuse the script while it moves our keys one by one.
     """
     return b"2", key, key[: key.rindex(b":")] + b":none"
 
 
 def call_script(client: RedisClient, act: Script, packed: bytes, meanwhile: Callable[[], None] | None = None) -> Any:
-    """Send the command that runs a script, and load that first where the server does not know it; its answer as it is.
+    """Send an encoded script call, loading the script if needed, and return the raw reply.
 
-    Raises as `run_script`.
+    Raises the same as `run_script`.
     """
     try:
         try:
@@ -192,7 +192,7 @@ def call_script(client: RedisClient, act: Script, packed: bytes, meanwhile: Call
 
 
 def no_answer(client: RedisClient, act: Script, cause: Exception | None = None) -> StoreError:
-    """A script has answered with what none of ours says."""
+    """Return the error for a script's malformed reply."""
     return StoreError(f"job store {client.address.shown}: {act.name}: not an answer of ours", cause=cause)
 
 

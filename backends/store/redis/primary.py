@@ -1,4 +1,4 @@
-"""Which of several servers is to be asked: the one that has the data and takes writes, now."""
+"""Finding the current primary among several servers."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ if TYPE_CHECKING:
     from .address import RedisAddress
 
     Ask = Callable[[tuple[str, int], bytes], Any]
-    """Ask a Sentinel for the primary of a service; raises StoreUnavailable."""
+    """A function that asks a Sentinel for a service's primary. It raises StoreUnavailable."""
 
 KNOWN_MAX: Final = 64
 
 
 class PrimaryFinder:
-    """Where the primary may be. With a Sentinel it says so, in a cluster any server does, else each is tried."""
+    """The candidates for the primary. A Sentinel or a cluster redirect names it; otherwise each server is tried."""
 
     def __init__(self, address: RedisAddress, ask: Ask) -> None:
-        """Know what the address names.
+        """Start with the servers in the address.
 
         Args:
-            address: its servers, or its Sentinels.
-            ask: asks one of the Sentinels.
+            address: The address of the servers or their Sentinels.
+            ask: A function that queries one Sentinel.
         """
         self._address = address
         self._ask = ask
@@ -33,15 +33,15 @@ class PrimaryFinder:
 
     @property
     def several(self) -> bool:
-        """Whether the one that is found has to be asked whether it is the primary."""
+        """True if a candidate's role must be checked."""
         return len(self._known) > 1 or bool(self._address.service)
 
     def __iter__(self) -> Iterator[tuple[str, int]]:
-        """Return where to look, the likeliest first."""
+        """Return the candidates, the likeliest first."""
         return self._primaries() if self._address.service else iter(tuple(self._known))
 
     def prefer(self, place: tuple[str, int]) -> None:
-        """It is there, or a server of the cluster has sent us there."""
+        """Try this server first: it is the primary, or the target of a cluster redirect."""
         if self._address.service or self._known[0] == place:
             return
         self._known = [place, *(known for known in self._known if known != place)][:KNOWN_MAX]
@@ -55,7 +55,7 @@ class PrimaryFinder:
             except StoreUnavailable as error:
                 last = error
                 continue
-            self._known.sort(key=lambda known, first=sentinel: known != first)  # type: ignore[misc]  # which answered
+            self._known.sort(key=lambda known, first=sentinel: known != first)  # type: ignore[misc]  # it replied
             if found:
                 told = True
                 yield bytes(found[0]).decode(), int(found[1])

@@ -1,4 +1,4 @@
-"""What operators read."""
+"""Operator reads of the Redis store."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 _LOOK_AT: Final = 10_000
-"""Runs that one script looks at."""
+"""The most ranges that one script scans."""
 
 
 class ReadPart(Part):
@@ -56,7 +56,7 @@ class ReadPart(Part):
         return tuple(map(job_record, found))
 
     def job_states(self, job_ids: Sequence[str]) -> Mapping[str, JobState]:
-        """States by id, without the jobs' arguments."""
+        """Return states by id, without transferring the jobs' arguments."""
         (found,) = self._call("job_states", *job_ids)
         return {job_id: JobState(state) for job_id, state in zip(job_ids, found, strict=True) if state >= 0}
 
@@ -66,7 +66,7 @@ class ReadPart(Part):
     def jobs(
         self, state: JobState, queue: str | None, limit: int, before_id: str | None = None
     ) -> tuple[JobRecord, ...]:
-        """It looks at 10,000 runs at a time: where there are more, some may move meanwhile."""
+        """Return jobs of one state, newest first. Jobs may move between scans of 10,000 ranges."""
         check_page(limit)
         newest: list[bytes] = []
         place, more = 0, True
@@ -88,7 +88,7 @@ class ReadPart(Part):
 
 
 def readable(found: Sequence[Any], store: str) -> Iterator[JobRecord]:
-    """All but those whose packs can't be read: one of them must not hide the others."""
+    """Yield the readable records and log the others, so that one damaged batch does not hide the rest."""
     for one in found:
         try:
             yield job_record(one)

@@ -1,4 +1,4 @@
-"""What is believed of the jobs that scripts answer with."""
+"""Validation and decoding of the jobs in script replies."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _NO_PACK: Final[Any] = (None,) * _PACK_PARTS
 _BODIES: Final = (bytes, int)
 _HANDLE: Final = Step.HANDLE
 _make: Final = tuple.__new__
-"""A NamedTuple of all its values, in a third of the time."""
+"""A NamedTuple constructor that takes a third of the usual time."""
 
 
 def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: int | None = None) -> TakenJob:
-    """What a node gets of what handing.lua shows: the hot path. With its `place` in a pack of many it has no body.
+    """Decode a job from handing.lua (the hot path). Given its `place` in a multi-job batch, it gets no body.
 
     Raises:
-        CodecError: Raised when the bytes are none of ours.
+        CodecError: The data is malformed.
     """
     found = _unpack(pack)
     found = found[:_PACK_PARTS] if type(found) is list and len(found) >= _PACK_PARTS else _NO_PACK
@@ -66,7 +66,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
 
 
 def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[bytes, ...] | None]]:
-    """A run of a pack of many, cut where its bodies can't be read: each part's name, and its bodies or None."""
+    """Split a multi-job batch's range at unreadable bodies. Return each part's name, and its bodies or None."""
     parts: list[tuple[int, int, tuple[bytes, ...] | None]] = []
     for data, pieces, start, stop in slices:
         bodies = split_pieces(data, pieces, start, stop) if data or (data == b"" and pieces == 1) else None
@@ -81,10 +81,10 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
 
 def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
                bodies: tuple[bytes, ...] | None) -> AssignedRange:
-    """One of these parts.
+    """Decode one part from `taken_parts`.
 
     Raises:
-        CodecError: Raised when the bytes are none of ours.
+        CodecError: The data is malformed.
     """
     job = taken_job(run, epoch, hand, pack, more, int(run[14:18], 16))
     if bodies is None:
@@ -95,7 +95,7 @@ def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
 
 
 def _life(data: bytes) -> tuple[int, int, int, Step, int]:
-    """Which attempt it is, losses, doubts, the step, and when it was due."""
+    """Decode the attempt number, losses, unconfirmed starts, step and due time."""
     match _unpack(data):
         case [int() as attempts, int() as losses, int() as doubts, 0 | 1 as step, int(), int() as due_ms, *_]:
             return attempt_number(attempts, Step(step)), losses, doubts, Step(step), due_ms
@@ -104,7 +104,7 @@ def _life(data: bytes) -> tuple[int, int, int, Step, int]:
 
 
 def given_job(said: bytes) -> TakenJob | None:
-    """The job that a push gave, as standing.lua tells it; None: there is none, or `take` will see to it."""
+    """Decode a job dispatched by standing.lua. Return None if there is none, or if `take` must handle it."""
     try:
         match _unpack(said) if said else None:
             case [bytes() as run, int() as epoch, int() as hand, bytes() as pack,
@@ -118,7 +118,7 @@ def given_job(said: bytes) -> TakenJob | None:
 
 @lru_cache(maxsize=4096)
 def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOptions]:
-    """What many packs have in common; few occur."""
+    """Decode the fields that many batches share. Few distinct values occur."""
     options = unpack_options(packed)
     if options is None:
         raise CodecError("its pack or its options can't be read")
@@ -126,15 +126,15 @@ def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOp
 
 
 def id_in(run: bytes) -> str:
-    """The id of a run's first job, as it is shown."""
+    """Return the displayed id of a range's first job."""
     return shown_text(run[ID_AT:-1] + run[14:18] if span_of(run) else run[ID_AT:])
 
 
 def job_record(found: Sequence[Any]) -> JobRecord:
-    """What an operator sees, as records.lua tells it; of a job that another program wrote over, what can be read.
+    """Decode a record from records.lua, keeping the readable parts if another program overwrote some.
 
     Raises:
-        StoreError: Raised when the bytes of its pack are none of ours.
+        StoreError: The job's batch is malformed.
     """
     job_id = shown_text(found[0])
     try:
@@ -162,7 +162,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
 
 
 def _history(data: bytes) -> tuple[RunRecord, ...]:
-    """Empty where it is none of ours: that hides nothing else."""
+    """Decode a history. A malformed one is empty, so that the rest of the job stays visible."""
     if not data or len(data) > HISTORY_MAX_BYTES:
         return ()
     try:
@@ -178,7 +178,7 @@ def _run(found: Any) -> RunRecord:
 
 
 def _unpack(data: bytes) -> Any:
-    """What a script has packed: its strings are bytes."""
+    """Decode msgpack from a script. Its strings are bytes."""
     try:
         return msgpack.unpackb(data, raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as problem:

@@ -1,4 +1,4 @@
-"""Looking at a server before it is trusted with jobs."""
+"""Checks of a Redis server's configuration before it is used for jobs."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ _warned: Final[set[str]] = set()
 
 
 def inspect(client: RedisClient) -> str:
-    """Refuse a server that would lose jobs by design; how durable it is, in a sentence.
+    """Reject a server that is configured to lose jobs, and return a sentence on its durability.
 
     Raises:
-        StoreUnavailable: Raised when it can't be reached, or is a replica.
-        StoreError: Raised when its eviction policy may throw jobs away, or it is too old.
+        StoreUnavailable: The server can't be reached, or is a replica.
+        StoreError: It may evict jobs or drop them at a restart, or it is too old.
     """
     shown = client.address.shown
     info = info_of(client, (b"server", b"memory", b"persistence", b"replication"))
@@ -33,7 +33,7 @@ def inspect(client: RedisClient) -> str:
     if numbers < _VERSION_MIN:
         raise StoreError(f"job store {shown}: Redis {version} is too old; callboard needs 6.2 or later")
     policy, limit = info.get("maxmemory_policy", "noeviction"), info.get("maxmemory", "0")
-    if policy.startswith("allkeys") and limit != "0":  # volatile-* takes only what expires: nothing of ours does
+    if policy.startswith("allkeys") and limit != "0":  # volatile-* evicts only keys with a TTL, and ours have none
         raise StoreError(f"job store {shown}: its maxmemory-policy is {policy}: it would throw jobs away when its "
                          "memory is full; set it to noeviction")
     if info.get("role", "master") != "master":
@@ -55,17 +55,17 @@ def inspect(client: RedisClient) -> str:
 
 
 def _warn(shown: str, what: str) -> None:
-    """Once for each server: a node opens it for its jobs and for its cluster."""
+    """Warn once per server, although a node opens it both as store and as cluster backend."""
     if (said := f"job store {shown}: {what}") not in _warned:
         _warned.add(said)
         _LOG.warning("%s", said)
 
 
 def _replays_scripts(client: RedisClient) -> bool:
-    """Return True if the server writes again what scripts did when it reads its append-only file.
+    """Return True if the server replays scripts' writes from its append-only file.
 
-    It does that as its default user, whose rights it checks for transactions (redis issue 14541). Where this user may
-    not ask, the answer is yes.
+    It replays as the default user, whose permissions it checks for transactions (redis issue 14541). If our user may
+    not read those, assume that it does.
     """
     try:
         found: Any = client.call(pack(b"ACL", b"GETUSER", b"default"))
@@ -81,7 +81,7 @@ def _replays_scripts(client: RedisClient) -> bool:
 
 
 def _setting(client: RedisClient, name: bytes) -> str:
-    """A setting of the server; "" where this user may not ask."""
+    """Return a server setting, or "" if this user may not read it."""
     try:
         found: Any = client.call(pack(b"CONFIG", b"GET", name))
         return bytes(found[1]).decode() if found else ""

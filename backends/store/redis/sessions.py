@@ -1,4 +1,4 @@
-"""Sessions and pools as the store keeps them."""
+"""Encoding and decoding of sessions and pools."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ _POOLS_MAX_BYTES: Final = 1 << 20
 
 
 def pack_info(info: NodeInfo) -> bytes:
-    """What a node says of itself."""
+    """Encode a node's description."""
     return encode([info.node, info.boot_id, info.host, info.pid, info.version, info.socket, info.started_ms],
                   max_bytes=_INFO_MAX_BYTES, what="a node's description")
 
 
 def pack_pools(pools: Sequence[PoolReport]) -> bytes:
-    """Pools as pools.lua reads them."""
+    """Encode pools for pools.lua."""
     data: bytes = msgpack.packb(
         [[pool.name, [list(share) for share in pool.queues], pool.slots, pool.capacity] for pool in pools],
         use_bin_type=False)
@@ -40,7 +40,7 @@ def pack_pools(pools: Sequence[PoolReport]) -> bytes:
 
 
 def view(found: Sequence[Any]) -> SessionView:
-    """A session as views.lua tells it. One whose bytes are none of ours is shown without pools, so that it can end."""
+    """Decode a session from views.lua. A malformed one is returned without pools, so that it can still be ended."""
     session, info, counter, ttl_ms, pools, alone, draining, held = found
     about = NodeInfo(f"damaged-{session}", f"damaged-{session}")
     views: tuple[PoolView, ...] = ()
@@ -56,7 +56,7 @@ def view(found: Sequence[Any]) -> SessionView:
 
 @lru_cache(maxsize=4_096)
 def _described(info: bytes, pools: bytes) -> tuple[NodeInfo, tuple[PoolReport, ...]]:
-    """Kept from one survey to the next, which mostly has the same bytes: reading them was the most of it."""
+    """Decode a node and its pools. Cached, because they rarely change and decoding dominates a survey's cost."""
     return _info(info), _pools(pools)
 
 

@@ -1,4 +1,4 @@
-"""What scripts are told of jobs: new ones, the names of their runs, their tokens."""
+"""Encoding of new jobs, range names and tokens for the scripts."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ if TYPE_CHECKING:
     from callboard.core.records import Held, NewJob
 
 HANDS_PER_MS: Final = 100
-"""A term's hands begin at its time in ms times this, which is more than a server gives."""
+"""A term's assignment numbers start at its time in ms times this, which exceeds any server's rate."""
 INLINE_MAX_BYTES: Final = 512
-"""Larger bodies lie apart from their pack, which every act on a job reads."""
+"""Larger bodies are stored apart from their batch, which every operation on a job reads."""
 BESIDE_MIN_BYTES: Final = 4_096
-"""From this size on a body travels beside a script's msgpack: the server hashes each string that a script makes."""
+"""Bodies of this size or more are sent outside the msgpack, since the server hashes each string that a script makes."""
 SLICE_BYTES: Final = 2_000
-"""The bodies of a pack of many lie in slices of about this size, so that who takes one job reads no more."""
+"""A multi-job batch's bodies are stored in slices of about this size, which bounds the read for one job."""
 SLICE_MAX_JOBS: Final = 256
-"""A script that takes one body out of a slice writes anew where each of the others ends."""
+"""The most jobs per slice. Removing one body rewrites the end offsets of all others."""
 ID_AT: Final = 22
-"""Where the id begins in a run's name."""
+"""The offset of the id in a range's name."""
 
 _OF_MANY: Final = re.compile(rb"\d{14}([0-9a-f]{4})([0-9a-f]{4}).{28}\*", re.DOTALL)
 _ESCAPED: Final = re.compile(rb"\\x([0-9a-f]{2})")
 
 
 def pack_jobs(parts: Iterable[NewJob | NewBatch]) -> list[list[object]]:
-    """New jobs as insert.lua takes them: in groups of those that follow each other and are alike, and packs of many."""
+    """Encode new jobs for insert.lua, as groups of consecutive similar jobs and as multi-job batches."""
     groups: list[list[object]] = []
     for _, alike in groupby(parts, _likeness):
         found = list(alike)
@@ -45,7 +45,7 @@ def pack_jobs(parts: Iterable[NewJob | NewBatch]) -> list[list[object]]:
 
 
 def set_beside(groups: list[list[Any]]) -> list[bytes]:
-    """Take the large bodies out of these groups, and leave their places among them, counted from 1."""
+    """Extract the large bodies, and replace each in its group by its 1-based index in the result."""
     beside: list[bytes] = []
     for group in groups:
         bodies = group[7]
@@ -62,7 +62,7 @@ def _likeness(job: NewJob | NewBatch) -> tuple[object, ...]:
 
 
 def pack_id_of(pack: NewBatch) -> str:
-    """What a pack of many is stored under."""
+    """Return the id under which a multi-job batch is stored."""
     return pack.job.id[:-4] + HEAD
 
 
@@ -85,38 +85,38 @@ def _group(jobs: list[NewJob]) -> list[object]:
 
 
 def in_many(ref: int, job_id: str) -> bool:
-    """Whether it may be a job of a pack of many. At place 0, scripts look for a pack of one, too."""
+    """Return True if the job may be in a multi-job batch. At offset 0, scripts also try a batch of one."""
     found = split_id(job_id)
     return found is not None and found[1] == ref % HAND_PLACES
 
 
 def run_of(ref: int, job_id: str, jobs: int = 1) -> str | bytes:
-    """The name of the run from this job on, which may be a part of a stored one; several must be `in_many`."""
+    """Return the name of the range from this job on, possibly part of a stored one. Several jobs must be `in_many`."""
     pack, place = divmod(ref, HAND_PLACES)
     if job_id[12:13] == COUNTS and in_many(ref, job_id):
         return f"{pack:014d}{place:04x}{place + jobs:04x}{job_id[:-4]}{HEAD}"
-    return stored_id(str(pack).zfill(14) + ("ffff0001" if place else "00000001") + job_id)  # no run begins at ffff
+    return stored_id(str(pack).zfill(14) + ("ffff0001" if place else "00000001") + job_id)  # no range starts at ffff
 
 
 def span_of(run: bytes) -> tuple[int, int] | None:
-    """`first` and `till` of a run of a pack of many; None: it is no such run."""
+    """Return `first` and `till` of a multi-job batch's range, or None for any other name."""
     found = _OF_MANY.fullmatch(run)
     first, till = (int(found[1], 16), int(found[2], 16)) if found else (0, 0)
     return (first, till) if first < till <= HAND_PLACES else None
 
 
 def part_of(run: bytes, first: int, till: int) -> bytes:
-    """The name of other jobs of the same pack of many."""
+    """Return the name of another range of the same multi-job batch."""
     return b"%b%04x%04x%b" % (run[:14], first, till, run[ID_AT:])
 
 
 def ref_in(run: bytes) -> int:
-    """Of its first job; 0 of a run that is none of ours."""
+    """Return the ref of a range's first job, or 0 for a malformed name."""
     return int(run[:14]) * HAND_PLACES + (span_of(run) or (0,))[0] if run[:14].isdigit() else 0
 
 
 def singles_of(run: bytes, below: int = 0) -> Iterator[bytes]:
-    """A name for each of its jobs, the last one first; of a pack of many only those below a ref, if one is said."""
+    """Return a name for each job of a range, last first. In a multi-job batch, `below` is an exclusive ref bound."""
     span = span_of(run)
     if span is None:
         return iter((run,))
@@ -125,23 +125,23 @@ def singles_of(run: bytes, below: int = 0) -> Iterator[bytes]:
 
 
 def hand_of(held: Held) -> str:
-    """The number of its hand; empty where its token is that of another place."""
+    """Return the job's assignment number, or "" if its token belongs to another offset."""
     hand, place = divmod(held.token.seq, HAND_PLACES)
     return str(hand) if place == held.ref % HAND_PLACES else ""
 
 
 def pack_held(held: Held) -> tuple[str | bytes, int, str]:
-    """Run, epoch and hand."""
+    """Return a held job's range, epoch and assignment."""
     return run_of(held.ref, held.id), held.token.epoch, hand_of(held)
 
 
 def shown_text(data: bytes) -> str:
-    r"""A text, whatever its bytes are: those that are no UTF-8 stand in it as `\xff`."""
+    r"""Decode any bytes for display, writing invalid UTF-8 as escapes like `\xff`."""
     return data.decode("utf-8", "backslashreplace")
 
 
 def stored_id(job_id: str) -> str | bytes:
-    """An id as it stands in the store, of one as it is shown: no id of ours has a backslash."""
+    """Convert a displayed id back to the stored one. Valid ids contain no backslash."""
     if "\\x" not in job_id:
         return job_id
     return _ESCAPED.sub(lambda found: bytes([int(found[1], 16)]), job_id.encode("utf-8", "replace"))

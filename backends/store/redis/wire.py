@@ -1,4 +1,4 @@
-"""What is asked of a connection's own socket, where redis-py takes several times as long."""
+"""Fast paths on a connection's raw socket, for reads that take several times as long in redis-py."""
 
 from __future__ import annotations
 
@@ -9,30 +9,30 @@ from typing import Final
 from callboard.backends.system import readable
 
 _HEAD_BYTES: Final = 24
-"""Enough for any number, and for the line that says how long a string is."""
+"""Enough for any integer reply or string length header."""
 _QUICK_MAX_BYTES: Final = 1 << 16
 _MESSAGE: Final = re.compile(rb"\*3\r\n\$7\r\nmessage\r\n\$(\d{1,4})\r\n([^\r]*)\r\n\$(\d{1,5})\r\n")
 _MESSAGE_MAX_BYTES: Final = 8 << 10
-"""Enough for a job that comes with its bell."""
+"""Enough for a notification that carries a job."""
 
 
 def plain_socket(connection: object) -> socket.socket | None:
-    """None where it has TLS, which may have read more than it has shown: then redis-py does all."""
+    """Return the raw socket, or None with TLS, whose buffering means that redis-py must do all I/O."""
     sock = getattr(connection, "_sock", None)  # it has no public name
     return sock if type(sock) is socket.socket else None
 
 
 def is_silent(connection: object) -> bool:
-    """Whether nothing came, and no end. redis-py finds that out by an error."""
+    """Return True if neither data nor EOF has arrived. redis-py needs an exception to find that out."""
     sock = plain_socket(connection)
     return sock is not None and not readable(0.0, sock.fileno())
 
 
 def quick_answer(sock: socket.socket) -> int | bytes | None:
-    """Wait for the answer, and read it if it is a number or a short string; None: all of it is left for redis-py.
+    """Wait for a reply, and read it if it is an integer or a short string. Otherwise leave it and return None.
 
     Raises:
-        OSError: Raised when none comes in the socket's time, or it breaks off.
+        OSError: The socket timed out, or the reply was cut off.
     """
     line, end, _ = sock.recv(_HEAD_BYTES, socket.MSG_PEEK).partition(b"\r\n")
     kind, digits = line[:1], line[1:]
@@ -45,10 +45,10 @@ def quick_answer(sock: socket.socket) -> int | bytes | None:
 
 
 def quick_message(sock: socket.socket) -> tuple[bytes, bytes] | None:
-    """Read the channel and the words of what was published, if all of it is there; None: it is left for redis-py.
+    """Read a published message's channel and payload if it is complete. Otherwise leave it and return None.
 
     Raises:
-        OSError: Raised when nothing comes in the socket's time.
+        OSError: The socket timed out.
     """
     data = sock.recv(_MESSAGE_MAX_BYTES, socket.MSG_PEEK)
     head = _MESSAGE.match(data)

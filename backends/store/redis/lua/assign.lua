@@ -1,12 +1,12 @@
 -- needs: placing, queues, handing
--- A: {epoch, owner, isolated: {session, pool, run, queue}, assignments: {session, pool, queue, count}, the session that
--- takes its jobs at once or 0, error of what expired, from shelves: {session, pool, queue, line, count}, orders to be
--- left: {session, pool, queue, most}}.
+-- A: {epoch, owner, isolated: {session, pool, range, queue}, assignments: {session, pool, queue, count}, the session
+-- that fetches its jobs at once or 0, error for expired jobs, unroutable: {session, pool, queue, wait list, count},
+-- direct dispatch rules: {session, pool, queue, most}}.
 if not leads(A[1], A[2]) then return stale() end
 local EPOCH, TAKE_FOR, HAND = A[1], A[5], tonumber(STORE[6]) or 0
 local rooms, given = {}, {}
 
--- Few acts expire a job, or take one from a shelf.
+-- Defined lazily: few calls expire a job or assign an unroutable one.
 local function mover()
   -- with: lifecycle, change
   return move
@@ -17,7 +17,7 @@ local function move(...)
   return move(...)
 end
 
--- What a session may still take; false for one that has ended or is draining.
+-- Return a session's capacity and held jobs, or false if it has ended or is draining.
 local function room_of(session)
   local room = rooms[session]
   if room ~= nil then return room end
@@ -67,8 +67,8 @@ local function give(r, session, pool, takes)
   got(session, r.queue, r.jobs)
 end
 
--- Gives up to n jobs from the front of a run that stands in this line, as one hand; what has expired is cancelled. How
--- many were given, and whether the line is rid of the run.
+-- Assign up to n jobs from the start of a range in this wait list, as one assignment. Expired jobs are cancelled.
+-- Return how many were assigned, and whether the range has left the list.
 local function hand_out(r, n, line, session, pool)
   if not r or r.line ~= line or left_in(r) == 0 then return 0, true end
   if expired(r) then
@@ -81,8 +81,8 @@ local function hand_out(r, n, line, session, pool)
   return n, left_in(r) == 0
 end
 
--- Gives up to n jobs of these runs. The hot path: a pack of one that has never left its line needs no more than a hand.
--- How many of the runs have left the line, and how many jobs were given.
+-- Assign up to n jobs of these ranges. Hot path: a batch of one that never left its wait list needs only an assignment
+-- row. Return how many ranges left the list, and how many jobs were assigned.
 local function hand_out_all(runs, n, session, pool, queue)
   local takes = session == TAKE_FOR
   local state, packs, ends, moved, lives = takes and RUNNING or ASSIGNED, read_runs(runs)
@@ -121,7 +121,7 @@ local function hand_out_all(runs, n, session, pool, queue)
   return seen, plain + others
 end
 
--- The runs from a place on that have n jobs, or fewer. Where a line has runs of several, n runs would be far too many.
+-- Return just enough ranges from index `from` for n jobs. With multi-job ranges, n ranges would be far too many.
 local function first_runs(key, from, n)
   local more = more_in(key)
   if more == 0 then return CALL('ZRANGE', key, from, from + n - 1) end
@@ -136,7 +136,7 @@ end
 local function give_ready(session, pool, queue, n)
   local key = P .. 'waits:' .. queue
   n = math.min(n, free(session, pool, queue))
-  while n > 0 and (session ~= TAKE_FOR or LEFT > 0) do  -- nobody else gets arguments by this act
+  while n > 0 and (session ~= TAKE_FOR or LEFT > 0) do  -- only TAKE_FOR receives arguments here
     local from = POPPED[key] or 0
     local runs = first_runs(key, from, n)
     if #runs == 0 then return end
@@ -152,7 +152,7 @@ local function give_alone(session, pool, run, queue)
   room.alone = hand_out(jobs_named({run}, queue)[1], 1, LINE_ALONE .. queue, session, pool) > 0
 end
 
--- What waits for a node that knows it, those first that were pushed first; the node takes them later.
+-- Assign unroutable jobs in push order. The node fetches them later.
 local function unshelve(session, pool, queue, line, n)
   n = begins(line, LINE_SHELF .. queue .. ' ') and math.min(n, free(session, pool, queue)) or 0
   local from = 0
@@ -170,7 +170,7 @@ local function unshelve(session, pool, queue, line, n)
   end
 end
 
--- By queue, the orders that pushes may carry out from now on: none while a job waits to run alone.
+-- Return the new direct dispatch rules by queue: none while an isolated job waits.
 local function standing()
   local orders = {}
   if #A[8] == 0 then return orders end
@@ -181,8 +181,8 @@ local function standing()
   return orders
 end
 
--- The leader found nothing to do: note which queues it saw empty. One that was noted so before, and has jobs, rings.
--- Where nothing waits for room, `rests` has its epoch, and whoever makes room need not look through all queues.
+-- The leader is idle: record which queues it saw empty, and notify it if one recorded as empty now has jobs. If no job
+-- waits for capacity, `rests` holds the epoch, so that freeing capacity need not scan all queues.
 local function wait()
   even_when_full()
   local missed, idle, rests, orders = false, true, true, standing()

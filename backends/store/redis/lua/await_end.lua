@@ -1,5 +1,5 @@
 -- needs: placing, note_row, records
--- A: {id}. As job.lua, and the job's end rings from now on.
+-- A: {id}. Like job.lua, and the job's end will send a notification.
 local out, r = {}, job_by_id(A[1])
 add_record(out, r, A[1])
 if r and is_live(r.state) and not has(r.flags, AWAITED) then

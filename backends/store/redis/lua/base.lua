@@ -1,7 +1,7 @@
--- What every script begins with: whose store it is, what time it is, how an answer looks.
+-- The common prelude: checks the store's identity, reads the time, and defines the reply format.
 -- KEYS[1]: "{tag}:store". ARGV[1]: {store id, now in ms or 0 for the server's clock, writes seen, aging in ms}.
--- ARGV[2]: {the act's own arguments}.
--- Nothing is written before an act has checked all it needs: a script that fails in its middle keeps its first writes.
+-- ARGV[2]: {the operation's arguments}.
+-- An operation does all checks before its first write, since Redis does not roll back a failed script.
 -- Redis 6: replicate effects, as 7 always does.
 if not redis.REDIS_VERSION_NUM and redis.replicate_commands then redis.replicate_commands() end
 local CALL, byte, cut = redis.call, string.byte, string.sub
@@ -23,7 +23,7 @@ local function refuse(why, ...)
   return cmsgpack.pack({why, WRITES, ...})
 end
 
--- Numbers that no script of ours writes.
+-- Our scripts write only numbers in this range.
 local function sound(number)
   return number >= 0 and number < 2 ^ 62
 end
@@ -40,7 +40,7 @@ if NOW == 0 then
   NOW = t[1] * 1000 + math.floor(t[2] / 1000)
 end
 
--- Whether these are the epoch and owner that count.
+-- Return true for the current epoch and owner.
 local function leads(epoch, owner)
   return epoch > 0 and tonumber(STORE[3]) == epoch and STORE[4] == owner
 end
@@ -88,15 +88,14 @@ local function fields(key, list)
   return all
 end
 
--- A server whose memory is full refuses the first write of a script if it may take memory, and no other one. New jobs
--- are refused so. What is there must be worked off, or memory is never free again: that begins with a write that takes
--- none.
+-- A full server refuses only a script's first write, and only if it may take memory. That rejects new jobs. Existing
+-- jobs must still be processed to free memory, so those scripts begin with a write that takes none.
 local NEW_WORK = false
 local function even_when_full()
   if not NEW_WORK then CALL('DEL', P .. 'none') end
 end
 
--- The act has written: count it, so that a server that lost writes is noticed.
+-- Count this operation's write, so that lost writes are detected.
 local function wrote()
   even_when_full()
   WRITES = WRITES + 1

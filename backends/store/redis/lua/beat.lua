@@ -1,11 +1,11 @@
 -- needs: reading, queues, pools, note_row
--- A: {session, pools, whether it is a beat}.
+-- A: {session, pools, whether it is a heartbeat}.
 local key = P .. 's:' .. A[1]
 local node = CALL('HGET', key, 'node')
 if not node then return refuse('session', A[1]) end
 
 local desired, cancels = {}, {}
-for _, name in ipairs(A[3] and {'*', node} or {}) do  -- as they are: core/kv/slots.py reads them
+for _, name in ipairs(A[3] and {'*', node} or {}) do  -- undecoded: core/kv/slots.py reads them
   local row = note_row(CALL('HGET', P .. 'notes:desired', name))
   if row then desired[#desired + 1] = {name, row[4]} end
 end

@@ -1,5 +1,5 @@
 -- needs: changing
--- A: {id}. 0: it never starts, 1: its node has been asked, 2: it has ended.
+-- A: {id}. Returns 0 if it is cancelled, 1 if its node was asked to stop it, 2 if it had ended.
 local r = job_by_id(A[1])
 if not r then return refuse('not found') end
 if not is_live(r.state) then return answer(2) end

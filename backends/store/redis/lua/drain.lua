@@ -1,5 +1,5 @@
 -- needs: reading, queues, pools, note_row, noting
--- A: {node, the one change that writes or drops its note}.
+-- A: {node, the one change that writes or drops its key-value entry}.
 plan_notes(A[2])
 wrote()
 write_notes()

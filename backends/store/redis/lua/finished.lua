@@ -1,5 +1,5 @@
--- Completed and cancelled runs together, the oldest end first: {run, finished, its state's name}, n at most. `from`
--- says for each of the two names how many are gone past.
+-- Return up to n completed and cancelled ranges, oldest end first, as {range, finished, state name}. `from` has the
+-- number to skip for each state name.
 local function oldest_finished(n, from)
   local all = {}
   if n <= 0 then return all end
@@ -18,7 +18,7 @@ local function oldest_finished(n, from)
   return all
 end
 
--- How many of each spare.lua has gone past.
+-- Return how many ranges of each state spare.lua has processed.
 local function spared()
   local found = CALL('HMGET', KEYS[1], 'spared_completed', 'spared_cancelled')
   return {completed = tonumber(found[1] or '') or 0, cancelled = tonumber(found[2] or '') or 0}

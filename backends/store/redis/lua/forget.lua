@@ -1,6 +1,6 @@
 -- needs: changing, failed
--- A: {ids or false, queue or '', place to look from, how many to look at, and until when they failed or 0: now}.
--- How many went, where to go on, until when, whether to.
+-- A: {ids or false, queue or '', start index, scan limit, latest failure time or 0 for now}.
+-- Returns the number deleted, the next index, the time used, and whether to continue.
 local last_ms, went = A[5] > 0 and A[5] or NOW, 0
 local jobs = A[1] and jobs_by_id(A[1]) or jobs_of(failed_until(last_ms, A[3], A[4]))
 for _, r in ipairs(jobs) do

@@ -1,7 +1,7 @@
 -- needs: reading
--- A: {{line, how many}, the prefix of the lines that are counted or ''}. For each line its first jobs, {id, queue, place,
--- due, gate or false}; {line, length}.
-local PASSED_MAX = 1000  -- runs that can't be read: they must not hide those behind them
+-- A: {{wait list, limit}, prefix of the lists to count or ''}.
+-- Returns each list's first jobs as {id, queue, position, due, key spec or false}, and {wait list, length} pairs.
+local PASSED_MAX = 1000  -- the most unreadable ranges skipped to reach those behind them
 
 local function range(line, from, n)
   return CALL('ZRANGE', P .. 'waits:' .. line, from, from + n - 1, 'WITHSCORES')

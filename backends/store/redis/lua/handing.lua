@@ -1,10 +1,11 @@
--- What a node gets: {run, epoch, hand, pack, false or {life, error, bodies that are not in the pack}} by turns. A life
--- that can't be read is empty, and its job is failed. Those bodies are, of a pack of many, a list of {slice or false,
--- its pieces, first, till}; of a large one, its place among those beside the answer. `show` returns their size.
-local BESIDE = {''}  -- the answer, then those bodies
-local OUT, LEFT = {}, TAKE_MAX  -- and how many bytes of arguments this act may still hand out
+-- A node receives a flat list, with for each range: name, epoch, assignment, batch, and false or {`lives` row, error,
+-- separate bodies}. An unreadable `lives` row is sent empty, which fails the job. A multi-job batch's bodies are a list
+-- of {slice or false, piece count, first, till}. A large body is an index into those that follow the reply. `show`
+-- returns the bodies' size.
+local BESIDE = {''}  -- the reply, then the large bodies
+local OUT, LEFT = {}, TAKE_MAX  -- LEFT: the bytes of arguments that this operation may still return
 
--- Of a slice of which one job is wanted, no more travels than its body.
+-- If only one job of a slice is wanted, only its body is sent.
 local function slices_of(pack, first, till)
   local slices = {}
   each_slice(pack, first, till, function(field, n, from, to)
@@ -38,7 +39,7 @@ local function with_bodies(packed)
   return BESIDE[2] and BESIDE or packed
 end
 
--- How many of the next n jobs of a run may still be handed out: the one that exceeds what is left is the last.
+-- Return how many of a range's next n jobs fit. The job that exceeds LEFT is the last one included.
 local function fitting(r, n)
   local first, low = r.first + (r.passed or 0), 1
   if n == 1 or bytes_of(r.pack, first, first + n) < LEFT then return n end
@@ -49,7 +50,7 @@ local function fitting(r, n)
   return n
 end
 
--- The job is being taken by its node: a key that is held until then is free.
+-- Free a unique key that is held only until a node fetches the job.
 local function start(pack)
   if pack[10] ~= '' and options_of(pack).holds == UNTIL_STARTED then free_unique(pack) end
 end

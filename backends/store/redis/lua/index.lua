@@ -1,7 +1,7 @@
 -- needs: reading
--- A: {state, queue or '', id to go on from or '', place to look from, how many to look at, a ref that the caller needs
--- none below of, or 0}. Runs of this state from one slice of its sets, the newest of which are looked at first; how
--- many were looked at, and whether there are more. First the ref of the id, 0 where none was named, -1 where unknown.
+-- A: {state, queue or '', cursor id or '', start index, scan limit, lowest ref of interest or 0}.
+-- Returns the cursor's ref (0 without one, -1 if unknown), this state's ranges from one slice of its sets, scanned
+-- newest first, the number scanned, and whether there are more.
 local STATE, QUEUE, FLOOR = A[1], A[2], A[6]
 local HELD, ENDED = STATE == ASSIGNED or STATE == RUNNING, STATE >= COMPLETED and STATE <= CANCELLED
 local before = 0
@@ -43,7 +43,7 @@ for _, set in ipairs(sets) do
 end
 if not ENDED or QUEUE == '' then return answer(before, runs, looked, left <= 0) end
 
--- Ends of all queues lie together.
+-- All queues share the sets of ended jobs, so filter by queue.
 local ids, found = {}, {}
 for i, run in ipairs(runs) do ids[i] = cut(run, 23) end
 for i, data in ipairs(fields(P .. 'packs', ids)) do

@@ -1,6 +1,7 @@
--- A run, put together of its pack, its life, and its line, hand or end. An act has one table for each run, which shows
--- what the act has made of it so far. A job with a life is a run of one. Of a run of several an act takes parts, which
--- are runs like any other: the stored one is cut only where a part is changed, see places.lua.
+-- Loading of ranges (`run`) from their batch (`pack`), their `lives` row, and their wait list (`line`), assignment
+-- (`hand`) or end. An operation has one table per range, which reflects its changes so far. A job with a `lives` row is
+-- a range of one. Parts of a multi-job range behave like any range. The stored one is split only if a part changes; see
+-- places.lua.
 local function is_live(state)
   return state <= RUNNING or state == WAITING
 end
@@ -21,12 +22,12 @@ local function expired(r)
   return can_expire(r) and r.expires <= NOW
 end
 
--- Whether the leader hears what becomes of it for its workflow's sake.
+-- Return true if the job belongs to a workflow, so that the change feed reports it.
 local function of_flow(id, pack)
   return pack[5] == FLOW_NAME or string.find(id, '~', 1, true) ~= nil
 end
 
--- Some jobs of a stored run. What the act has not set in the part is read of the whole, so it sets false for nil.
+-- Return part of a stored range. Unset fields fall back to the whole, so set false in place of nil.
 local function part(r, first, till)
   if till - first == r.jobs then return r end
   if not r.parts then r.parts, r.as_part = {}, {__index = r} end
@@ -39,7 +40,7 @@ local function part(r, first, till)
   return found
 end
 
--- For who works through a run from its front: how many jobs are left, and the next n of them.
+-- Consuming a range from its start: `left_in` counts the remaining jobs, and `front` takes the next n.
 local function left_in(r)
   return r.jobs - (r.passed or 0)
 end
@@ -50,7 +51,7 @@ local function front(r, n)
   return part(r, first, first + n)
 end
 
--- The single jobs of some runs, as far as there are any.
+-- Split ranges into single jobs, skipping missing ranges.
 local function singly(runs)
   local jobs = {}
   for _, r in ipairs(runs) do
@@ -68,8 +69,8 @@ do
     return NODES[session]
   end
 
-  -- In place of a pack that can't be read. Its options can't be read either, so it never runs. That of many has room
-  -- for any run, and a slice for each job, so that all that there are go with it.
+  -- Return a placeholder for an unreadable batch. Its options are unreadable too, so it never runs. A multi-job
+  -- placeholder fits any range and has a slice per job, so that all existing slices are deleted with it.
   function stand_in(run, queue, line)
     local many = of_many(run)
     return {pack_in(run), 0, many and HAND_PLACES or 1, queue, '', 0, NOW, NOW, 0, '', false, '', line or '',
@@ -80,7 +81,7 @@ do
     r.epoch, r.hand, r.place_in_hand, r.done, r.node, r.assigned, r.taken, r.started = unpack(list, at, at + 7)
   end
 
-  -- Its state, and what belongs to it. False where that can't be read; else its hand, or true.
+  -- Load the range's state and related fields. Return its assignment or true, or false if they are unreadable.
   local function locate(r, over, moved)
     if over then
       over = read_end(over)
@@ -142,8 +143,8 @@ do
     return run == part_name(run, span_of(run)) and CALL('ZSCORE', P .. 'runs', cut(run, 1, 22))
   end
 
-  -- A run, of what was read for it; false where there is none. With `queue`, and in a hand, one whose pack can't be
-  -- read has a stand-in, which stood first in `line`.
+  -- Build a range from its stored values, or return false if it does not exist. If it is assigned or `queue` is given,
+  -- an unreadable batch gets a placeholder whose initial wait list is `line`.
   function job_from(run, data, pack, over, moved, life, queue, line)
     pack = pack and fits(pack, run) and pack
     if not LOADED[run] and data and (not pack or pack[1] == pack_in(run)) and is_stored(run) then
@@ -152,14 +153,14 @@ do
     return LOADED[run] or false
   end
 
-  -- What is stored of these runs, as bytes: packs, unless they were read, ends, moves, lives.
+  -- Read these ranges' raw values: batches (unless given), ends, moves and lives.
   function read_runs(runs, packs)
     local ids, keys = {}, {}
     for i, run in ipairs(runs) do ids[i], keys[i] = cut(run, 23), cut(run, 1, 18) end
     return packs or fields(P .. 'packs', ids), fields(P .. 'ends', keys), fields(P .. 'moved', keys), lives_of(keys)
   end
 
-  -- For each name of a stored run that run, also one that is forgotten, or false.
+  -- Return the stored range for each name, including forgotten ones, or false.
   function jobs_of(runs, queue, line)
     if not runs[1] then return {} end
     local unread, seen, jobs = {}, {}, {}
@@ -180,8 +181,8 @@ do
     return first <= place and place < till
   end
 
-  -- The name of the stored run that has the first job of this one. Who knows no more than a ref and an id can't tell
-  -- the first job of a pack of many from a pack of one with that id.
+  -- Return the name of the stored range that contains this one's first job. A ref and an id alone can't distinguish a
+  -- multi-job batch's first job from a batch of one.
   local function name_around(run)
     if not of_many(run) then return run end
     local number, id, place = cut(run, 1, 14), cut(run, 23), span_of(run)
@@ -193,14 +194,14 @@ do
     return place == 0 and number .. WHOLE .. id_in(run) or ''
   end
 
-  -- For each name, which may be of a part, the stored run that has its first job, or false.
+  -- Return for each name, possibly of a part, the stored range that contains its first job, or false.
   function runs_around(runs, queue)
     local names = {}
     for i, run in ipairs(runs) do names[i] = name_around(run) end
     return jobs_of(names, queue)
   end
 
-  -- For each name its first job, or false.
+  -- Return the first job of each named range, or false.
   function jobs_named(runs, queue)
     local jobs = runs_around(runs, queue)
     for i, r in ipairs(jobs) do
@@ -210,7 +211,7 @@ do
     return jobs
   end
 
-  -- Ids that no pack of one has may be those of jobs in packs of many.
+  -- Look in multi-job batches for ids that no batch of one has.
   local function look_in_packs(ids)
     local packs, names, asked = {}, {}, {}
     for _, id in ipairs(ids) do
@@ -223,7 +224,7 @@ do
     for i, r in ipairs(jobs_named(names)) do BY_ID[asked[i]] = r end
   end
 
-  -- For each id its job, also one that is forgotten, or false.
+  -- Return the job for each id, including forgotten ones, or false.
   function known_by_id(ids)
     local jobs, unread, absent, runs, found, packs = {}, {}, {}, {}, {}, {}
     for _, id in ipairs(ids) do
@@ -242,7 +243,7 @@ do
   end
 end
 
--- For each id its job, or false, also where it is forgotten.
+-- Return the job for each id, or false if it is unknown or forgotten.
 local function jobs_by_id(ids)
   local jobs = known_by_id(ids)
   for i, r in ipairs(jobs) do jobs[i] = r and r.state ~= FORGOTTEN and r end
@@ -257,13 +258,13 @@ local function ref_of(r)
   return r.pack[1] * HAND_PLACES + r.first
 end
 
--- Whether its last token is this one: {epoch, hand, place}.
+-- Return true if its last token is this {epoch, assignment, offset}.
 local function has_token(r, token)
   return r.epoch == token[1] and r.hand == token[2] and r.place_in_hand == token[3]
 end
 
--- What `lives` has to hold of it; nil where it does not differ from its pack. One that can't be read stays until the
--- job has ended, so that who takes the job fails it.
+-- Return the job's `lives` row, or nil if it would add nothing to the batch. An unreadable row is retained until the
+-- job ends, so that the node that fetches the job fails it.
 local function life_of(r)
   if r.state == FORGOTTEN then return nil end
   if r.spoiled and is_live(r.state) then return r.life end

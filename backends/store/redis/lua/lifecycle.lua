@@ -1,5 +1,5 @@
--- The lifecycle's decisions; the strings above are made of core/lifecycle.py when the scripts are loaded: two bytes for
--- each state, step and event; one event for each case of an outcome, and of a released job.
+-- Lifecycle lookups. The strings above are generated from core/lifecycle.py at load time: two bytes for each state,
+-- step and event, and one event for each case of an outcome or a released job.
 
 -- Next state, next step or nil, charge, due, error; nil where the event can't happen.
 local function what_then(state, step, event)
@@ -14,14 +14,14 @@ local function bit(number, condition)
   return number * 2 + (condition and 1 or 0)
 end
 
--- The event that an outcome of this kind is for the job.
+-- Return the event for an outcome of this kind.
 local function event_of(r, kind)
   local i = bit(kind * 2 + r.step, r.losses + 1 >= LOSSES_MAX)
   i = bit(bit(bit(i, r.options.hook), has(r.flags, CANCEL)), r.options.once)
   return string.byte(OUTCOMES, i + 1)
 end
 
--- The event that the end of its session is for the job; planned: its node was stopping.
+-- Return the event for a job whose session ends. `planned` means that its node was stopping.
 local function release_event(r, planned)
   local once = r.options.once
   local i = bit(bit(bit(0, r.state == RUNNING), r.step == 1), r.losses + 1 >= LOSSES_MAX)

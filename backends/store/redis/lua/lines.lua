@@ -1,4 +1,4 @@
--- The lines in which jobs wait, by the names of core/storage/wait_lists.py; each is the sorted set `waits:LINE`.
+-- Wait lists, named as in core/storage/wait_lists.py. Each is the sorted set `waits:LINE`.
 local function begins(line, prefix)
   return cut(line, 1, #prefix) == prefix
 end
@@ -8,24 +8,24 @@ local function state_in(line)
   return begins(line, LINE_WAITING) and WAITING or DELAYED
 end
 
--- By how many the jobs in a sorted set or hash of runs are more than its runs.
+-- Return the number of jobs minus the number of ranges in a sorted set or hash.
 local function more_in(key)
   local n = tonumber(CALL('HGET', P .. 'more', cut(key, #P + 1)) or '') or 0
   return n > 0 and n < 2 ^ 53 and math.floor(n) or 0
 end
 
--- How many jobs it has; `command` counts the runs of a hash.
+-- Count its jobs. For a hash, `command` counts the ranges.
 local function size_of(key, command)
   local runs = CALL(command or 'ZCARD', key)
   return runs > 0 and runs + more_in(key) or 0
 end
 
--- The lines of a kind that are not empty, in their order; its prefix ends with a space.
+-- Return the sorted names of the non-empty wait lists with a prefix, which ends with a space.
 local function lines_of(prefix, most)
   return CALL('ZRANGEBYLEX', P .. 'waits', '[' .. prefix, '(' .. cut(prefix, 1, -2) .. '!', 'LIMIT', 0, most or -1)
 end
 
--- The sorted sets that have a queue's runs of this state, and no others.
+-- Return the sorted sets that hold exactly a queue's ranges of this state.
 local function sets_of(state, queue)
   local waits = P .. 'waits:'
   if state == READY then return {waits .. LINE_ALONE .. queue, waits .. queue} end
@@ -35,7 +35,7 @@ local function sets_of(state, queue)
   return sets
 end
 
--- How many jobs of a queue are in these states.
+-- Count a queue's jobs in these states.
 local function jobs_in(queue, ...)
   local n = 0
   for _, state in ipairs({...}) do

@@ -1,15 +1,16 @@
 -- needs only: quick
--- One new job that may run at once, with no key, no id that counts and nothing else that others have to know. It writes what `push` would,
--- byte for byte, for half the work. What is more than that, `push` does: this returns 0, and has written nothing.
--- A: {store id, most jobs of a queue that may wait or run, aging in ms, queue, priority, name, options, how long its
--- result is kept}. ARGV[3]: its id. ARGV[4]: its body.
--- Returns how many writes the store has seen, below 0 if the leader was rung.
+-- The fast path for one ready job without a key, a sequential id or other side effects. It writes the same bytes as
+-- `push` for half the work. If `push` is needed, it returns 0 and writes nothing.
+-- A: {store id, most jobs of a queue that may wait or run, aging in ms, queue, priority, name, options, result TTL}.
+-- ARGV[3]: the job's id. ARGV[4]: its body.
+-- Returns the store's write count, negated if the leader was notified.
 local NAME, ID, BODY = A[4], ARGV[3], ARGV[4]
 local q = CALL('HMGET', P .. 'q:' .. NAME, 'aging', 'depth', 'idle', 'paused', 'order')
 local line = P .. 'waits:' .. NAME
--- A queue that has a job, or an order, is known.
+-- A queue with a job or a dispatch rule is already registered.
 if CALL('ZCARD', line) == 0 and not q[5] and CALL('SISMEMBER', P .. 'queues', NAME) == 0 then return 0 end
-local counts = q[2] or CALL('HLEN', P .. 'packs') + (tonumber(STORE[8] or '') or 0) >= A[2]  -- no queue has more than all
+-- the total bounds each queue
+local counts = q[2] or CALL('HLEN', P .. 'packs') + (tonumber(STORE[8] or '') or 0) >= A[2]
 local rings = STORE[5] == '1' and q[3] ~= '0' and q[4] ~= '1'  -- the leader waits, and saw the queue empty
 if counts then
   -- with: lines
@@ -18,7 +19,7 @@ if counts then
   if q[2] and waiting >= (tonumber(q[2]) or 0) then return 0 end
 end
 
-local format = string.format  -- Redis takes longer over numbers
+local format = string.format  -- faster than Redis's own conversion of numbers
 local WHOLE_NUMBER = format('%d', 2 ^ 40) == '1099511627776' and '%d' or '%.0f'  -- as in `base`
 local to, give_away
 if rings and q[5] then
@@ -32,7 +33,7 @@ local number = format('%014d', pack)
 local run = number .. '00000001' .. ID
 local data = cmsgpack.pack({pack, 0, 1, NAME, A[6], A[5], NOW, NOW, 0, '', false, A[7], '', apart and #BODY or BODY})
 
--- The first write is the one that may fail: where memory is full, and where `bodies` is no hash.
+-- Only the first write may fail: if memory is full, or `bodies` is not a hash.
 if apart then
   if CALL('HEXISTS', P .. 'packs', ID) == 1 then return 0 end
   CALL('HSET', P .. 'bodies', number .. '0000', BODY)

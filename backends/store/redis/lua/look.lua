@@ -1,6 +1,6 @@
 -- needs: lines, views, note_row
--- A: {epoch, owner}. Sessions; whether a job is ready; ms until the next one is due or expires, or -1; whether some wait
--- on a shelf; the version of the cron entries' guard.
+-- A: {epoch, owner}. Returns the sessions, whether a job is ready, ms until the next is due or expires (or -1), whether
+-- any are unroutable, the version of the schedules' guard, and the change number or 0.
 if not leads(A[1], A[2]) then return stale() end
 local ready, due = false, nil
 for _, key in ipairs({'waits:' .. LINE_LATER, 'notes:expires:in:'}) do

@@ -1,5 +1,5 @@
 -- needs: values
--- A: {session, {run, epoch, hand}}, all of packs of one. Answers with the places of those that were refused.
+-- A: {session, {range, epoch, assignment}}, all batches of one. Returns the indexes of refused jobs.
 local key, numbers, refused, marked = hands_key(A[1], RUNNING), {}, {}, {}
 for i, one in ipairs(A[2]) do numbers[i] = one[3] end
 for i, data in ipairs(fields(key, numbers)) do

@@ -1,5 +1,5 @@
 -- needs: placing
--- A: {session, {run, epoch, hand}}. As mark.lua, where some may be of packs of many.
+-- A: {session, {range, epoch, assignment}}. Like mark.lua, but also for multi-job batches.
 local key, names, refused, others, runs = hands_key(A[1], RUNNING), {}, {}, {}, {}
 for i, one in ipairs(A[2]) do names[i] = hand_field(one[3], (span_of(one[1]))) end
 for i, data in ipairs(fields(key, names)) do
@@ -12,7 +12,7 @@ for i, data in ipairs(fields(key, names)) do
   end
 end
 
--- A job that shares its hand's row is cut out of it. Neighbours stay together: mostly they end together, too.
+-- Split started jobs out of a shared assignment row. Neighbours stay together, as they usually end together.
 local begun = {}
 for n, r in ipairs(jobs_named(runs)) do
   local one = A[2][others[n]]

@@ -1,6 +1,6 @@
 -- needs: placing, queues, insert, note_row, noting
--- An act on notes that moves no job, and may push some. A: see noting.lua; A[3]: most jobs of a queue. For each change
--- whether it was carried out, the version, the time.
+-- A key-value write that may push jobs but moves none. A: see noting.lua; A[3]: most jobs of a queue.
+-- Returns whether each change was applied, the version and the time.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
 local done, held = held_changes()
 if #held == 0 then return answer(done, VERSION, NOW, 0) end

@@ -1,7 +1,7 @@
 -- needs: changing, note_row, noting
--- An act on notes that moves jobs. A: see noting.lua; a move is {id, event, delay in ms, error, needed, stops, the line
--- that it leaves, line, place}. For each change whether it was carried out, the version, the time, how many jobs became
--- ready.
+-- A key-value write that moves jobs. A: see noting.lua. A move is {id, event, delay in ms, error, needed, stops, old
+-- wait list, new wait list, position}.
+-- Returns whether each change was applied, the version, the time, and how many jobs became ready.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
 local ids, JOBS, ready = {}, {}, 0
 for _, change in ipairs(A[2]) do

@@ -1,7 +1,7 @@
--- Notes of a kind: the hash `notes:KIND` has {version, line, place, data} by id; the sorted set `notes:KIND:in:LINE` a
--- line's ids by place; `notes:KIND:lines` the names of the lines that are not empty, all with the score 0.
+-- Key-value entries. The hash `notes:KIND` has {version, wait list, position, data} by id. The sorted set
+-- `notes:KIND:in:LINE` has a list's ids by position, and `notes:KIND:lines` the non-empty lists, all with score 0.
 
--- What another program wrote is a note without data, which can be replaced or dropped; its feature says so.
+-- A malformed value reads as an entry without data, which can be replaced or dropped. Its feature reports it.
 local function note_row(packed)
   if not packed then return nil end
   local fine, row = pcall(cmsgpack.unpack, packed)

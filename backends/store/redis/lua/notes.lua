@@ -1,6 +1,7 @@
 -- needs: note_row
--- A: {{epoch, owner} or false, what is asked for, how many news, the kind whose lines are counted or ''}; that is
--- {kind, ids}, or {kind, line, how many, first place, last place or false for now}. The time, the notes, news, lengths.
+-- A: {{epoch, owner} or false, queries, change feed limit, the kind whose wait lists are counted or ''}. A query is
+-- {kind, ids} or {kind, wait list, limit, first position, last position or false for now}.
+-- Returns the time, the entries, the change feed and the lengths.
 if A[1] and not leads(A[1][1], A[1][2]) then return stale() end
 local all, news, lengths = {}, {}, {}
 for i, ask in ipairs(A[2]) do

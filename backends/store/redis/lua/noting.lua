@@ -1,13 +1,16 @@
--- What both acts on notes share; the rules are those of core/kv/rules.py. A[1] is {epoch, owner} or false, A[2] are
--- the changes, each {writes, conditions, news that it hears, moves, news that it tells, groups of jobs, whether all
--- must be new, the run or false, the workflow that has no other news or '', topics, the owner or ''}. A condition is
--- {kind, id, version, unexpired}; a write {kind, id, line, place, from now, data or the number of news or false}, or
--- {kind, id} for a drop, or {kind, false, line, last place, as prefix} for a sweep.
--- A run is {id, token, whether notes go with its job}.
+-- The shared part of key-value writes, by the rules of core/kv/rules.py. A[1] is {epoch, owner} or false.
+-- A[2] has the changes, each {writes, conditions, change feed numbers to acknowledge, moves, feed entries to add,
+-- groups of jobs, whether all must be new, execution or false, the workflow that must have no other feed entries or '',
+-- topics, owner or ''}.
+-- A condition is {kind, id, version, unexpired}. A write is {kind, id, wait list, position, from now, data or feed
+-- number or false}, {kind, id} for a drop, or {kind, false, wait list, last position, as prefix} for a sweep.
+-- An execution is {id, token, whether the change writes entries that are removed with its job}.
 local VERSION, held_changes, plan_notes, write_notes = WRITES + 1, nil, nil, nil
 do
-  local ROWS, HEARD, OTHERS = {}, {}, nil  -- key to id to a note or false; number to news or false; workflow to numbers
-  local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}  -- command to key to arguments; lines that change
+  -- key to id to entry or false; number to feed entry or false; workflow to feed numbers
+  local ROWS, HEARD, OTHERS = {}, {}, nil
+  -- command to key to arguments; changed wait lists
+  local LISTS, LINES = {HDEL = {}, HSET = {}, ZREM = {}, ZADD = {}}, {}
 
   local function append(map, key, one, two)
     local list = map[key] or {}
@@ -22,7 +25,7 @@ do
     return rows[id]
   end
 
-  -- Many notes in one read.
+  -- Load many entries in one read.
   local function read_rows(key, writes)
     local rows, ids = ROWS[key] or {}, {}
     ROWS[key] = rows
@@ -32,7 +35,7 @@ do
     for i, data in ipairs(fields(key, ids)) do rows[ids[i]] = note_row(data) or false end
   end
 
-  -- News that follow each other in one read. A number that is missing here is looked up by itself.
+  -- Load consecutive change feed entries in one read. Any that this misses are read singly.
   local function read_news(numbers)
     for _, one in ipairs(CALL('ZRANGEBYSCORE', P .. 'told', numbers[1], '+inf', 'LIMIT', 0, #numbers)) do
       local fine, told = pcall(cmsgpack.unpack, one)
@@ -74,7 +77,7 @@ do
     return not run or (r and r.state == RUNNING and has_token(r, run[2])) or false
   end
 
-  -- For each change whether it holds, and those that do; happens: whether a move would.
+  -- Return whether each change's conditions hold, and those changes. `happens` tests whether a move would apply.
   held_changes = function(happens)
     local done, held, running = {}, {}, {}
     for _, change in ipairs(A[2]) do
@@ -119,7 +122,7 @@ do
     LINES[key .. ':in:' .. line] = {key, line}
   end
 
-  -- Reads, and looks at each key that will be written: after this nothing may fail. A job's first note needs a `flush`.
+  -- Do all reads and type checks, since nothing may fail afterwards. A job's first entry needs a `flush`.
   plan_notes = function(held)
     local last = {}
     for _, change in ipairs(held) do

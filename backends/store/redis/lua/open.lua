@@ -1,4 +1,4 @@
--- A: {new store id, schema}. Stands alone: the store may not be there yet.
+-- A: {new store id, schema}. Runs without the prelude, since the store may not exist yet.
 local A = cmsgpack.unpack(ARGV[1])
 if redis.replicate_commands then redis.replicate_commands() end
 local id = redis.call('HGET', KEYS[1], 'id')

@@ -16,7 +16,7 @@ if held then
     return answer(tonumber(held))
   end
 end
--- Numbers go on from the time, in seconds: a number that a server lost with its newest writes is not given again.
+-- Numbers start from the time in seconds, so that none is reissued if the server loses its newest writes.
 local session = math.max((tonumber(CALL('HGET', KEYS[1], 'session') or '') or 0) + 1, math.floor(NOW / 1000))
 local key = P .. 's:' .. session
 local more = raised(key, A[5])

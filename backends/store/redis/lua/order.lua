@@ -1,19 +1,19 @@
 -- needs: reading, note_row, records
--- A: {state, queue or '', {place, ref, line} to go on from or false, how many, how many to look at, false or, for
--- workflows' own jobs alone, how many workflows to look at one by one}. Jobs of this state in its own order; where the
--- page ended, or false; how many were looked at.
+-- A: {state, queue or '', cursor {position, ref, wait list} or false, page size, scan limit, false or, to list only
+-- workflows, the most to read one by one}.
+-- Returns jobs in this state's natural order, the next cursor or false, and the number scanned.
 local STATE, QUEUE, FROM, WANTED, LOOK, FLOWS = A[1], A[2], A[3], A[4], A[5], A[6]
 local DOWN = FLOWS and true or not in_line(STATE)  -- the newest first
-local MIXED = (QUEUE ~= '' and STATE ~= READY and STATE ~= DELAYED) or (FLOWS and STATE ~= WAITING)  -- with others
-local MOST = MIXED and LOOK or math.min(LOOK, WANTED)  -- one more is read: it says that the page is not the last
+local MIXED = (QUEUE ~= '' and STATE ~= READY and STATE ~= DELAYED) or (FLOWS and STATE ~= WAITING)  -- must be filtered
+local MOST = MIXED and LOOK or math.min(LOOK, WANTED)  -- one more is read to detect a next page
 
--- Whether the first comes before the second one; each is {place, ref, ...}.
+-- Compare two {position, ref, ...} in page order.
 local function before(one, other)
   if one[1] ~= other[1] then return (one[1] < other[1]) ~= DOWN end
   return one[2] ~= other[2] and (one[2] < other[2]) ~= DOWN
 end
 
--- How many runs of a sorted set have nothing above the mark; going down, how many have something below it.
+-- Count the ranges with no job above the cursor or, when descending, with some job below it.
 local function below(key, mark)
   local low, high = CALL('ZCOUNT', key, '-inf', '(' .. exactly(mark[1])), CALL('ZCOUNT', key, '-inf', exactly(mark[1]))
   while low < high do
@@ -24,7 +24,7 @@ local function below(key, mark)
   return low
 end
 
--- Adds {place, ref, line, stored run, place in its pack} of n jobs of a sorted set that come behind the mark.
+-- Append {position, ref, wait list, stored range, offset in batch} for the n jobs after the cursor.
 local function gather(found, key, mark, n, line)
   local from = mark and (DOWN and CALL('ZCARD', key) - below(key, mark) or below(key, mark)) or 0
   local some = CALL(DOWN and 'ZREVRANGE' or 'ZRANGE', key, from, from + n - 1, 'WITHSCORES')
@@ -51,7 +51,7 @@ local function merged(keys)
   return found
 end
 
--- One line after the other, from that of the mark on.
+-- Gather from the wait lists in name order, starting with the cursor's.
 local function by_lines()
   local found, from = {}, FROM and FROM[3] or ''
   local prefix = STATE == WAITING and LINE_WAITING or LINE_SHELF .. (QUEUE ~= '' and QUEUE .. ' ' or '')
@@ -67,7 +67,7 @@ local function by_lines()
   return found
 end
 
--- Workflows that have ended, where there are few of them.
+-- Find ended workflows through their plans, which suits a small number.
 local function ended_flows()
   local found = {}
   for _, r in ipairs(jobs_by_id(CALL('HKEYS', P .. 'notes:plan'))) do

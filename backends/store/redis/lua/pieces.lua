@@ -1,8 +1,8 @@
--- Values of several pieces, as `join_pieces` in core/storage/batches.py makes them: the results of a run, and the slices
--- in which the bodies of a pack of many lie. Pieces are counted from 0.
+-- Values joined by `join_pieces` in core/storage/batches.py: a range's results, and the slices of a multi-job batch's
+-- bodies. Pieces are counted from 0.
 local between, each_slice, slice_at, bytes_of, blank, blanked
 do
-  local SLICES, BLANK = {}, {}  -- by field: what was read; {pieces, those that go}, or true where all do
+  local SLICES, BLANK = {}, {}  -- by field: cached slices; {piece count, pieces to drop}, or true for all
 
   local function end_of(data, pieces)
     if pieces == 0 then return 0 end
@@ -14,7 +14,7 @@ do
     return string.char(number % 256, math.floor(number / 256) % 256)
   end
 
-  -- Of n pieces, how many bytes lie before `first`, and before `till`; nil where the value is damaged.
+  -- Return the byte offsets of `first` and `till` among n pieces, or nil if the value is damaged.
   local function bounds(data, n, first, till)
     if not data then return nil end
     if n == 1 then return 0, #data end
@@ -23,7 +23,7 @@ do
     if from <= to and to <= #data then return from, to end
   end
 
-  -- Those pieces as a value of their own; false where it is damaged.
+  -- Return those pieces as a value of their own, or false if it is damaged.
   function between(data, n, first, till)
     local from, to = bounds(data, n, first, till)
     if not from then return false end
@@ -34,7 +34,7 @@ do
     return table.concat(ends) .. cut(data, from + 1, to)
   end
 
-  -- Calls `with` for each slice that has bodies of these jobs: its field, its pieces, first and till among them.
+  -- Call `with(field, piece count, first, till)` for each slice that has bodies of these jobs.
   function each_slice(pack, first, till, with)
     local per = pack[14]
     for at = first - first % per, till - 1, per do
@@ -57,7 +57,7 @@ do
     return size
   end
 
-  -- The bodies of these jobs are to go. A slice is written once, however many of its jobs an act names.
+  -- Mark these jobs' bodies for removal. Each slice is rewritten once per operation.
   function blank(pack, first, till)
     each_slice(pack, first, till, function(field, n, one, other)
       if other - one == n then BLANK[field] = true end
@@ -81,7 +81,7 @@ do
     return table.concat(ends) .. table.concat(kept)
   end
 
-  -- Adds what `blank` has asked for to the arguments of an HDEL and an HSET of `bodies`.
+  -- Add the removals from `blank` to the arguments of an HDEL and an HSET of `bodies`.
   function blanked(drop, put)
     for field, what in pairs(BLANK) do
       local data = what ~= true and without_pieces(slice_at(field), what[1], what[2])

@@ -1,14 +1,14 @@
--- Where a run is stored. Before an act changes one it calls `touch`, which takes it out of its line, hand or end;
--- `flush` puts each into that of its new state, and writes everything in few commands. Where a part is touched the whole
--- run is taken out, and `flush` puts back what lies between such parts.
+-- Storing ranges. Before changing one, an operation calls `touch`, which removes it from its wait list, assignment or
+-- end. `flush` stores each under its new state, in few commands. Touching a part removes the whole range, and `flush`
+-- restores the untouched parts.
 local OVER = {[COMPLETED] = 'completed', [FAILED] = 'failed', [CANCELLED] = 'cancelled', [FORGOTTEN] = 'forgotten'}
-local TOUCHED, FREED = {}, {}  -- runs; {unique key, pack} of those to be freed
+local TOUCHED, FREED = {}, {}  -- ranges; {unique key, batch} of the keys to free
 
 local function isolated(losses)
   return losses >= ISOLATE_AT
 end
 
--- What a hand says of a job: how long its result is kept, or -1 where its end means more than its own row.
+-- Return the result TTL for an assignment row, or -1 if the job's end affects more than its own row.
 local function keep_of(id, pack)
   return (pack[10] ~= '' or pack[11] or of_flow(id, pack)) and -1 or options_of(pack).keep
 end
@@ -17,7 +17,7 @@ local function free_unique(pack)
   if pack[10] ~= '' then FREED[#FREED + 1] = {pack[10], pack[1]} end
 end
 
--- Into a line of a queue, with `place`, or out of it.
+-- Add a range to a wait list at `place`, or remove it if that is nil.
 local function stand_run(run, line, queue, place, jobs)
   local score = place and exactly(place)
   list_run(P .. 'waits:' .. line, run, score, jobs)
@@ -28,7 +28,7 @@ end
 
 local touch, flush, drop_run
 do
-  local CUT, THINNED = {}, {}  -- runs of which parts were touched; packs of many that lose runs, by id
+  local CUT, THINNED = {}, {}  -- ranges with touched parts; multi-job batches that lose ranges, by id
 
   local function stand(r, place)
     stand_run(r.run, r.line, r.queue, place, r.jobs)
@@ -71,7 +71,7 @@ do
     whole.gone[#whole.gone + 1] = r
   end
 
-  -- What is left of a run stays where it was, with its own results.
+  -- Restore an untouched part of a range, with its share of the results.
   local function keep_part(whole, first, till)
     if first >= till then return end
     local r = part(whole, first, till)
@@ -94,7 +94,7 @@ do
     keep_part(whole, at, whole.first + whole.jobs)
   end
 
-  -- Its ids are known no more. `pack`: what stands under its pack's id, which may be another one by now.
+  -- Forget a range's ids. `pack` is the batch now stored under its id, which may be a newer one.
   function drop_run(run, pack)
     local id, own = cut(run, 23), pack and pack[1] == pack_in(run)
     if of_many(run) then
@@ -107,7 +107,7 @@ do
     end
   end
 
-  -- A pack goes with its last run.
+  -- Delete a batch once its last range is gone.
   local function drop_if_empty(id, pack)
     local number, slices = string.format('%014d', pack[1]), {}
     if CALL('ZRANGEBYLEX', P .. 'runs', '[' .. number, '(' .. number .. '~', 'LIMIT', 0, 1)[1] then return end
@@ -116,7 +116,7 @@ do
     CALL('HDEL', P .. 'packs', id)
   end
 
-  -- Returns what `moved` has to say of it.
+  -- Store a range under its new state, and return its value for `moved`.
   local function enter(r)
     if r.outright then return drop_run(r.run, r.pack) end
     if r.whole then add(ZPUT, P .. 'runs', 0, cut(r.run, 1, 22)) end
@@ -144,7 +144,7 @@ do
     end
   end
 
-  -- Those unique keys go that are still the jobs' own.
+  -- Free the unique keys that these jobs still hold.
   local function free_keys()
     local names = {}
     for i, one in ipairs(FREED) do names[i] = one[1] end
@@ -170,7 +170,7 @@ do
   end
 end
 
--- Sets a flag in the life of a job that stays where it is, but in a run of its own.
+-- Set a flag in a job's `lives` row. The job keeps its position, but becomes a range of its own.
 local function flag(r, which)
   if r.whole then touch(r) end
   r.flags = with(r.flags, which)

@@ -1,5 +1,5 @@
--- The session's view is another from this write on, by more than the counter: see views.lua. This may fail, for the act
--- has written already, and the leader looks at all sessions now and then.
+-- Record that a session's view changed in more than its counter; see views.lua. Errors are ignored, because the
+-- operation has already written and the leader periodically reads all sessions.
 local function note(session)
   if STORE[8] then redis.pcall('ZADD', P .. 'changed', WRITES, session) end
 end
@@ -10,7 +10,7 @@ local function pools_of(data)
   return fine and type(pools) == 'table' and pools or {}
 end
 
--- Whether any pool may hold more than before.
+-- Return true if any pool's capacity rose.
 local function raised(key, data)
   local before = {}
   for _, pool in ipairs(pools_of(CALL('HGET', key, 'pools'))) do before[pool[1]] = pool[4] end

@@ -1,8 +1,9 @@
 -- needs: changing, note_row
--- A: {epoch, owner, limit, error of what expired}. How many became ready, how many expired, ms until the next or -1.
+-- A: {epoch, owner, limit, error for expired jobs}.
+-- Returns how many became ready, how many expired, and ms until the next is due or -1.
 if not leads(A[1], A[2]) then return stale() end
 local LIMIT, LATER = A[3], P .. 'waits:' .. LINE_LATER
-local ended, over, moved = {}, 0, 0  -- how many jobs of each run have expired, and of all; how many are ready
+local ended, over, moved = {}, 0, 0  -- expired jobs by range, and in total; promoted jobs
 
 local function expire()
   local runs, keys = {}, CALL('ZRANGEBYSCORE', P .. 'notes:expires:in:', '-inf', exactly(NOW), 'LIMIT', 0, LIMIT)
@@ -23,16 +24,16 @@ local function expire()
   end
 end
 
--- When the first one of a sorted set is due.
+-- Return the earliest due time in a sorted set.
 local function first(key)
   return tonumber(CALL('ZRANGE', key, 0, 0, 'WITHSCORES')[2] or '')
 end
 
-local RUNS, WANTED, CHOSEN = {}, {}, 0  -- what is to become ready: runs, how many jobs of each, and of all
+local RUNS, WANTED, CHOSEN = {}, {}, 0  -- to promote: ranges, jobs by range, and jobs in total
 
--- Chooses up to n jobs that are due; `set` is {key, place to go on from}. Whether there may be more.
+-- Choose up to n due jobs. `set` is {key, next index}. Return true if there may be more.
 local function choose(set, n)
-  local ask = more_in(set[1]) > 0 and 4 or n  -- few runs of several may be enough
+  local ask = more_in(set[1]) > 0 and 4 or n  -- a few multi-job ranges may suffice
   while n > 0 do
     ask = math.min(2 * ask, n)
     local some = CALL('ZRANGE', set[1], set[2], set[2] + ask - 1, 'WITHSCORES')
@@ -53,10 +54,9 @@ local function choose(set, n)
   return true
 end
 
--- Where more are due than may go, each queue that has some gets its share, the earliest first; the others have what one
--- leaves over.
+-- If more are due than the limit, give each queue an equal share, earliest first, and redistribute unused shares.
 local function by_turns()
-  local late = {}  -- {key, place to go on from, when its first one was due}
+  local late = {}  -- {key, next index, earliest due time}
   for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do
     local at = first(P .. 'later:' .. name)
     if at and at <= NOW then late[#late + 1] = {P .. 'later:' .. name, 0, at} end
@@ -75,7 +75,7 @@ local function by_turns()
   end
 end
 
--- The line of all queues will do unless more are due than may go.
+-- The wait list of all queues suffices unless more are due than the limit.
 local function choose_due()
   local at = first(LATER)
   if not at or at > NOW then return end
@@ -88,7 +88,7 @@ local function choose_due()
   if CHOSEN == 0 then choose({LATER, 0}, math.min(jobs, LIMIT)) end
 end
 
--- A run that is no delayed job leaves the line; one whose pack can't be read goes on, to be failed by who takes it.
+-- Unlist a range that is not delayed. One with an unreadable batch is promoted, and fails when it is fetched.
 local function mend(run)
   local queue = ''
   for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do

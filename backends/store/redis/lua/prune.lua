@@ -1,8 +1,8 @@
 -- needs: changing, views, finished
--- A: {epoch, owner, limit, finished at most, their age in ms, failed at most, their age, age of ids,
---    finished ones stay at least so long, or false: an operator has all removed that finished until then}.
+-- A: {epoch, owner, limit, most finished jobs, their maximum age in ms, most failed jobs, their maximum age, age of
+-- ids, minimum age of finished jobs, false or the time up to which an operator removes all finished jobs}.
 if not A[10] and not leads(A[1], A[2]) then return stale() end
-local LIMIT, ids, id_runs = A[3], 0, 0  -- how many ids are known no more, and in how many runs
+local LIMIT, ids, id_runs = A[3], 0, 0  -- the dropped ids, and their ranges
 local PACKS, ENDS = P .. 'packs', P .. 'ends'
 local SETS = {completed = P .. 'over:completed', cancelled = P .. 'over:cancelled', failed = P .. 'over:failed'}
 
@@ -10,7 +10,7 @@ local function older(key, until_ms, limit)
   return CALL('ZRANGEBYSCORE', P .. key, '-inf', '(' .. exactly(until_ms), 'LIMIT', 0, limit)
 end
 
--- The usual way of a pack of one without a life: its id is old enough to go with it.
+-- The common case: a batch of one without a `lives` row, whose id is old enough to be dropped with it.
 local function drop_plain(run, pack, over)
   local key = cut(run, 1, 18)
   drop_run(run, pack)
@@ -22,8 +22,8 @@ local function drop_plain(run, pack, over)
   end
 end
 
--- Forgets these runs, which are the first of the sets `over:NAME`; of the last one only so many jobs, if that is said.
--- An id that is old enough goes at once. How many jobs went.
+-- Forget these ranges, the first of the sets `over:NAME`. `of_last`, if given, limits the jobs of the last one. Ids
+-- that are old enough are dropped at once. Return the number of jobs.
 local function drop(runs, names, of_last)
   local went, packs, ends, moved, lives = 0, read_runs(runs)
   for i, run in ipairs(runs) do
@@ -49,7 +49,7 @@ local function drop(runs, names, of_last)
   return went
 end
 
--- How many jobs went, and in how many runs. The bound of their number is met exactly, by cutting a run.
+-- Return the numbers of pruned jobs and ranges. The count limit is met exactly, by splitting a range.
 local function prune_finished(most, age, least)
   local excess = size_of(SETS.completed) + size_of(SETS.cancelled) - most
   local function ended_before(bound)
@@ -70,7 +70,7 @@ local function prune_finished(most, age, least)
   return drop(runs, names, of_last), #runs
 end
 
--- Each failed job has a life, and so is a run of its own.
+-- Each failed job has a `lives` row, and so is a range of its own.
 local function prune_failed(most, age, limit)
   local old = CALL('ZCOUNT', P .. 'over:failed', '-inf', '(' .. exactly(NOW - age))
   local n = math.min(math.max(CALL('ZCARD', P .. 'over:failed') - most, old), limit)
@@ -107,7 +107,7 @@ local function drop_periods()
   end
 end
 
--- What a session holds, counted from its hands.
+-- Recount a session's held jobs from its assignments.
 local function recount(session)
   local key, held, jobs, alone = P .. 's:' .. session, {}, {}, 0
   for _, state in ipairs({ASSIGNED, RUNNING}) do

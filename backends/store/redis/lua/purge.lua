@@ -1,10 +1,10 @@
 -- needs: changing
--- A: {queue, how many runs at most, last pack or 0: the newest now}. How many jobs went, the last pack, whether there
--- may be more.
+-- A: {queue, most ranges, last batch or 0 for the newest}.
+-- Returns the number of purged jobs, the last batch, and whether there may be more.
 local QUEUE, LAST = A[1], A[3] > 0 and A[3] or tonumber(STORE[7] or '') or 0
 local went, left = 0, A[2]
 
--- The line in which a run of one of the queue's sets stands.
+-- Return the wait list of a range from one of the queue's sets.
 local function line_of(key, run)
   if key == P .. 'later:' .. QUEUE then return LINE_LATER end
   if key ~= P .. 'asks:' .. QUEUE then return cut(key, #P + #'waits:' + 1) end
@@ -14,7 +14,7 @@ local function line_of(key, run)
   return LINE_GATE_LATER
 end
 
--- A run whose pack can't be read has a stand-in; one that is no job at all only leaves its line.
+-- A range with an unreadable batch gets a placeholder. One without any job is only unlisted.
 local function mend(key, run)
   local line = line_of(key, run)
   local r = jobs_of({run}, QUEUE, line)[1]
@@ -35,7 +35,7 @@ local function purge(runs, key)
   end
 end
 
--- What was pushed since may stand before the others: it is gone past.
+-- Skip past jobs pushed since the purge began, which may sort first.
 local function purge_set(key)
   local from = 0
   repeat

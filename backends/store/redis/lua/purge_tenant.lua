@@ -1,13 +1,13 @@
 -- needs: changing
--- A: {queue, about how many runs to look at, last pack or 0: the newest now, tenant, mark}. How many jobs went, the last
--- pack, whether there may be more, the next mark. A mark is a state by its place below, a set, and a cursor in that: a
--- scan meets all that stay in a set, whatever comes and goes meanwhile.
+-- A: {queue, approximate scan limit, last batch or 0 for the newest, tenant, mark}.
+-- Returns the number of purged jobs, the last batch, whether there may be more, and the next mark. A mark is an index
+-- into STATES, a set and a ZSCAN cursor. ZSCAN finds every member that stays in the set, despite other changes.
 local QUEUE, TENANT, LAST = A[1], A[4], A[3] > 0 and A[3] or tonumber(STORE[7] or '') or 0
-local STATES = {WAITING, DELAYED, READY}  -- as jobs pass them: so what moves on meanwhile is met, too
+local STATES = {WAITING, DELAYED, READY}  -- in lifecycle order, so that jobs that advance meanwhile are found
 local at, set, cursor = A[5], A[6], A[7]
 local went, known = 0, {}
 
--- A gate is {queue, keys, {tenant, weight} or nil, priority}; many jobs have the same one.
+-- A key spec is {queue, keys, {tenant, weight} or nil, priority}. Many jobs share one.
 local function is_meant(gate)
   if known[gate] == nil then
     local fine, about = pcall(cmsgpack.unpack, gate)

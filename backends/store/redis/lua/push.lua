@@ -1,7 +1,7 @@
 -- needs: reading, queues, keys, insert, standing
--- A: {groups of jobs, most jobs of a queue that may wait or run, whether an order may give the one job away}. Answers
--- with ids, or true where all are new. Packs of many whose jobs may be known are refused: those have to come one by one.
--- In place of a large body stands its place among ARGV[3] and those after it.
+-- A: {groups of jobs, most jobs of a queue that may wait or run, whether direct dispatch is allowed}.
+-- Returns the ids, or true if all are new. Multi-job batches that may contain duplicates are refused, and must be sent
+-- as single jobs. A large body is replaced by its index among the arguments from ARGV[3] on.
 for _, group in ipairs(ARGV[3] and A[1] or {}) do
   for i, body in ipairs(group[8]) do
     if type(body) == 'number' then group[8][i] = ARGV[2 + body] end
@@ -14,7 +14,7 @@ local queue, holds, most, more = full(A[1], A[2], n)
 if queue then return refuse('full', queue, holds, most, more) end
 if n == 0 then return answer(ids, 0, false) end
 
--- The leader waits, and may have left an order.
+-- A waiting leader may have left a direct dispatch rule.
 local group, told = A[1][1], nil
 local q = A[3] and STORE[5] == '1' and queue_of(group[1])
 local to = q and q.order and q.idle and not q.paused and standing(group[1], q.order)

@@ -1,7 +1,7 @@
--- What is set for queues, and waking who waits for their jobs.
+-- Queue settings, and notification of the waiting leader.
 local RINGS, MADE_READY, QUEUES = {}, {}, {}
 
--- What is set for a queue.
+-- Return a queue's settings.
 local function queue_of(name)
   local q = QUEUES[name]
   if not q then
@@ -21,8 +21,8 @@ local function any_waits()
   return false
 end
 
--- Rings the leader, if it waits, for a ready job in a queue that it saw empty; `room`: for any ready job. Rings the
--- others.
+-- Send the pending notifications. Notify the waiting leader of a ready job in a queue that it saw empty or, with
+-- `room`, of any ready job.
 local function wake(room)
   for topic in pairs(RINGS) do ring(topic) end
   if STORE[5] ~= '1' then return false end

@@ -1,7 +1,7 @@
--- What a script begins with that is to be done soon, instead of `base`: whose store it is, what time it is. Where
--- something is not as usual it returns 0, and has written nothing: another script looks at it, and says what it is.
--- ARGV[1]: {store id, ...}: what many calls have in common. ARGV[2]: writes seen. ARGV[5]: now in ms, or none for the
--- server's clock.
+-- The fast path's prelude, in place of `base`: checks the store's identity and reads the time. On anything unusual it
+-- returns 0 and writes nothing, and the general script reports the cause.
+-- ARGV[1]: {store id, ...}, shared by many calls. ARGV[2]: writes seen. ARGV[5]: now in ms, or none for the server's
+-- clock.
 -- Redis 6: replicate effects, as 7 always does.
 if not redis.REDIS_VERSION_NUM and redis.replicate_commands then redis.replicate_commands() end
 local CALL, cut, tonumber = redis.call, string.sub, tonumber

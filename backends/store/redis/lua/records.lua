@@ -1,4 +1,4 @@
--- What an operator sees of a job; `job_record` in records.py names the parts.
+-- Job records for operators. `job_record` in rows.py names the fields.
 local function body_of(r)
   if not r.many then return type(r.pack[14]) == 'number' and CALL('HGET', P .. 'bodies', r.key) end
   local body
@@ -28,7 +28,7 @@ local function record_of(r)
     extra(has(r.flags, HAS_HISTORY), 'lives:history', r.key), progress and {progress[4], progress[3]} or false}
 end
 
--- Adds a job's record to a list; of an id whose pack can't be read, the id alone.
+-- Append a job's record, or only its id if its batch is unreadable.
 local function add_record(out, r, id)
   if r then
     if r.state ~= FORGOTTEN then out[#out + 1] = record_of(r) end

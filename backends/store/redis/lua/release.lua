@@ -1,6 +1,6 @@
 -- needs: changing, pools
--- A: {epoch or 0 for the node itself, owner, session, counter or -1, why}. Ends a session and releases
--- its jobs: one act, so that nothing is stranded in between.
+-- A: {epoch or 0 for the node itself, owner, session, counter or -1, reason}.
+-- Ends a session and releases its jobs atomically, so that none is stranded.
 if A[1] > 0 and not leads(A[1], A[2]) then return stale() end
 if A[1] < 0 then return stale() end
 local session = A[3]
@@ -9,7 +9,7 @@ local s = CALL('HMGET', key, 'node', 'counter', 'pools')
 if not s[1] then return answer(0, 0, {}, true, 0) end
 if A[4] >= 0 and tonumber(s[2] or '') ~= A[4] then return answer(0, 0, {}, false, 0) end
 
--- The rule of `stops` in core/lifecycle.py: a node that is stopping says that it has no slots.
+-- As `stops` in core/lifecycle.py: a stopping node reports no slots.
 local pools, planned = pools_of(s[3]), false
 for _, pool in ipairs(pools) do
   planned = pool[3] == 0
@@ -41,7 +41,7 @@ end
 RINGS['session-' .. session] = true
 flush()
 CALL('DEL', key, key .. ':q', key .. ':stop', hands_key(session, ASSIGNED), hands_key(session, RUNNING))
-redis.pcall('HDEL', P .. 'more', 'hands:' .. session, 'hands:' .. session .. ':new')  -- of rows that can't be read
+redis.pcall('HDEL', P .. 'more', 'hands:' .. session, 'hands:' .. session .. ':new')  -- left by unreadable rows
 if STORE[8] then redis.pcall('ZREM', P .. 'changed', session) end
 if CALL('HGET', P .. 'sessions', s[1]) == tostring(session) then CALL('HDEL', P .. 'sessions', s[1]) end
 wake(true)

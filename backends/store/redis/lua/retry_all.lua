@@ -1,6 +1,7 @@
 -- needs: changing, failed
--- A: {queue or '', place to look from, how many to look at, until when they failed or 0: now}. How many are ready again,
--- how many stay, for another job has their key, where to go on, until when, whether to.
+-- A: {queue or '', start index, scan limit, latest failure time or 0 for now}.
+-- Returns the number retried, the number skipped because their unique key is held, the next index, the time used, and
+-- whether to continue.
 local last_ms = A[4] > 0 and A[4] or NOW
 local runs = failed_until(last_ms, A[2], A[3])
 local went, stay = 0, 0

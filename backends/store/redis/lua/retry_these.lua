@@ -1,5 +1,5 @@
 -- needs: changing
--- A: {ids, for each its last token or false}. How many are ready again; the others are left as they are.
+-- A: {ids, for each its last token or false}. Returns the number retried. The others are unchanged.
 local went = 0
 for i, r in ipairs(jobs_by_id(A[1])) do
   local token = A[2][i]

@@ -1,6 +1,5 @@
 -- needs: changing
--- A: {queue, whether it is to be paused, whether that is ordered at all, {depth or -1, aging in ms or -1} or {}}. Jobs
--- that wait keep the rank that they have.
+-- A: {queue, paused, whether to set paused, {depth or -1, aging in ms or -1} or {}}. Waiting jobs keep their rank.
 local key = P .. 'q:' .. A[1]
 if A[2] then
   for _, session in ipairs(CALL('HVALS', P .. 'sessions')) do

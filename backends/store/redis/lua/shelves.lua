@@ -1,6 +1,6 @@
 -- needs: lines, values, views
--- A: {shelves shown at most, jobs of one counted at most}. Shelves: {queue, the name of its first job, line, jobs,
--- whether the queue is paused}; then by session what its node knows.
+-- A: {most groups, most jobs counted per group}. Returns the groups of unroutable jobs as {queue, first job's name,
+-- wait list, jobs, whether the queue is paused}, then the job names that each session's node defines.
 local shelves, known = {}, {}
 for i, line in ipairs(lines_of(LINE_SHELF, A[1])) do
   local key, queue = P .. 'waits:' .. line, string.match(line, '^[^ ]*', #LINE_SHELF + 1)

@@ -1,6 +1,6 @@
 -- needs: values, pieces, finished
--- A: {bytes to free, runs to look at, at most}. Takes their arguments from completed and cancelled jobs, which nobody runs
--- again, the oldest first; state, result and history stay. How many bytes that freed, and whether there may be more.
+-- A: {bytes to free, most ranges to scan}. Drops the arguments of completed and cancelled jobs, which never run again,
+-- oldest first. State, result and history stay. Returns the bytes freed, and whether there may be more.
 local from, freed, seen, bare, apart = spared(), 0, 0, {}, {}
 local all = oldest_finished(A[2], from)
 for _, one in ipairs(all) do

@@ -1,15 +1,13 @@
--- A lone job that its push gives away, by the order that a waiting leader left: see core/leader/direct_dispatch.py. `SUSPECT` is the
--- share of a session's ttl for which its node may be silent. Where no leader waits, this makes no functions: it
--- takes time.
+-- Direct dispatch: a push assigns its single job by the waiting leader's rule; see core/leader/direct_dispatch.py.
+-- `SUSPECT` is the fraction of a session's TTL for which its node may be silent. To save time, the functions are
+-- defined only if a leader waits.
 local standing, give
 if STORE[5] == '1' then
-  -- Returns who gets the next job of a queue that the leader saw empty: {epoch, session, id, pool, hand, named, bell};
-  -- `id` and `named` are session and hand as text. Returns nil where the order does not hold, or something of it
-  -- does not.
+  -- Return the target for a queue that the leader saw empty: {epoch, session, id, pool, hand, named, bell}. `id` and
+  -- `named` are the session and assignment numbers as text. Return nil if the rule no longer applies.
   function standing(name, order)
-    -- Whether the session's pool serves the queue, and holds fewer jobs than it may, and than `most`. Where the session
-    -- holds nothing, a pool of a thousand queues need not be counted. HLEN fails where that is no hash, before anything
-    -- is written.
+    -- Return true if the pool serves the queue and holds fewer jobs than its capacity and than `most`. An idle session
+    -- skips the count, which may span a thousand queues. HLEN fails on a wrong key type before anything is written.
     local function has_room(session, data, pool, most)
       local key, hands = P .. 's:' .. session, P .. 'hands:' .. session
       local holds = CALL('HLEN', hands) + CALL('HLEN', hands .. ':new') > 0
@@ -35,7 +33,7 @@ if STORE[5] == '1' then
     local epoch, session, pool, most = unpack(cmsgpack.unpack(order))
     if epoch ~= tonumber(STORE[3]) then return nil end
     if CALL('EXISTS', P .. 'waits:' .. name, P .. 'waits:' .. LINE_ALONE .. name) > 0 then return nil end  -- some are ready
-    local id = exactly(session)  -- once: `..` takes long over a number
+    local id = exactly(session)  -- once: `..` is slow on numbers
     local s = CALL('HMGET', P .. 's:' .. id, 'node', 'pools', 'alone', 'heard', 'ttl')
     local silent = NOW - (tonumber(s[4] or '') or 0)
     if not s[1] or (tonumber(s[3] or '') or 0) > 0 or silent < 0 or silent >= SUSPECT * (tonumber(s[5] or '') or 0)
@@ -49,7 +47,7 @@ if STORE[5] == '1' then
     return {epoch = epoch, session = session, id = id, pool = pool, hand = hand, named = exactly(hand), bell = bell}
   end
 
-  -- Writes the hand in which a new job runs, by `put`. Returns what its node is told: see handing.lua.
+  -- Write the new job's running assignment through `put`. Return the payload for its node; see handing.lua.
   function give(put, to, queue, run, data, body, keep)
     put('HSET', P .. 'hands:' .. to.id, to.named,
       cmsgpack.pack({to.epoch, queue, to.pool, NOW, NOW, 0, run, keep}))

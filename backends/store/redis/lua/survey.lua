@@ -1,7 +1,7 @@
 -- needs: reading, views
--- A: {epoch, owner, limit of ready jobs counted, limit of isolated jobs shown, the write that the leader knows, 0 or, if
--- it keeps no views, false}. Last, the number that it may go on from, or 0; and of how many sessions only those are shown
--- that changed, or false.
+-- A: {epoch, owner, most ready jobs counted, most isolated jobs shown, the write count of the leader's cached views (0
+-- if it has none yet, false if it does not cache)}. The reply ends with the write count to send next or 0, and the
+-- total of sessions if only changed ones are shown, or false.
 if not leads(A[1], A[2]) then return stale() end
 local ready, shown = {}, {}
 for _, name in ipairs(CALL('SMEMBERS', P .. 'queues')) do

@@ -1,13 +1,13 @@
 -- needs: placing, handing
--- A: {session, queues, {ref, epoch, hand} of what the node runs or false}.
+-- A: {session, queues, {ref, epoch, assignment} of the node's running jobs or false}.
 local SESSION = A[1]
 if CALL('HEXISTS', P .. 's:' .. SESSION, 'node') == 0 then return refuse('session', SESSION) end
 local NEW, RUNS = hands_key(SESSION, ASSIGNED), hands_key(SESSION, RUNNING)
-local wanted, known, taken = {}, {}, {}  -- queues; hand to ref to epoch; jobs by queue
+local wanted, known, taken = {}, {}, {}  -- queues; assignment to ref to epoch; jobs by queue
 for _, name in ipairs(A[2]) do wanted[name] = true end
 for _, one in ipairs(A[3] or {}) do list_in(known, tonumber(one[3]) or 0)[one[1]] = one[2] end
 
--- Adds the parts of a running hand that the node does not have to a list: {run, hand, number}.
+-- Append the parts of a running assignment that the node lacks, as {range, assignment, number}.
 local function add_lacking(list, hand, number)
   local run, has_got = hand[7], known[number] or {}
   local zero, from, first, till = pack_in(run) * HAND_PLACES, nil, span_of(run)
@@ -18,7 +18,7 @@ local function add_lacking(list, hand, number)
   end
 end
 
--- Calls `with` for each of a list whose pack is there, while there is room for more.
+-- Call `with` for each item whose batch exists, until the reply is full.
 local function each_with_pack(list, with)
   local ids, keys = {}, {}
   for i, one in ipairs(list) do ids[i], keys[i] = cut(one[1], 23), cut(one[1], 1, 18) end

@@ -1,7 +1,7 @@
--- The stored lists, which docs/internals/decisions/redis.md describes. Each reader gives nil for what is none of ours.
-local HAS_ERROR, HAS_HISTORY, HAS_NOTES, CANCEL, AWAITED, NO_EXPIRY = 1, 2, 4, 8, 16, 32  -- flags of a life
-local HAS_RESULT, FREE_ID = 1, 2  -- of an end
-local WHOLE = '00000001'  -- `first` and `till` of a pack of one
+-- The stored lists, which docs/internals/decisions/redis.md describes. Each reader returns nil for malformed data.
+local HAS_ERROR, HAS_HISTORY, HAS_NOTES, CANCEL, AWAITED, NO_EXPIRY = 1, 2, 4, 8, 16, 32  -- flags in `lives`
+local HAS_RESULT, FREE_ID = 1, 2  -- flags in `ends`
+local WHOLE = '00000001'  -- `first` and `till` of a batch of one
 
 local function has(flags, flag)
   return math.floor(flags / flag) % 2 == 1
@@ -23,7 +23,7 @@ local function pack_in(run)
   return tonumber(cut(run, 1, 14)) or 0
 end
 
--- Whether it is a run of a pack of many, whose id is a head and a star.
+-- Return true for a range of a multi-job batch, whose id is a prefix and a star.
 local function of_many(run)
   return byte(run, -1) == 42 and #run == 51
 end
@@ -46,7 +46,7 @@ local function ref_in(run)
   return pack_in(run) * HAND_PLACES + span_of(run)
 end
 
--- The name of other jobs of the same pack.
+-- Return the name of another range of the same batch.
 local function part_name(run, first, till)
   return of_many(run) and cut(run, 1, 14) .. string.format('%04x%04x', first, till) .. cut(run, 23) or run
 end
@@ -62,13 +62,13 @@ local function split_id(id)
   return cut(id, 1, 28) .. '*', tonumber(cut(id, 29), 16)
 end
 
--- Whether a pack has the jobs that a run names.
+-- Return true if the batch contains the range.
 local function fits(pack, run)
   if not of_many(run) then return pack[3] == 1 end
   return pack[3] > 1 and select(2, span_of(run)) <= pack[3]
 end
 
--- A number as msgpack, for lists that are put together of bytes: packing each anew takes three times as long.
+-- Encode a number as msgpack, to build lists by concatenation. Encoding each list takes three times as long.
 local function packed_number(number)
   return '\207' .. struct.pack('>I8', number)
 end
@@ -77,7 +77,7 @@ local read_pack, glance, read_hand, read_end, read_life, read_moved, options_of
 do
   local type, pcall, unpack_list, LARGE = type, pcall, cmsgpack.unpack, 2 ^ 53
 
-  -- A list that has numbers and strings at these places.
+  -- Decode a list that must have numbers and strings at these indexes.
   local function read(data, numbers, strings)
     if not data then return nil end
     local fine, list = pcall(unpack_list, data)
@@ -92,7 +92,7 @@ do
     return list
   end
 
-  -- {pack, at, jobs, queue, name, priority, due, pushed, expires, unique key, gate, options, line, bodies}
+  -- {batch, at, jobs, queue, name, priority, due, pushed, expires, unique key, key spec, options, wait list, bodies}
   local PACK_NUMBERS, PACK_STRINGS = {1, 3, 6, 7, 8, 9}, {4, 5, 10, 12, 13}
   function read_pack(data)
     local pack = read(data, PACK_NUMBERS, PACK_STRINGS)
@@ -103,21 +103,21 @@ do
       and bodies == 'number' and pack[14] >= 1 and pack[14] % 1 == 0 and pack or nil
   end
 
-  -- For the hot paths: a pack that has no key and no gate, and of which a script needs no more than its options and the
-  -- size of its bodies. Who gets it looks at the rest.
+  -- For hot paths: in a batch without a unique key or limits, validate only the options and bodies. The receiver
+  -- validates the rest.
   function glance(data)
     local fine, pack = pcall(unpack_list, data)
     return fine and type(pack) == 'table' and pack[2] == 0 and pack[3] == 1 and pack[10] == '' and pack[11] == false
       and type(pack[12]) == 'string' and type(pack[14]) == 'string' and pack or read_pack(data)
   end
 
-  -- {epoch, queue, pool, assigned, taken, started, run, how long results are kept or -1}
+  -- {epoch, queue, pool, assigned, taken, started, range, result TTL or -1}
   local HAND_NUMBERS, HAND_STRINGS = {1, 4, 5, 6, 8}, {2, 3, 7}
   function read_hand(data)
     return read(data, HAND_NUMBERS, HAND_STRINGS)
   end
 
-  -- Both end with the last run: epoch, hand, place, done, node, assigned, taken, started.
+  -- Ends and lives close with the last execution: epoch, assignment, offset, done, node, assigned, taken, started.
   -- {jobs, state, finished, flags, results until, …}
   local END_NUMBERS, END_STRINGS = {2, 3, 4, 5, 6, 7, 8, 9, 11, 12, 13}, {10}
   function read_end(data)
@@ -132,14 +132,14 @@ do
     return life and (life[4] == 0 or life[4] == 1) and life or nil
   end
 
-  -- A run's line, or its session and hand.
+  -- Return a range's wait list, or its session and assignment.
   function read_moved(data)
     local where = read(data, {}, {}) or {}
     if type(where[1]) == 'string' then return where[1] end
     if type(where[1]) == 'number' and type(where[2]) == 'number' then return where[1], where[2] end
   end
 
-  -- What scripts need of core/storage/batches.py. A job whose options can't be read is failed by who takes it.
+  -- The options that scripts need; see core/storage/batches.py. A job with unreadable ones fails when fetched.
   local OPTIONS = {}
   function options_of(pack)
     local options = OPTIONS[pack[12]]
@@ -152,7 +152,7 @@ do
   end
 end
 
--- Most stores have no life at all, most of the time.
+-- The hash `lives` is usually empty.
 local function lives_of(keys)
   return keys[8] and CALL('HLEN', P .. 'lives') == 0 and {} or fields(P .. 'lives', keys)
 end
@@ -161,12 +161,12 @@ local function hands_key(session, state)
   return P .. 'hands:' .. session .. (state == ASSIGNED and ':new' or '')
 end
 
--- The field of a hand's row; `hand` is its number as a text.
+-- Return the field of an assignment row. `hand` is the assignment number as text.
 local function hand_field(hand, first)
   return first > 0 and hand .. ':' .. first or hand
 end
 
--- The rows of a session's hands of this state, of one queue or of all, the oldest first; their fields and numbers.
+-- Return a session's assignment rows of a state, for one queue or all, oldest first, with their fields and numbers.
 local function hands_of(session, state, queue)
   local all, found, rows = CALL('HGETALL', hands_key(session, state)), {}, {}
   for i = 1, #all, 2 do

@@ -25,8 +25,8 @@ local function views()
   return views_of(live_sessions())
 end
 
--- For a leader that keeps the views, each act notes whose it changes: `changed` has these sessions by the write that did
--- so, since the write `noted` of the store's row. This begins or ends that.
+-- Start or stop change tracking for a leader that caches views. `changed` scores each session by the write that last
+-- changed it, since the write `noted` in the store's row.
 local function have_noted(begins)
   even_when_full()
   CALL('DEL', P .. 'changed')

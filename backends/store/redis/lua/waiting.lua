@@ -1,5 +1,5 @@
 -- needs: lines
--- {queue, how many of its jobs wait for other jobs, how many to be let in}.
+-- Returns {queue, jobs waiting for other jobs, jobs waiting for admission} for each queue that has any.
 local out = {}
 for _, name in ipairs(#lines_of(LINE_WAITING, 1) > 0 and CALL('SMEMBERS', P .. 'queues') or {}) do
   local all = jobs_in(name, WAITING)

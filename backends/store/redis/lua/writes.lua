@@ -1,10 +1,10 @@
--- What an act is going to write, by key. Of one key, what is dropped goes before what is put.
+-- An operation's pending writes, by key. For each key, drops run before puts.
 local PUT, DROP, ZPUT, ZDROP, SPUT, SDROP = {}, {}, {}, {}, {}, {}  -- key to a list of arguments
 local COUNT = {}  -- hash to field to a number to be added
-local MORE = {}  -- sorted set or hash of runs to what is added to `more_in`
-local POPPED = {}  -- sorted set to how many of its first members go, before all else
-local NAMED = {}  -- sorted set of a line to {the set that names it unless it is empty, its name}
-local NEWS = {}  -- {an id, a state, data}
+local MORE = {}  -- sorted set or hash of ranges to the change in `more_in`
+local POPPED = {}  -- sorted set to the number of leading members to remove first
+local NAMED = {}  -- a wait list's sorted set to {the index that lists it while non-empty, its name}
+local NEWS = {}  -- change feed entries: {id, state, data}
 
 local function list_in(where, key)
   local list = where[key]
@@ -26,24 +26,24 @@ local function count(key, field, n)
   counts[field] = (counts[field] or 0) + n
 end
 
--- A run of so many jobs joins (1) or leaves (-1) a sorted set or a hash.
+-- Count a range that joins (n = 1) or leaves (n = -1) a sorted set or hash.
 local function count_run(key, jobs, n)
   if jobs > 1 then MORE[key] = (MORE[key] or 0) + n * (jobs - 1) end
 end
 
--- Into a sorted set, with a score, or out of it; `jobs` where the caller knows them.
+-- Add a range to a sorted set, or remove it if `score` is nil. `jobs` is optional.
 local function list_run(key, run, score, jobs)
   if score then add(ZPUT, key, score, run) else add(ZDROP, key, run) end
   count_run(key, jobs or jobs_in_run(run), score and 1 or -1)
 end
 
--- So many jobs of a queue more are assigned to a session, or run there.
+-- Add n to the session's and the queue's counts of assigned or running jobs.
 local function count_held(session, queue, state, n)
   count(P .. 's:' .. session .. ':q', queue, n)
   count(P .. 'q:' .. queue, state == ASSIGNED and 'assigned' or 'running', n)
 end
 
--- The store's own notes, which never change their line; see note_row.lua. Without data it is dropped.
+-- Write an internal key-value entry, or drop it without data. Its wait list never changes; see note_row.lua.
 local function own_note(kind, id, line, place, data)
   local key = P .. 'notes:' .. kind
   local set = key .. ':in:' .. line
@@ -61,7 +61,7 @@ local write_all
 do
   local LISTS = {{'HDEL', DROP}, {'HSET', PUT}, {'ZREM', ZDROP}, {'ZADD', ZPUT}, {'SREM', SDROP}, {'SADD', SPUT}}
 
-  -- Nothing of what is written may fail: the writes before it would stay.
+  -- Check key types first, since a failed write would not undo the earlier ones.
   local function check_keys()
     local types = {}
     for _, one in ipairs(LISTS) do
@@ -74,11 +74,11 @@ do
     for key, type in pairs(types) do check(key, type) end
   end
 
-  -- Whose jobs are more or fewer now: as `note`, of all at once.
+  -- Mark all sessions whose job counts changed, like `note`.
   local function note_holders()
     local list, from = {}, #P + 1
     for key, counts in pairs(COUNT) do
-      if byte(key, from) == 115 then  -- an s: a session's
+      if byte(key, from) == 115 then  -- 's': a session key
         for _, n in pairs(counts) do
           if n ~= 0 then
             list[#list + 1], list[#list + 2] = WRITES, string.match(key, '^%d+', from + 2)
@@ -96,7 +96,7 @@ do
     SET.news = n + #NEWS
   end
 
-  -- A key that is empty begins anew, whatever another program has done to it.
+  -- Reset the count of an empty key, whatever another program has done to it.
   local function write_more(key, n)
     local field = cut(key, #P + 1)
     if n > 0 and CALL('EXISTS', key) == 1 then return CALL('HSET', P .. 'more', field, exactly(n)) end
