@@ -65,7 +65,7 @@ class Listeners:
             try:
                 callback()
             except Exception:  # noqa: BLE001 - one listener's bug must not silence the others; it is logged
-                _LOG.exception("a bell's callback failed; the others are still called")
+                _LOG.exception("a notification callback failed; the others are still called")
 
     def clear(self) -> None:
         """Remove all listeners."""

@@ -40,7 +40,7 @@ def result_files(place: str) -> ResultFiles:
 def _file(name: str) -> str:
     """Return a result's file name. Names come from the store, so reject any that could reach another file."""
     if not is_name(name):
-        raise InvalidArgument(f"{name[:60]!r} is no name of a large result")
+        raise InvalidArgument(f"{name[:60]!r} is not the name of a large result")
     return name + _SUFFIX
 
 

@@ -255,7 +255,7 @@ class _Listener:
                 try:
                     self._open(topic)
                 except StoreUnavailable as error:  # retried at the next check
-                    _LOG.debug("a bell's socket was removed, and can't be made anew: %s", error)
+                    _LOG.debug("a notification socket was removed, and can't be recreated: %s", error)
                     continue
                 self._selector.unregister(deaf)
                 deaf.close()
@@ -272,7 +272,7 @@ class _Listener:
             try:
                 bell.callback()
             except Exception:  # noqa: BLE001 - one listener's bug must not silence the others; it is logged
-                _LOG.exception("a bell's callback failed; the others are still called")
+                _LOG.exception("a notification callback failed; the others are still called")
 
     def _end(self) -> None:
         self._close_retired()

@@ -1,7 +1,7 @@
 """The cluster backend on any job store's database: terms, locks, members and broadcasts are key-value entries.
 
 The decisions are in `core/kv/leases.py` and `broadcasts.py`. This module has the reads, writes and polling.
-It also keeps a membership renewed (`RenewedMembership`).
+`RenewedMembership` tracks the last registration of this process.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _LOG: Final = logging.getLogger(__name__)
 TIMEOUT_S: Final = 2.0
 """The timeout for a database reply. It is well below a term's TTL."""
 BOUNDS: Final = (
-    f"broadcasts: the last {broadcasts.MESSAGES_MAX:,}, 64 MiB or 10 minutes; who is further behind misses some",
+    f"broadcasts: the last {broadcasts.MESSAGES_MAX:,}, 64 MiB or 10 minutes; slower readers miss some",
     f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
 )
 """The last of the limits in `characteristics`."""
@@ -287,7 +287,7 @@ class KvCluster(ClusterBase):
         """Return up to `limit` broadcasts numbered above `number`, with None for an oversized one."""
         notes = self._read(broadcasts.after(number, limit)).notes[0]
         if any(len(note.data) > BROADCAST_MAX_BYTES for note in notes):
-            _LOG.warning("a broadcast in the cluster's notes is over %s bytes: left out", BROADCAST_MAX_BYTES)
+            _LOG.warning("a broadcast in the cluster's database is over %s bytes: left out", BROADCAST_MAX_BYTES)
         return [(note.place, note.data if len(note.data) <= BROADCAST_MAX_BYTES else None) for note in notes]
 
     def look(self) -> tuple[object, float | None]:
@@ -367,7 +367,7 @@ class KvCluster(ClusterBase):
         return self._error(f"{error.message}; restore the database from a copy")
 
     def _contended(self) -> ClusterUnavailable:
-        return self._error(f"others were in the way {TRIES_MAX} times; send fewer broadcasts, or take fewer locks")
+        return self._error(f"writes conflicted {TRIES_MAX} times; send fewer broadcasts, or take fewer locks")
 
     def _error(self, what: str) -> ClusterUnavailable:
         return ClusterUnavailable(f"cluster {self._preposition} {self._name}: {what}")
@@ -375,4 +375,4 @@ class KvCluster(ClusterBase):
 
 def _warn_if_unreadable(note: KvEntry | None, what: str) -> None:
     if note is not None and leases.lease_of(note) is None:
-        _LOG.warning("%s in the cluster's notes is none of ours: taken as over", what)
+        _LOG.warning("%s in the cluster's database is malformed: treated as expired", what)

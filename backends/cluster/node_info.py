@@ -35,7 +35,7 @@ def unpack_info(data: object) -> NodeInfo | None:
                 pass
     except (CodecError, InvalidArgument) as error:
         problem = error
-    _LOG.warning("a node in the cluster's memory is none of ours, left out: %s", problem)
+    _LOG.warning("a node's record in the cluster is malformed, left out: %s", problem)
     return None
 
 

@@ -98,7 +98,7 @@ class SqliteCluster(KvCluster):
         try:
             self._follower.hear(self._store.listen)
         except StoreUnavailable as error:
-            _LOG.warning("no bells between processes, changes are seen by polling: %s", error)
+            _LOG.warning("no notifications between processes, changes are seen by polling: %s", error)
 
     def close(self) -> None:
         """Close connections and end the thread; harmless when repeated."""

@@ -136,7 +136,7 @@ class Encryptor:
             return body  # not encrypted, or by a version that did not bind the name
         key = self._keys[data[len(SEALED) : len(SEALED) + _KEY_ID]]
         if not hmac.compare_digest(salt, _named_salt(key, body, name, what, owner)):
-            raise CodecError(f"the {what} of job {owner!r} were sealed for a job of another name than {name!r}")
+            raise CodecError(f"the {what} of job {owner!r} were encrypted for a job of another name than {name!r}")
         return body
 
     def seal(self, data: bytes, what: str, owner: str) -> bytes:
@@ -159,16 +159,16 @@ class Encryptor:
         if not data.startswith(SEALED):
             if self._plain:
                 return data
-            raise OtherKey(f"the {what} of job {owner!r} are not sealed, and this process has a payload key; while "
-                             "old jobs are worked off, let CALLBOARD_PAYLOAD_KEY end with ,plain")
+            raise OtherKey(f"the {what} of job {owner!r} are not encrypted, but this process has a payload key; "
+                             "until old jobs have finished, let CALLBOARD_PAYLOAD_KEY end with ,plain")
         key = self._keys.get(data[len(SEALED) : len(SEALED) + _KEY_ID])
         if key is None:
-            raise OtherKey(f"the {what} of job {owner!r} are sealed with another payload key than this process has")
+            raise OtherKey(f"the {what} of job {owner!r} are encrypted with another payload key than this process has")
         try:
             return bytes(self._of(key, data[_HEAD - _SALT : _HEAD]).decrypt(
                 _NONCE, data[_HEAD:], f"{what}\0{owner}".encode()))
         except (self._invalid, ValueError) as error:  # ValueError: truncated
-            raise CodecError(f"the {what} of job {owner!r} were changed, or put in another's place") from error
+            raise CodecError(f"the {what} of job {owner!r} were changed, or copied from elsewhere") from error
 
     def digests(self, data: bytes) -> list[bytes]:
         """Return the data's digests; see `KeyFingerprints`. Testing a guess against a keyed one needs the key."""

@@ -38,8 +38,8 @@ ORDERED: Final = ENDED | {JobState.WAITING, JobState.DELAYED, JobState.READY}
 def name_taken(node: str, pid: int, host: str, ttl_s: float) -> Conflict:
     """Return the error for a name in use by a live node, which the other arguments describe."""
     return Conflict(f"a node named {node} is alive already (pid {pid} on {host or 'an unnamed host'}); give this one "
-                    f"another name, or wait until the leader has ended that session ({ttl_s:g} s after its last sign "
-                    "of life)")
+                    f"another name, or wait until the leader has ended that session ({ttl_s:g} s after its last "
+                    "heartbeat)")
 
 
 def session_ended(session: int) -> SessionEnded:
@@ -49,13 +49,13 @@ def session_ended(session: int) -> SessionEnded:
 
 def stale_epoch(number: int, owner: str) -> StaleEpoch:
     """Return the error for a deposed leader. The arguments are the store's current epoch."""
-    return StaleEpoch(f"the epoch is not the store's epoch {number} of {owner}; this node leads no more")
+    return StaleEpoch(f"the epoch is not the store's epoch {number} of {owner}; this node is no longer leader")
 
 
 def other_cluster(claim: TermClaim, cluster_id: str, backend: str) -> TermRefused:
     """Return the error for a term from a cluster that does not own the store."""
     return TermRefused(f"the store belongs to cluster {cluster_id} on {backend}, not to {claim.cluster_id} on "
-                       f"{claim.backend}; `callboard cluster adopt` hands it over")
+                       f"{claim.backend}; `callboard cluster adopt` transfers it")
 
 
 def older_term(claim: TermClaim, number: int, owner: str) -> TermRefused:
@@ -75,7 +75,7 @@ def not_failed(job_id: str) -> NotFound:
 
 def ran_again(job_id: str, token: Token | None) -> Conflict:
     """Return the error for a failed job that has run again since the operator read it."""
-    return Conflict(f"job {job_id} has run again since (its token is {token}); look at it again", job=job_id)
+    return Conflict(f"job {job_id} has run again since (its token is {token}); check it again", job=job_id)
 
 
 def key_held(job_id: str, holder: str, key: str | None) -> Conflict:
@@ -92,9 +92,9 @@ def check_order(state: JobState, queue: str | None, limit: int) -> None:
     """Raise InvalidArgument unless jobs of this state have a natural sort order; see `BoardStore.in_order`."""
     check_page(limit)
     if state not in ORDERED:
-        raise InvalidArgument(f"{state.name.lower()} jobs have no order of their own: use `jobs`")
+        raise InvalidArgument(f"{state.name.lower()} jobs have no sort order: use `jobs`")
     if state is JobState.READY and queue is None:
-        raise InvalidArgument("ready jobs have an order within their queue: name one")
+        raise InvalidArgument("ready jobs are sorted within their queue: name one")
 
 
 def check_workflows(state: JobState, limit: int) -> None:

@@ -81,7 +81,7 @@ class ConsulCluster(ClusterBase):
             limits=(
                 "a term or lock ends with its TTL check, which an agent counts; if that dies too, 5 to 10 s later",
                 "a term is renewed only through the agent that it was made at: a leader needs its agent",
-                f"broadcasts: the last {MESSAGES_KEPT:,}; who is further behind misses some; each is a write of Raft's",
+                f"broadcasts: the last {MESSAGES_KEPT:,}; slower readers miss some; each is a Raft write",
                 f"{NODES_MAX:,} nodes; locks are not counted, each that is held is a service with a check",
                 "what was held stays on the agent as a service in the state critical for 1 to 1.5 minutes",
             ),

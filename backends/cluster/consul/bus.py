@@ -51,7 +51,7 @@ class Bus:
                 self._last = (state.newest, state.newest_index)
                 if not state.newest:
                     self._begin()
-        raise self._keys.client.unavailable("so many send at once that this one found no turn")
+        raise self._keys.client.unavailable("too many broadcasts are being sent at once; try again")
 
     def _begin(self) -> None:
         """Create the sequence, and delete the broadcasts of any earlier one."""
@@ -77,7 +77,7 @@ class Bus:
             if number := self._keys.state().newest:
                 return number
             self._begin()
-        raise self._keys.client.unavailable("its keys change all the time")
+        raise self._keys.client.unavailable("its keys were changed concurrently on every attempt")
 
     def after(self, number: int, limit: int) -> list[tuple[int, bytes | None]]:
         """Return up to `limit` broadcasts numbered above `number`, in order, with None for an oversized one."""

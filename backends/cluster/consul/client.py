@@ -160,7 +160,7 @@ class ConsulClient:
         if answer.status == _BUSY:
             raise self.unavailable("has too much to do: it limits requests (HTTP status 429)")
         if answer.status in _AWAY:
-            raise self.unavailable(f"is away behind a proxy, or stops (HTTP status {answer.status})")
+            raise self.unavailable(f"is unavailable behind a proxy, or stopping (HTTP status {answer.status})")
         if answer.status not in {OK, CONFLICT, NOT_FOUND, SERVER_ERROR}:
             raise self.unavailable(f"answers with HTTP status {answer.status}: {answer.said()}")
         return answer

@@ -102,11 +102,11 @@ class Keys:
                 name = row.value.decode("ascii", "replace")
                 if not 0 < len(name) <= _ID or not name.isalnum():
                     raise self.client.unavailable(
-                        f"the key {self._id_key} is none of ours; delete it, or choose a name=")
+                        f"the key {self._id_key} is not callboard's; delete it, or choose a name=")
                 return name, row.modified
             new = {"Verb": "cas", "Key": self._id_key, "Index": 0, "Value": b64(secrets.token_hex(16).encode())}
             self.write([new], checked=False)
-        raise self.client.unavailable("its keys change all the time")
+        raise self.client.unavailable("its keys were changed concurrently on every attempt")
 
     def state(self, client: ConsulClient | None = None, *, consistent: bool = True) -> State:
         """Read the current term and the last broadcast's number.
@@ -171,7 +171,7 @@ class Keys:
             if not checked or _first_failed(answer) != 0:
                 return None
             self.state()  # raises unless the id is still ours: somebody wrote it again
-        raise self.client.unavailable("its keys change all the time")
+        raise self.client.unavailable("its keys were changed concurrently on every attempt")
 
     def _replaced(self) -> ClusterUnavailable:
         return self.client.unavailable("was emptied or replaced; start the node again")
@@ -189,10 +189,10 @@ def held_of(row: KeyValue, key: str) -> HeldKey | None:
             ):
                 return HeldKey(key, holder, handle, ttl_ms / 1000, number or row.modified, row.session, row.modified)
             case _:
-                problem: object = "not what a holder writes"
+                problem: object = "not a valid holder record"
     except CodecError as error:
         problem = error
-    _LOG.warning("a key of the cluster's on Consul is held by something that is none of ours: %s", problem)
+    _LOG.warning("a cluster key on Consul is held by something other than callboard: %s", problem)
     return None
 
 

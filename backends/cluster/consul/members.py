@@ -59,7 +59,7 @@ class Members:
                 if pass_check(self._client, service, own.endpoint):
                     return
             except ClusterUnavailable as error:
-                _LOG.info("a member's agent does not answer, another one is told: %s", error)
+                _LOG.info("a member's agent does not answer, using another one: %s", error)
         if own is None and len(self._rows()) >= NODES_MAX:
             raise self._client.unavailable(f"has {NODES_MAX:,} nodes, which is its limit")
         endpoint = register(self._client, service, self.service, ttl_s, meta=meta)

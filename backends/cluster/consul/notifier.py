@@ -72,7 +72,7 @@ class ConsulNotifier:
             answer = self._client.get(path, *params, ("index", index), ("wait", f"{round(HOLD_S)}s"))
         except ClusterUnavailable as error:
             if not self._closed.is_set():
-                _LOG.debug("bells of the cluster on Consul are silent for now: %s", error)
+                _LOG.debug("cluster notifications from Consul are unavailable for now: %s", error)
             return None
         if answer.status not in {OK, NOT_FOUND}:
             return None

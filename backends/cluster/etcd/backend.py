@@ -71,7 +71,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
                 "leases last whole seconds, 1.5 election timeouts of etcd at least, and may end half a second late",
                 "when etcd's own leader changes, every lease begins anew: a failover may then take a ttl longer",
                 "a snapshot of etcd's that is restored may give numbers twice: the store refuses older terms",
-                f"broadcasts: the last {MESSAGES_MAX:,} or {MESSAGES_AGE_S // 2} s; who is further behind misses some",
+                f"broadcasts: the last {MESSAGES_MAX:,} or {MESSAGES_AGE_S // 2} s; slower readers miss some",
                 f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
             ),
         )
@@ -90,7 +90,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
                 self._forget(info.boot_id)
                 continue
             return
-        raise ClusterUnavailable(f"the membership's lease on {self._shown} ended at every try")
+        raise ClusterUnavailable(f"the membership's lease on {self._shown} expired on every attempt")
 
     def _members_lease(self, boot_id: str, key: bytes, seconds: int) -> int:
         """Renew and return a member's lease, or grant a new one."""
@@ -125,7 +125,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
     def _node_of(self, kv: Any) -> NodeInfo | None:
         info = unpack_info(bytes(kv.value))
         if info is not None and (not kv.lease or kv.key != self._nodes + info.boot_id.encode()):
-            _LOG.warning("a node on etcd stands in the place of another, or for ever: left out: %s", info.boot_id)
+            _LOG.warning("a node on etcd is under another node's key or has no lease, left out: %s", info.boot_id)
             return None
         return info
 
@@ -137,7 +137,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             seen = self._act(do=[ask.get(at), ask.count(self._locks)])
             kv = seen.found()
             if kv is not None and not kv.lease:
-                self._remove(kv, "a lock without an end")
+                self._remove(kv, "a lock without a lease")
                 continue
             if kv is not None and kv.value != holder.encode():
                 return None
@@ -184,7 +184,7 @@ class EtcdCluster(EtcdTerms, ClusterBase):
             if done.held:  # else an earlier sending of this call had arrived
                 self._trim(int(done.parts[2].count) - MESSAGES_MAX)
             return
-        raise ClusterUnavailable(f"the broadcasts' lease on {self._shown} ended at every try")
+        raise ClusterUnavailable(f"the broadcasts' lease on {self._shown} expired on every attempt")
 
     def _lease_of_messages(self) -> int:
         """Return the lease that recent broadcasts share. A grant for each would cost more than the message."""

@@ -227,7 +227,7 @@ class EtcdClient:
         if code is grpc.StatusCode.NOT_FOUND and "lease" in told:
             raise LeaseGone(f"the lease on etcd at {self.login.address.shown} is over", cause=error) from error
         if code is grpc.StatusCode.RESOURCE_EXHAUSTED and "larger than max" in told:
-            raise AnswerTooLarge(f"etcd at {self.login.address.shown} answered too much", cause=error) from error
+            raise AnswerTooLarge(f"etcd at {self.login.address.shown} sent too large a reply", cause=error) from error
         if "authentication failed" in told:
             raise self._unavailable("knows no such user and password", error) from error
         stale = code is grpc.StatusCode.UNAUTHENTICATED or (

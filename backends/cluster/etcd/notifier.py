@@ -71,13 +71,13 @@ class EtcdNotifier:
                 if not self._closing.is_set() and getattr(error, "code", None):
                     self._heard_no_more(error)
             except (ClusterUnavailable, ValueError) as error:  # ValueError: the channel was closed
-                _LOG.debug("no bells from etcd, trying again: %s", error)
+                _LOG.debug("no notifications from etcd, trying again: %s", error)
             self._closing.wait(_PAUSE_S * (0.5 + random.random()))  # noqa: S311 - spreads reconnects, no secret
 
     def _heard_no_more(self, error: Any) -> None:
         if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
             return  # its time was over
-        _LOG.debug("no bells from etcd, trying again: %s", self._client.failed(error))
+        _LOG.debug("no notifications from etcd, trying again: %s", self._client.failed(error))
 
     def _hear(self) -> None:
         """Notify for each event of one stream, until it ends."""

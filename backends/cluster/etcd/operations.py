@@ -71,7 +71,7 @@ class EtcdOperations:
         found = [bytes(kv.value) for part in answer.responses for kv in part.response_range.kvs]
         kept = found[0] if found else b""
         if not _ID.match(kept):
-            raise ClusterUnavailable(f"the key {self._id_key.decode()} on {self._shown} is none of callboard's")
+            raise ClusterUnavailable(f"the key {self._id_key.decode()} on {self._shown} is not callboard's")
         return kept
 
     @property
@@ -85,7 +85,7 @@ class EtcdOperations:
         answer = (client or self._client).txn([ask.has_value(self._id_key, self._id), *compare], *either)
         asked = [_ANSWERS[part.WhichOneof("request")] for part in either[0 if answer.succeeded else 1]]
         if asked != [part.WhichOneof("response") for part in answer.responses]:
-            raise ClusterUnavailable(f"{self._shown} answers otherwise than etcd does")
+            raise ClusterUnavailable(f"{self._shown} sent a response that is not valid for etcd")
         parts = tuple(getattr(part, kind) for part, kind in zip(answer.responses, asked, strict=True))
         if not answer.succeeded:
             keys, parts = parts[0].kvs, parts[1:]
@@ -95,7 +95,7 @@ class EtcdOperations:
 
     def _remove(self, kv: Any, why: str) -> None:
         """Delete a foreign key from our namespace, if it is unchanged since it was read."""
-        _LOG.warning("a key of the cluster's on %s is none of callboard's (%s), removed: %r", self._shown, why, kv.key)
+        _LOG.warning("a key of the cluster's on %s is not callboard's (%s), removed: %r", self._shown, why, kv.key)
         self._act(ask.modified(kv.key, kv.mod_revision), do=[ask.delete(kv.key)])
 
     def _revoke(self, lease: int, client: EtcdClient | None = None) -> None:

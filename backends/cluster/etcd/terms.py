@@ -47,7 +47,7 @@ class EtcdTerms(EtcdOperations):
         found = self._act(do=[ask.get(self._term_key)]).found()
         if found is not None:
             if _term_of(found) is None:
-                self._remove(found, "no term, or one without an end")
+                self._remove(found, "not a leader term, or one without a lease")
             return None
         lease, granted_s = self._client.grant(whole_s(ttl_s))
         handle = secrets.token_hex(16)
@@ -79,7 +79,7 @@ class EtcdTerms(EtcdOperations):
                 self._kept = (term.handle, lease)
                 return True
             lease = held.kv.lease
-        raise ClusterUnavailable(f"the term's lease on {self._shown} changed at every look")
+        raise ClusterUnavailable(f"the leader lease on {self._shown} was changed concurrently on every attempt")
 
     def _resign(self, term: Term) -> None:
         for _ in range(ROUNDS):
@@ -90,7 +90,7 @@ class EtcdTerms(EtcdOperations):
             if self._act(same, do=[ask.delete(self._term_key)], client=self._renewals).held:
                 self._revoke(held.kv.lease, self._renewals)
                 return
-        raise ClusterUnavailable(f"the term's key on {self._shown} changed at every look")
+        raise ClusterUnavailable(f"the leader key on {self._shown} was changed concurrently on every attempt")
 
     def leader(self) -> Term | None:
         """Return the current term, or None."""
@@ -132,5 +132,5 @@ def _term_of(kv: Any) -> Term | None:
                 pass
     except CodecError:
         pass
-    _LOG.warning("the leader's key on etcd is none of callboard's, and counts as none: %r", bytes(kv.value[:60]))
+    _LOG.warning("the leader's key on etcd is not callboard's, and is ignored: %r", bytes(kv.value[:60]))
     return None

@@ -71,7 +71,7 @@ class ZookeeperCluster(ClusterBase):
             limits=(
                 "what a dead process held ends up to a tick of the ensemble late, after 1 s and two ticks at least",
                 "locks and memberships end early when their holder closes, or reaches no server for 30 s or less",
-                f"broadcasts: the last {MESSAGES_MAX:,} or 10 minutes; who is further behind misses some",
+                f"broadcasts: the last {MESSAGES_MAX:,} or 10 minutes; slower readers miss some",
                 f"{LOCKS_MAX:,} locks, {NODES_MAX:,} nodes",
             ),
         )
@@ -200,7 +200,7 @@ def _open(session: Session, address: ZookeeperAddress) -> str:
         _, found = session.ask(sync(address.base), get(address.base))
         data = b"" if isinstance(found, Exception) else found[0]
         if data and not ID.match(data):
-            raise ClusterUnavailable(f"{address.shown} holds something that is no cluster of callboard's; name another")
+            raise ClusterUnavailable(f"{address.shown} holds something that is not a callboard cluster; name another")
         cluster_id = data.decode()
         if cluster_id and _is_whole(session, Paths(address.base, cluster_id)):
             return cluster_id
@@ -240,6 +240,6 @@ def _info_of(name: str, found: Any) -> NodeInfo | None:
     grant = read_grant(found)
     info = None if grant is None else unpack_info(grant.body)
     if info is None or hashed(info.boot_id) != name:
-        _LOG.warning("a node in the cluster is none of ours, left out: %s", name[:64])
+        _LOG.warning("a node's record in the cluster is malformed, left out: %s", name[:64])
         return None
     return info

@@ -140,7 +140,7 @@ class Election:
             return None
         grant = None if problem or isinstance(found, Exception) else read_grant(found)
         if grant is None or (grant.nonce, grant.session) != (handle, session.id):
-            raise ClusterUnavailable(f"the campaign was lost on its way: {type(problem or found).__name__}")
+            raise ClusterUnavailable(f"the leader election request failed: {type(problem or found).__name__}")
         term = Term(grant.number, owner, granted_s, handle)
         held = _Held(self._paths.now, handle, body, session, _clock.boot_s() + granted_s, self._end)
         held.term = term

@@ -224,7 +224,7 @@ class Leases:
             return None, None, stat
         grant = read_grant(found)
         if grant is None:
-            _LOG.warning("a node of the cluster is none of ours, left out: %s", path)
+            _LOG.warning("a znode of the cluster is malformed, left out: %s", path)
         return grant, found, stat
 
     def _prolong(self, path: str, body: bytes, ttl_s: float, session: Session) -> int:
@@ -263,7 +263,7 @@ class Leases:
         if problem:
             self._forget(path, lease.nonce)
         if isinstance(problem, NotEmptyError):
-            raise ClusterUnavailable(f"a node in ZooKeeper is none of ours, and in the way: delete {path}")
+            raise ClusterUnavailable(f"a node in ZooKeeper is not callboard's, and in the way: delete {path}")
         return 0, old if old and isinstance(done[0], NoNodeError) else ""
 
     def _clear(self, act: Any, path: str, old: str, node: Any) -> None:

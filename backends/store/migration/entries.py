@@ -56,7 +56,7 @@ _JOB_FIELDS: Final = (
 def cluster(cluster_id: str, term_number: int, lock_number: int) -> Sequence[Put]:
     """Convert the cluster's id and fencing numbers."""
     if not (cluster_id and 0 <= term_number < NUMBER_MAX and 0 <= lock_number < NUMBER_MAX):
-        raise ValueError("its id or its numbers are none of ours")
+        raise ValueError("its id or its numbers are invalid")
     return first_notes(cluster_id, term_number, lock_number)
 
 
@@ -92,7 +92,7 @@ def desired(orders: Sequence[tuple[str, str, Any]]) -> list[Entry[Sequence[Put]]
 
     def notes(queue: str, node: str, slots: object) -> Sequence[Put]:
         if not _is_order(queue, node, slots):
-            raise ValueError("it is no order for slots")
+            raise ValueError("it is not a valid scale command")
         return [puts.pop(node)] if node in puts else []
 
     return [Entry(f"{order[0]} on {order[1]}", partial(notes, *order)) for order in orders]

@@ -149,7 +149,7 @@ class Ledger(msgspec.Struct, frozen=True):
 
     def moved(self, part: str, cursor: Sequence[Any], unreadable: Iterable[str]) -> Self:
         """Return the ledger after a page of data that belongs to jobs and is not counted separately."""
-        return self._after(part, cursor, 0, [_named(part, name, ValueError("none of ours")) for name in unreadable])
+        return self._after(part, cursor, 0, [_named(part, name, ValueError("malformed")) for name in unreadable])
 
     def _after(self, part: str, cursor: Sequence[Any], count: int, unreadable: Sequence[str]) -> Self:
         return msgspec.structs.replace(
@@ -172,5 +172,5 @@ def _checked(put: Put) -> Put:
     (put.id + put.line).encode()  # raises for invalid UTF-8
     check([Change([put])])
     if not isinstance(put.data, bytes):
-        raise TypeError("its data are no bytes")
+        raise TypeError("its data is not bytes")
     return put

@@ -22,7 +22,7 @@ end
 local function write(commands, ledger)
   for _, one in ipairs(commands) do
     local is, type = CALL('TYPE', P .. one[2]).ok, TYPE_OF[one[1]]
-    if type and is ~= type and is ~= 'none' then error('the key ' .. P .. one[2] .. ' is a ' .. is .. ' and no ' .. type) end
+    if type and is ~= type and is ~= 'none' then error('the key ' .. P .. one[2] .. ' is a ' .. is .. ', not a ' .. type) end
   end
   set('ledger', ledger)
   for _, one in ipairs(commands) do CALL(one[1], P .. one[2], unpack(one[3])) end

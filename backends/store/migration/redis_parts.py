@@ -119,7 +119,7 @@ def _limits(keys: Keys, _cursor: Sequence[Any]) -> Page[Sequence[Put]]:
             case [int() | None as running, int() | None as rate, float() | int() | None as per_s, *_]:
                 return entries.limit(key, running, rate, per_s, spent.get(key))
             case _:
-                raise ValueError("these are no numbers of a key")
+                raise ValueError("these are not valid limits for a key")
 
     return Page(Entry(key, partial(notes, key)) for key in sorted({*numbers, *spent}))
 

@@ -82,7 +82,7 @@ def row_of(data: bytes) -> Row | None:
 def ref_of(field: str) -> int:
     """Parse a ref, or raise ValueError."""
     if not (len(field) == _REF_DIGITS and field.isascii() and field.isdigit()):
-        raise ValueError("it has no ref of ours")
+        raise ValueError("its ref is malformed")
     return int(field)
 
 
@@ -98,7 +98,7 @@ def old_job(ref: str, row: Row | None, beside: Sequence[bytes | None], nodes: Ma
         gates: Limits rows by job id.
     """
     if row is None:
-        raise ValueError("its row is none of ours")
+        raise ValueError("its row is malformed")
     job, error, result, progress, history, remembered = (one or None for one in beside)
     try:
         body_at = _LENGTH.size + _LENGTH.unpack_from(job or b"")[0]

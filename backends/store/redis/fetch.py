@@ -53,7 +53,7 @@ class FetchPart(Part):
     def _fail(self, session: SessionId, damaged: Sequence[tuple[bytes, int, int, str]]) -> None:
         """Fail damaged jobs, each given as a range of one, its epoch, its assignment and the reason."""
         runs, epochs, hands, reasons = zip(*damaged, strict=True)
-        _LOG.warning("%d jobs of session %d in job store %s can't be read, and go to the failed list: %r",
+        _LOG.warning("%d jobs of session %d in job store %s can't be read, and have failed permanently: %r",
                      len(runs), session, self._client.address.shown, [id_in(run)[:100] for run in runs[:10]])
         more = {place: [0, encode_error(ErrorRecord("DamagedRow", f"it is damaged in the store: {why}")), "", "", ""]
                 for place, why in enumerate(reasons, 1)}

@@ -129,7 +129,7 @@ class RedisNotifier:
                 try:
                     self._client.call(pack(b"PUBLISH", self._prefix + topic.encode(), b""))
                 except Exception as error:  # noqa: BLE001 - only a hint: listeners also poll
-                    _LOG.debug("the bell %s was not rung: %s", topic, error)
+                    _LOG.debug("the notification %s was not sent: %s", topic, error)
 
     # The listener thread
 
@@ -140,9 +140,9 @@ class RedisNotifier:
                 self._connect_and_attend()
             except (QueueError, Refused, redis.RedisError, OSError, ValueError) as error:
                 if not self._closed:
-                    _LOG.debug("bells of %s are not heard: %s", self._client.address.shown, error)
+                    _LOG.debug("notifications from %s are not being received: %s", self._client.address.shown, error)
             except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
-                _LOG.exception("the thread that hears bells had a bug; it begins anew")
+                _LOG.exception("the notification listener had a bug; restarting it")
             with self._wake:
                 heard, self._heard = self._heard, set()
                 self._before |= heard - {self._own}

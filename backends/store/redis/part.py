@@ -114,7 +114,7 @@ class Part:
                                   f"{details[0]:,} and is at {details[1]:,} (restored, or a replica took over); look "
                                   f"at its jobs; {remedy}")
             case b"spoiled":
-                return refusals.spoiled("writes {}, epoch {}, last hand {}".format(*map(_text, details)))
+                return refusals.spoiled("writes {}, epoch {}, last assignment {}".format(*map(_text, details)))
             case b"stale epoch":
                 return refusals.stale_epoch(details[0], _text(details[1]))
             case b"session":
@@ -125,7 +125,7 @@ class Part:
             case bytes():
                 return Refusal(why.decode("ascii", "replace"), details)
             case _:
-                return StoreError(f"job store {shown}: a script answered with what no script of ours says")
+                return StoreError(f"job store {shown}: a script returned an unexpected reply")
 
     @staticmethod
     def _fence(epoch: Epoch) -> tuple[int, str]:
@@ -193,7 +193,7 @@ def call_script(client: RedisClient, act: Script, packed: bytes, meanwhile: Call
 
 def no_answer(client: RedisClient, act: Script, cause: Exception | None = None) -> StoreError:
     """Return the error for a script's malformed reply."""
-    return StoreError(f"job store {client.address.shown}: {act.name}: not an answer of ours", cause=cause)
+    return StoreError(f"job store {client.address.shown}: {act.name}: unexpected reply from the script", cause=cause)
 
 
 def _text(value: object) -> str:

@@ -61,4 +61,4 @@ class PrimaryFinder:
                 yield bytes(found[0]).decode(), int(found[1])
         if not told:
             raise last or StoreUnavailable(f"job store {self._address.shown}: its Sentinels know no primary "
-                                           f"{self._address.service!r}; look at the name in their configuration")
+                                           f"{self._address.service!r}; check the name in their configuration")

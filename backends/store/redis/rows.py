@@ -42,7 +42,7 @@ def taken_job(run: bytes, epoch: int, hand: int, pack: bytes, more: Any, place: 
     number, _, _, queue, name, _, due_ms, pushed_ms, _, _, gate, packed, _, body = found
     if not (type(number) is type(due_ms) is type(pushed_ms) is int and type(body) in _BODIES
             and type(name) is type(queue) is type(packed) is bytes):  # a `match` takes three times as long
-        raise CodecError("its pack can't be read")
+        raise CodecError("its job batch can't be read")
     try:
         named, queue_name, options = _shared(name, queue, packed)
         job_id = (run[ID_AT:] if place is None else run[ID_AT:-1] + run[14:18]).decode()
@@ -90,7 +90,7 @@ def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
     if bodies is None:
         raise CodecError("its arguments are missing, or cut")
     if split_id(job.id) is None:
-        raise CodecError("its pack's id is none that counts")
+        raise CodecError("its job batch has an invalid id")
     return AssignedRange(job._replace(body=bodies[0]), bodies)
 
 
@@ -121,7 +121,7 @@ def _shared(name: bytes, queue: bytes, packed: bytes) -> tuple[str, str, BatchOp
     """Decode the fields that many batches share. Few distinct values occur."""
     options = unpack_options(packed)
     if options is None:
-        raise CodecError("its pack or its options can't be read")
+        raise CodecError("its job batch or its options can't be read")
     return name.decode(), queue.decode(), options
 
 
@@ -157,7 +157,7 @@ def job_record(found: Sequence[Any]) -> JobRecord:
             history=runs, ref=ref_of(int(number), place_in_pack), stored_name=options.sealed_name or named,
             line=shown_text(line), place=place, gate=gate if isinstance(gate, bytes) else None)
     except (ValueError, TypeError, AttributeError, OverflowError, CodecError) as problem:
-        raise StoreError(f"the pack of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
+        raise StoreError(f"the batch of job {job_id[:_TEXT_MAX]!r} in the job store can't be read: another program has "
                          "written it", job=job_id, cause=problem) from problem
 
 
@@ -182,4 +182,4 @@ def _unpack(data: bytes) -> Any:
     try:
         return msgpack.unpackb(data, raw=True, strict_map_key=False)
     except (ValueError, TypeError, msgpack.UnpackException, msgpack.StackError) as problem:
-        raise CodecError(f"it was not packed by a script of ours: {problem}", cause=problem) from problem
+        raise CodecError(f"it was not encoded by a callboard script: {problem}", cause=problem) from problem

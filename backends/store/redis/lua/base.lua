@@ -71,7 +71,7 @@ local TYPE_OF = {HSET = 'hash', HDEL = 'hash', HINCRBY = 'hash', ZADD = 'zset', 
 
 local function check(key, type)
   local is = CALL('TYPE', key).ok
-  if is ~= type and is ~= 'none' then error('the key ' .. key .. ' is a ' .. is .. ' and no ' .. type) end
+  if is ~= type and is ~= 'none' then error('the key ' .. key .. ' is a ' .. is .. ', not a ' .. type) end
 end
 
 -- HMGET of any number of fields.
