@@ -73,7 +73,7 @@ _NAMED: Final = b"name"
 """The prefix of name-bound salts. One random salt in four billion has it too."""
 
 
-def seal_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
+def encrypt_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
     """Encrypt the tags in a workflow's body. Raises CodecError or PayloadTooLarge."""
     if not (sealing.seals and may_have_tags(body)):
         return body
@@ -84,7 +84,7 @@ def seal_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
     return encode(found, what="a workflow", flat=True)
 
 
-def open_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
+def decrypt_tags(sealing: KeyFingerprints, flow_id: str, body: bytes) -> bytes:
     """Decrypt the tags in a workflow's body. If that fails, return the stored body, which shows no tags."""
     if encode(_SEALED) not in body:
         return body
@@ -185,7 +185,7 @@ def _named_salt(key: bytes, body: bytes, name: str, what: str, owner: str) -> by
     return _NAMED + hmac.digest(key, told, "sha256")[: _SALT - len(_NAMED)]
 
 
-def _sealed_as(kind: str) -> str:
+def _purpose(kind: str) -> str:
     return "steps" if kind == STEP else kind
 
 
@@ -209,7 +209,7 @@ class _Encrypted:
 
     def _job(self, job: NewJob) -> NewJob:
         if job.name == FLOW_NAME:  # step names and numbers, which the leader must read whatever its keys
-            return replace(job, body=seal_tags(self.sealing, job.id, job.body))
+            return replace(job, body=encrypt_tags(self.sealing, job.id, job.body))
         return replace(job, body=self.sealing.seal_body(job, "arguments", job.id))
 
     def _jobs(self, jobs: Sequence[NewJob]) -> Sequence[NewJob]:
@@ -240,12 +240,12 @@ class _Encrypted:
             return row if row.unreadable else row._replace(unreadable=error.message)
 
     def put_schedule(self, row: ScheduleRow) -> None:
-        self._inner.put_schedule(self._sealed_row(row))
+        self._inner.put_schedule(self._encrypted_row(row))
 
     def sync_schedules(self, program: str, rows: Sequence[ScheduleRow]) -> tuple[str, ...]:
-        return self._inner.sync_schedules(program, [self._sealed_row(row) for row in rows])
+        return self._inner.sync_schedules(program, [self._encrypted_row(row) for row in rows])
 
-    def _sealed_row(self, row: ScheduleRow) -> ScheduleRow:
+    def _encrypted_row(self, row: ScheduleRow) -> ScheduleRow:
         """Encrypt a schedule deterministically, so that an unchanged one is not rewritten."""
         seal = self.sealing.seal_body
         return row._replace(job=replace(row.job, body=seal(row.job, "schedule", row.name)),
@@ -272,7 +272,7 @@ class _Encrypted:
     def _put(self, put: Put) -> Put:
         if put.kind not in _KINDS or not isinstance(put.data, bytes):
             return put
-        return put._replace(data=self.sealing.seal(put.data, _sealed_as(put.kind), put.id))
+        return put._replace(data=self.sealing.seal(put.data, _purpose(put.kind), put.id))
 
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
@@ -284,7 +284,7 @@ class _Encrypted:
 
     def _note(self, kind: str, note: KvEntry) -> KvEntry:
         """Decrypt an entry. If that fails, substitute a marker whose decoding reports that it is encrypted."""
-        opened = partial(self.sealing.open, note.data, _sealed_as(kind), note.id)
+        opened = partial(self.sealing.open, note.data, _purpose(kind), note.id)
         return note._replace(data=self._as_it_is(opened, WITHHELD))
 
     # Nodes
@@ -358,7 +358,7 @@ class _Encrypted:
     def _record(self, record: JobRecord) -> JobRecord:
         job_id, result = record.id, record.result
         if record.name == FLOW_NAME:
-            record = record._replace(body=open_tags(self.sealing, job_id, record.body))
+            record = record._replace(body=decrypt_tags(self.sealing, job_id, record.body))
         history = tuple(run._replace(error=self._readable(run.error, "error", job_id)) for run in record.history)
         open_body = partial(self.sealing.open_body, record.body, record.stored_name, "arguments", job_id)
         return record._replace(

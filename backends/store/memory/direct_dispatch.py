@@ -23,7 +23,7 @@ class Taker(NamedTuple):
     epoch: Epoch
 
 
-def leave_orders(table: Table, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
+def set_dispatch_rules(table: Table, epoch: Epoch, orders: Sequence[DirectDispatch]) -> None:
     """Replace the dispatch rules. None are kept while an isolated job waits for an idle node."""
     alone = any(queue.isolated and not queue.paused for queue in table.queues.values())
     table.standing = epoch, {order.queue: order for order in orders if not alone}

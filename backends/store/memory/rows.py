@@ -96,12 +96,12 @@ class JobRow:
         self.assigned_ms, self.taken_ms, self.started_ms = now_ms, None, None
         self.done = None
 
-    def tell_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
+    def record_run(self, event: Event, now_ms: int, error: bytes | None) -> None:
         """Add the end of the current execution to the history."""
         self._tell(RunRecord(self.token or Token(0, 0), self.node or "", self.assigned_ms or 0, self.taken_ms or 0,
                              self.started_ms, now_ms, event.value, error))
 
-    def tell_retry(self, now_ms: int) -> None:
+    def record_retry(self, now_ms: int) -> None:
         """Add an operator's retry to the history."""
         self._tell(RunRecord(self.token or Token(0, 0), "", 0, 0, None, now_ms, Event.OPERATOR_RETRY.value))
 

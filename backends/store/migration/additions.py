@@ -38,7 +38,7 @@ def additions(link: Link, source: int) -> list[str]:
     return [*tables, *columns, *(_sequences(link, made=not lacking) if link.dialect == "postgresql" else ())]
 
 
-def refuse_strangers(link: Link, source: int) -> None:
+def refuse_foreign_tables(link: Link, source: int) -> None:
     """Reject an existing table with a new table's name, unless it has the expected columns and is empty.
 
     Raises:

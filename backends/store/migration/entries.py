@@ -87,11 +87,11 @@ def cron_of_redis(name: str, data: bytes, tick: bytes | None, program: str, fire
 
 def desired(orders: Sequence[tuple[str, str, Any]]) -> list[Entry[Sequence[Put]]]:
     """Convert scale commands, given oldest first. Each node gets one entry, written with its first command."""
-    sound = [Desired(queue, node, int(slots)) for queue, node, slots in orders if _is_order(queue, node, slots)]
+    sound = [Desired(queue, node, int(slots)) for queue, node, slots in orders if _is_valid(queue, node, slots)]
     puts = {put.id: put for put in desired_puts(sound)}
 
     def notes(queue: str, node: str, slots: object) -> Sequence[Put]:
-        if not _is_order(queue, node, slots):
+        if not _is_valid(queue, node, slots):
             raise ValueError("it is not a valid scale command")
         return [puts.pop(node)] if node in puts else []
 
@@ -124,7 +124,7 @@ def result(step: str, place: int | str, data: bytes) -> Sequence[Put]:
     return [put_result(id_in_step(step, int(place)), data)]
 
 
-def _is_order(queue: str, node: str, slots: object) -> bool:
+def _is_valid(queue: str, node: str, slots: object) -> bool:
     return bool(node) and (queue + node).isprintable() and str(slots).isdecimal() and int(str(slots)) < NUMBER_MAX
 
 

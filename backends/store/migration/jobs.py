@@ -52,7 +52,7 @@ DIGITS_MAX: Final = 16
 """Every timestamp and ref has fewer digits than this."""
 WHY_ENDED: Final = "the store was migrated"
 """The reason recorded for ending the old sessions."""
-HOLDERS_NEWS: Final = JobState.DELAYED, JobState.RUNNING
+HOLDER_STATES: Final = JobState.DELAYED, JobState.RUNNING
 """The states of the change feed's admission entries that are retained; see `stays_news`."""
 _NEWER: Final = "~"
 """The old name prefix of jobs with limits or in workflows."""
@@ -291,7 +291,7 @@ def stays_news(job_id: str, state: int) -> bool:
     read late, would free the keys of a later execution. It does need the entries of key holders that wait for their
     next attempt or were postponed.
     """
-    return not job_id.startswith(GATE) or (job_id != GATE and state in HOLDERS_NEWS)
+    return not job_id.startswith(GATE) or (job_id != GATE and state in HOLDER_STATES)
 
 
 def asked_ms(news: Sequence[tuple[str, int, bytes | None]]) -> dict[str, int]:

@@ -96,7 +96,7 @@ class RedisJobs:
         found: dict[str, int] = {}
         for start in range(0, self._keys.ask("ZCARD", "news"), BATCH_MAX_NEWS):
             some = self._keys.ask("ZRANGE", "news", start, start + BATCH_MAX_NEWS - 1)
-            found |= asked_ms([news[1:] for data in some if (news := _news_of(data))])
+            found |= asked_ms([news[1:] for data in some if (news := _change_of(data))])
         return found
 
     def _open(self, out: Commands) -> None:
@@ -164,7 +164,7 @@ class RedisJobs:
 
     def _news(self, ledger: Ledger, out: Commands) -> Ledger:
         found: list[bytes] = self._keys.ask("ZRANGE", "news", 0, BATCH_MAX_NEWS - 1)
-        read = {data: news for data in found if (news := _news_of(data))}
+        read = {data: news for data in found if (news := _change_of(data))}
         out.add("ZREM", "news", *found)
         for data, (n, job_id, state, _) in read.items():
             if stays_news(job_id, state):
@@ -183,7 +183,7 @@ def _holder(value: bytes | None) -> tuple[int, int, str] | None:
             return None
 
 
-def _news_of(data: bytes) -> tuple[int, str, int, bytes] | None:
+def _change_of(data: bytes) -> tuple[int, str, int, bytes] | None:
     """Parse a change feed entry into number, id, state and data. Return None if malformed."""
     found: Any = None
     with suppress(ValueError, TypeError):

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
 WATCH_MIN_S: Final = 5.0
 WATCH_MAX_S: Final = 120.0
-_LOOK_S: Final = 0.1
-_TELL_S: Final = 1.0
+_POLL_S: Final = 0.1
+_REPORT_S: Final = 1.0
 _NAMED_MAX: Final = 10
 
 
@@ -110,11 +110,11 @@ def carry_over(stores: Sequence[OldStore], tell: Callable[[str], None], bar: Bar
     Raises:
         Conflict: A node is still running.
     """
-    refuse_the_living([store for store in stores if store.stage() is Stage.OLD], tell)
+    refuse_live_nodes([store for store in stores if store.stage() is Stage.OLD], tell)
     return [_carry(store, tell, bar) for store in stores]
 
 
-def refuse_the_living(stores: Sequence[OldStore], tell: Callable[[str], None]) -> None:
+def refuse_live_nodes(stores: Sequence[OldStore], tell: Callable[[str], None]) -> None:
     """Watch the heartbeats for two intervals, and raise Conflict if one changes. Those of killed nodes do not.
 
     No clocks are compared, because the first release did not store the time of a heartbeat.
@@ -127,7 +127,7 @@ def refuse_the_living(stores: Sequence[OldStore], tell: Callable[[str], None]) -
     tell(f"not every node has signed off: watching for {watch_s:.1f} s whether one is at work")
     deadline_s, over = time.monotonic() + watch_s, False
     while not over:
-        time.sleep(_LOOK_S)  # heartbeats send no notification
+        time.sleep(_POLL_S)  # heartbeats send no notification
         over = time.monotonic() >= deadline_s
         for store, known in zip(stores, before, strict=True):
             living = sorted({pulse.holder for key, pulse in store.pulses().items()
@@ -148,7 +148,7 @@ def _carry(store: OldStore, tell: Callable[[str], None], bar: Bar | None) -> Rep
             _copy_jobs(store, jobs, bar)
         told_s = time.monotonic()
         while (ledger := store.copy_batch()) is not None:
-            if time.monotonic() - told_s >= _TELL_S:
+            if time.monotonic() - told_s >= _REPORT_S:
                 told_s = time.monotonic()
                 tell(f"{store.name}: so far {counted(ledger.carried)}")
         store.finish()

@@ -13,7 +13,7 @@ from callboard.core.errors import StoreError
 from callboard.core.kv.values import Put
 from callboard.core.records import JobState
 
-from .additions import additions, old_tables, refuse_strangers, removals
+from .additions import additions, old_tables, refuse_foreign_tables, removals
 from .entries import JOBS
 from .ledger import Ledger
 from .links import Denied
@@ -66,7 +66,7 @@ class OldSql:
             if self._stage() is Stage.OLD:
                 link.outwait()  # first, or a transaction holding a table could deadlock with the DDL below
                 source = link.versions().has
-                refuse_strangers(link, source)
+                refuse_foreign_tables(link, source)
                 link.alter(additions(link, source))
                 counts = {what: link.ask(f"SELECT count(*) FROM callboard_{table}")[0][0]  # noqa: S608 - constants only
                           for what, table in NOT_CARRIED.items()}
@@ -130,7 +130,7 @@ class OldSql:
         with link.turn(writes=False):
             stage = self._stage()
             if stage is Stage.OLD:
-                refuse_strangers(link, link.versions().has)
+                refuse_foreign_tables(link, link.versions().has)
             if stage in {Stage.OLD, Stage.UNDER_WAY}:
                 head, statements = _THEN, additions(link, link.versions().has)
             elif stage is Stage.CARRIED and (ledger := self._ledger()) is not None:

@@ -19,7 +19,7 @@ from callboard.core.storage.placement import Spot
 
 from .entries import JOBS
 from .jobs import (
-    HOLDERS_NEWS,
+    HOLDER_STATES,
     PROGRESS_MAX,
     WHY_ENDED,
     End,
@@ -152,7 +152,7 @@ class SqlJobs:
             ask("UPDATE callboard_bell SET waiting = 0")
             ask("UPDATE callboard_queues SET standing = NULL")
         ask("DELETE FROM callboard_news WHERE substr(id, 1, 1) = ? AND (id = ? OR state NOT IN (?, ?))",
-            GATE, GATE, *map(int, HOLDERS_NEWS))
+            GATE, GATE, *map(int, HOLDER_STATES))
         # A job whose id or key was damaged could never free its key.
         ask("DELETE FROM callboard_keys WHERE until_ms IS NULL AND NOT EXISTS ("
             "SELECT 1 FROM callboard_packs p JOIN callboard_waits w ON w.pack = p.pack "

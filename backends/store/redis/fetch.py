@@ -11,7 +11,7 @@ from callboard.core.errors import CodecError
 from callboard.core.records import AssignedRange, ErrorRecord, OutcomeKind, TakenJobs
 
 from .part import Part
-from .rows import id_in, taken_hand, taken_job, taken_parts
+from .rows import id_in, taken_job, taken_parts, taken_range
 from .values import singles_of, span_of
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class FetchPart(Part):
                 continue
             for part, bodies in taken_parts(run, span[0], more[2]):
                 try:
-                    hands.append(taken_hand(part, epoch, hand, pack, more, bodies))
+                    hands.append(taken_range(part, epoch, hand, pack, more, bodies))
                 except CodecError as error:
                     damaged += [(one, epoch, hand, error.message) for one in singles_of(part)]
         if damaged:

@@ -173,7 +173,7 @@ class RedisNotifier:
             self._subscribe(connection, told)
             wait_s = _QUIET_S
             if sock is not None and not (asked or missed or connection.can_read(timeout=0)):  # redis-py has no data
-                if self._hear_quickly(sock):
+                if self._read_raw(sock):
                     continue
                 wait_s = 0.0
             if not connection.can_read(timeout=wait_s):
@@ -189,14 +189,14 @@ class RedisNotifier:
                 missed = set()
                 self._before.clear()
 
-    def _hear_quickly(self, sock: socket.socket) -> bool:
+    def _read_raw(self, sock: socket.socket) -> bool:
         """Read notifications from the raw socket, so that a directly dispatched job starts sooner.
 
         Return True after an empty notification, which may signal a new topic, and when closed. Otherwise redis-py takes
         over: other data has arrived, or nothing for a long time.
         """
         while readable(_QUIET_S, sock.fileno()) and (message := quick_message(sock)) is not None:
-            self._rung(*message)
+            self._deliver(*message)
             if not message[1] or self._closed:
                 return True
         return self._closed  # redis-py would reconnect
@@ -220,13 +220,13 @@ class RedisNotifier:
             return
         kind, channel, _ = said
         if kind == b"message":
-            self._rung(channel, said[2])
+            self._deliver(channel, said[2])
         elif kind == b"subscribe":
             with self._wake:
                 self._heard.add(self._topic_of(channel))
                 self._wake.notify_all()
 
-    def _rung(self, channel: bytes, said: bytes) -> None:
+    def _deliver(self, channel: bytes, said: bytes) -> None:
         self.said = said
         self._listeners.call(self._topic_of(channel))
         self.said = b""

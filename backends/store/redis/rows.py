@@ -79,7 +79,7 @@ def taken_parts(run: bytes, first: int, slices: Any) -> list[tuple[bytes, tuple[
     return [(part_of(run, start, stop), bodies) for start, stop, bodies in parts]
 
 
-def taken_hand(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
+def taken_range(run: bytes, epoch: int, hand: int, pack: bytes, more: Any,
                bodies: tuple[bytes, ...] | None) -> AssignedRange:
     """Decode one part from `taken_parts`.
 

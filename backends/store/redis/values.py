@@ -40,7 +40,7 @@ def pack_jobs(parts: Iterable[NewJob | NewBatch]) -> list[list[object]]:
     for _, alike in groupby(parts, _likeness):
         found = list(alike)
         jobs = [part for part in found if not isinstance(part, NewBatch)]
-        groups += [_group(jobs)] if jobs else [_pack_group(part) for part in found if isinstance(part, NewBatch)]
+        groups += [_group(jobs)] if jobs else [_batch_group(part) for part in found if isinstance(part, NewBatch)]
     return groups
 
 
@@ -61,15 +61,15 @@ def _likeness(job: NewJob | NewBatch) -> tuple[object, ...]:
     return () if isinstance(job, NewBatch) else (shared_of(job), job.unique is None, MEMBER in job.id)
 
 
-def pack_id_of(pack: NewBatch) -> str:
+def batch_id_of(pack: NewBatch) -> str:
     """Return the id under which a multi-job batch is stored."""
     return pack.job.id[:-4] + HEAD
 
 
-def _pack_group(pack: NewBatch) -> list[object]:
+def _batch_group(pack: NewBatch) -> list[object]:
     group, bodies = _group([pack.job]), pack.bodies
     per = min(SLICE_MAX_JOBS, max(1, SLICE_BYTES * len(bodies) // (sum(map(len, bodies)) + 2 * len(bodies))))
-    group[6:8] = [pack_id_of(pack)], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
+    group[6:8] = [batch_id_of(pack)], [join_pieces(bodies[at : at + per]) for at in range(0, len(bodies), per)]
     return [*group, len(bodies), per]
 
 
