@@ -261,7 +261,7 @@ def test_an_id_that_was_written_again_is_the_same_id(site):
 @pytest.mark.parametrize("value", [b"", b"x" * 65, b"\xff\xfe", b"a/b"])
 def test_an_id_that_is_none_is_not_accepted(site, value):
     site.put("state/id", value)
-    with pytest.raises(ClusterUnavailable, match="is none of ours"):
+    with pytest.raises(ClusterUnavailable, match="is not callboard's"):
         site.open()
 
 
@@ -290,7 +290,7 @@ def test_what_another_program_holds_is_no_term_and_no_lock_of_ours(site, caplog,
     assert site.client.put("txn", [{"KV": hold}, {"KV": lock}]).status == 200
     with caplog.at_level(logging.WARNING):
         assert a.leader() is None
-    assert "none of ours" in caplog.text
+    assert "other than callboard" in caplog.text
     assert a.campaign("A", 30.0) is None
     assert a.acquire_lock("k", "h", 30.0) is None
     site.client.put(f"session/destroy/{session}")
@@ -312,7 +312,7 @@ def test_services_that_are_no_nodes_are_left_out(site, caplog):
     with caplog.at_level(logging.WARNING):
         eventually(lambda: len(a._members._rows()) == len(hostile) + 2, WAIT_S, "all are there")
         assert a.nodes() == (node("good"),)
-    assert caplog.text.count("none of ours") == len(hostile)
+    assert caplog.text.count("is malformed") == len(hostile)
     for n in [*range(len(hostile)), "bare"]:
         site.client.put(f"agent/service/deregister/{site.name}-node-{n}")
     a.unregister("boot-good")

@@ -132,7 +132,7 @@ def test_an_election_key_that_no_session_holds_is_seen_at_once(monkeypatch: pyte
     place = zookeeperkit.open_place()
     rig = ClusterRig(place, wait_s=3.0)
     try:
-        with pytest.raises(ClusterUnavailable, match="lost on its way"):
+        with pytest.raises(ClusterUnavailable, match="election request failed"):
             election.test_the_loser_is_told_when_the_winner_dies_and_not_before_its_ttl(rig)
     finally:
         rig.close()

@@ -78,7 +78,7 @@ def test_what_cannot_be_read_is_said(rig: ClusterRig, caplog):
     assert rig.a.nodes() == (info("good"),)
     assert rig.a.campaign("A", 30.0)
     assert rig.a.acquire_lock("term", "h", 30.0)
-    assert caplog.text.count("none of ours") == 3
+    assert caplog.text.count("is malformed") == 3
 
 
 def test_nodes_that_cannot_be_ours_are_left_out(rig: ClusterRig):
@@ -228,7 +228,7 @@ def test_who_is_always_overtaken_gives_up_and_says_why(rig: ClusterRig, monkeypa
 
     monkeypatch.setattr(kv, "TRIES_MAX", 3)
     before_next_write(rig.a, overtake)
-    with pytest.raises(ClusterUnavailable, match="in the way 3 times"):
+    with pytest.raises(ClusterUnavailable, match="conflicted 3 times"):
         rig.a.broadcast(b"mine")
 
 

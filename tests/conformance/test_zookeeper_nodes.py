@@ -26,7 +26,7 @@ def test_nodes_that_are_none_of_ours_are_left_out_with_a_warning_and_hold_nobody
         client.create(f"{root}/term/now", b"junk")
         client.create(f"{root}/messages/other", b"junk")
         assert cluster.nodes() == (kit.node(),)
-        assert "none of ours" in caplog.text
+        assert "is malformed" in caplog.text
         assert cluster.leader() is None
         first = cluster.acquire_lock("k", "h", 30.0)
         assert first is not None

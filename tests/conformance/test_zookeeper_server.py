@@ -141,7 +141,7 @@ def test_an_emptied_server_is_noticed_by_every_act_and_a_new_cluster_has_another
 def test_a_place_that_holds_something_else_is_refused(opened, address):
     with kit.another(address) as client:
         client.create(kit.base(address), b"somebody's")
-    with pytest.raises(ClusterUnavailable, match="no cluster of callboard"):
+    with pytest.raises(ClusterUnavailable, match="not a callboard cluster"):
         opened()
 
 

@@ -210,7 +210,7 @@ def test_a_sealed_job_needs_its_key_and_a_job_without_a_seal_never_runs_beside_o
     told = place.run("replay", sealed, "--app", "bills")
     assert (told.code, "CALLBOARD_PAYLOAD_KEY" in told.err) == (1, True)
     told = place.run("replay", plain, "--app", "bills", CALLBOARD_PAYLOAD_KEY=KEY)
-    assert (told.code, "are not sealed, and this process has a payload key" in told.err) == (1, True)
+    assert (told.code, "are not encrypted, but this process has a payload key" in told.err) == (1, True)
     assert place.run("replay", plain, "--app", "bills", CALLBOARD_PAYLOAD_KEY=f"{KEY},plain").code == 0
 
 

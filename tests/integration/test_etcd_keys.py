@@ -29,7 +29,7 @@ def test_a_term_that_is_none_of_ours_counts_as_none_and_holds_nobody_up(opened, 
     cluster = opened()
     raw(cluster, ask.put(cluster._term_key, value, leased(cluster) if ends else 0))
     assert cluster.leader() is None
-    assert "none of callboard's" in caplog.text
+    assert "is not callboard's" in caplog.text
     won = eventually(lambda: cluster.campaign("A", 60.0), WAIT_S, "it leads")
     assert cluster.leader() == won
 

@@ -120,7 +120,7 @@ def test_other_data_are_noticed_and_nothing_is_granted_or_written(opened):
                 call()
         assert keys(cluster) == before
     raw(cluster, ask.put(cluster._id_key, b"not ours"))
-    with pytest.raises(ClusterUnavailable, match="none of callboard's"):
+    with pytest.raises(ClusterUnavailable, match="is not callboard's"):
         opened()
 
 
@@ -182,7 +182,7 @@ def test_a_renewal_by_a_leader_that_etcd_had_deposed_is_made_again(opened, monke
     assert cluster.renew(term, 60.0) is True
     assert len(kept) == 2
     monkeypatch.setattr(cluster._renewals, "keep", lambda lease: keep(lease) - 1)
-    with pytest.raises(ClusterUnavailable, match="changed at every look"):
+    with pytest.raises(ClusterUnavailable, match="changed concurrently on every attempt"):
         cluster.renew(term, 60.0)
 
 
@@ -196,7 +196,7 @@ def test_an_answer_that_is_none_of_etcds_is_an_error(opened, monkeypatch, answer
     cluster = opened()
     monkeypatch.setattr(cluster._client, "txn", lambda *_: etcdrpc.TxnResponse(**answer))
     for call in (cluster.leader, cluster.nodes, lambda: cluster.release_lock(LockToken("k", "h", 7, 9.0))):
-        with pytest.raises(ClusterUnavailable, match="answers otherwise"):
+        with pytest.raises(ClusterUnavailable, match="not valid for etcd"):
             call()
 
 

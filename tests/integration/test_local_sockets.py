@@ -186,6 +186,6 @@ def test_a_program_that_got_a_dead_nodes_port_does_not_pass_for_it(control):
                                       f"{door.pid} {door.started}")
         answered = threading.Thread(target=lambda: other.accept()[0].sendall(b"x" * 16))
         answered.start()
-        with pytest.raises(Unavailable, match="is no node of this user"):
+        with pytest.raises(Unavailable, match="is not a node of this user"):
             SocketClient(control.path)
         answered.join()

@@ -195,7 +195,7 @@ def test_what_a_failed_job_said_hides_no_other_where_it_is_garbage(scene: Scene)
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"a", "b"}
     scene.push("c")
     scene.enemy.hset(scene.key("packs"), "a", b"garbage")
-    with pytest.raises(StoreError, match=r"the pack of job 'a' .* can't be read"):
+    with pytest.raises(StoreError, match=r"the batch of job 'a' .* can't be read"):
         scene.store.job("a")
     assert {one.id for one in scene.store.jobs(JobState.FAILED, None, 10)} == {"b"}
 
@@ -325,7 +325,7 @@ def test_an_answer_of_another_program_is_a_store_error(scene: Scene, monkeypatch
         with pytest.raises((StoreError, CodecError)):
             scene.store.counts()
         if not isinstance(answer, int):  # as a lone job's push answers
-            with pytest.raises(StoreError, match="not an answer of ours"):
+            with pytest.raises(StoreError, match="unexpected reply from the script"):
                 scene.push("b")
 
 

@@ -118,7 +118,7 @@ def test_who_lacks_the_key_is_told_so_wherever_sealed_data_comes_up(key, tmp_pat
     with closing(queue.store):
         with pytest.raises(CodecError, match=f"sealed.*{VARIABLE}"):
             queue.result(done, timeout=0)
-        with pytest.raises(JobFailed, match=r"Unsealed: .*sealed"):
+        with pytest.raises(JobFailed, match=r"Unsealed: .*payload key"):
             queue.result(failed, timeout=0)
     listed = place.run("failed", "list", "--json", **lacking).json
     assert {row["id"]: row["error_kind"] for row in listed} == {failed: "Unsealed"}

@@ -22,4 +22,4 @@ def test_a_newer_node_may_say_more():
 def test_what_is_no_node_is_left_out_with_a_warning(data, caplog):
     with caplog.at_level(logging.WARNING):
         assert unpack_info(data) is None
-    assert "none of ours" in caplog.text
+    assert "is malformed" in caplog.text
