@@ -1,4 +1,16 @@
-"""The job store on SQL databases."""
+"""The job store on SQL databases.
+
+Tables, columns and statements have short names of their own:
+
+- `packs`: job batches. A single job is a batch of one. A job's `place` is its index in its batch.
+- `waits`, `hands`, `ends`: waiting, assigned and ended jobs. Each row is a range ("run") of one batch, from `first` up
+  to but excluding `till`. `hand` is the assignment number.
+- `line`, `place` in `waits` and `notes`: a wait list and the position in it.
+- `lives`: a job's attempts, flags and history, where they differ from the defaults.
+- `plain`: an assignment whose jobs have no unique key, limit or row in `lives`, and so complete in bulk.
+- `notes`: key-value entries. `news`: the change feed. `bells`: notifications.
+- `gate`: a job's limit keys and tenant. `standing`: a queue's direct dispatch target.
+"""
 
 from __future__ import annotations
 
@@ -21,8 +33,8 @@ __all__ = [
 def open_postgresql(
     url: str, *, options: SqlStoreOptions | None = None, time_ms: Callable[[int], int] | None = None
 ) -> SqlStore:
-    """See `postgresql.store.open_postgresql`; loads the driver."""
-    from .postgresql import store  # noqa: PLC0415 - who uses SQLite needs no psycopg
+    """Import the driver and open the store; see `postgresql.store.open_postgresql`."""
+    from .postgresql import store  # noqa: PLC0415 - psycopg is optional
 
     return store.open_postgresql(url, options=options or SqlStoreOptions(), time_ms=time_ms)
 
@@ -30,7 +42,7 @@ def open_postgresql(
 def open_mariadb(
     url: str, *, options: SqlStoreOptions | None = None, time_ms: Callable[[int], int] | None = None
 ) -> SqlStore:
-    """See `mariadb.store.open_mariadb`; loads the driver."""
-    from .mariadb import store  # noqa: PLC0415 - who uses SQLite needs no PyMySQL
+    """Import the driver and open the store; see `mariadb.store.open_mariadb`."""
+    from .mariadb import store  # noqa: PLC0415 - PyMySQL is optional
 
     return store.open_mariadb(url, options=options or SqlStoreOptions(), time_ms=time_ms)

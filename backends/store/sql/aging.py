@@ -1,4 +1,4 @@
-"""How a queue weighs waiting against priority."""
+"""Priority aging, which weighs a job's waiting time against its priority."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ _BATCH_ROWS: Final = 2_000
 
 
 class AgingPart(Part):
-    """Aging by queue: beyond the port, for stores that keep ranks."""
+    """Per-queue aging: an extension of the port for stores that persist ranks."""
 
     def set_aging(self, queue: str, aging_s: float | timedelta | None) -> int:
-        """Set how many seconds of waiting make up for one step of priority, and rank the ready jobs anew.
+        """Set how many seconds of waiting equal one step of priority, and re-rank the ready jobs.
 
-        In transactions of 2,000 runs each: for a moment some are ranked by the old setting, none is left out. Other
-        jobs get their rank when they become ready.
+        Works in transactions of 2,000 ranges, so some jobs briefly keep their old rank, but none is skipped. Other jobs
+        are ranked when they become ready.
 
         Args:
-            queue: the queue; it need not have jobs yet.
-            aging_s: 0 is first come, first served; None is the store's own setting.
+            queue: The queue, which need not have jobs yet.
+            aging_s: 0 means first come, first served. None means the store's default.
 
         Returns:
-            How many jobs were ranked anew.
+            The number of jobs that were re-ranked.
 
         Raises:
-            InvalidArgument: Raised when aging_s is below 0 or above ten years.
+            InvalidArgument: `aging_s` is negative or above ten years.
         """
         aging_ms = None if aging_s is None else round(min(seconds(aging_s, "aging_s"), AGING_STRICT_S) * 1000)
         with self._act(durable=True) as tx:

@@ -1,7 +1,7 @@
-"""Jobs that are over lose their arguments, the oldest first, where these take too much room.
+"""Removal of finished jobs' arguments, oldest first, when they exceed their size limit.
 
-How much they take is estimated from a few hundred jobs: no job costs anything for it, and no table has a column more.
-What is over the bound weighs much, so even a few jobs in a hundred that carry it are met.
+The total is estimated from a few hundred jobs, which needs no per-job work and no extra column. The limit is large, so
+the sample detects an excess even if only a few percent of the jobs cause it.
 """
 
 from __future__ import annotations
@@ -21,29 +21,29 @@ if TYPE_CHECKING:
     from .tx import Call, Tx
 
 SAMPLE: Final = 500
-"""Packs that are looked at, at most."""
+"""Maximum number of batches in a sample."""
 FEWEST: Final = 30
-"""From fewer jobs nothing is concluded, unless there are no more. Then most of what is stored waits."""
+"""Minimum sample size in jobs, unless fewer have finished. A smaller sample means most stored jobs are waiting."""
 
 Place = tuple[int, int, int]
-"""When a run ended in ms, its pack and its till: runs that are over stand in this order."""
+"""The sort key of a finished range: its end time in ms, its batch and its `till`."""
 START: Final[Place] = -1, 0, 0
 
 
 class Trimmed(NamedTuple):
-    """Jobs that were passed, most of which lost their arguments; and the place after them."""
+    """The number of jobs scanned, most of which lost their arguments, and the position after them."""
 
     jobs: int
     until: Place
 
 
 def sample(ends: tuple[int, int], limit: int, array: Callable[[Sequence[object]], object]) -> Call:
-    """What looks at packs with numbers between these two.
+    """Build the call that samples the batches numbered between `ends`.
 
-    One stands at a random place of each part, so that no rhythm of the jobs is met.
+    One batch is picked at random from each equal interval, so periodic workloads do not bias the sample.
     """
     first, last = sorted(ends)
-    size = min(SAMPLE, max(limit, LEAST))  # few where the store was slow: MariaDB reads what it measures
+    size = min(SAMPLE, max(limit, LEAST))  # fewer if the store was slow: MariaDB reads the bodies to measure them
     part = (last + 1 - first) / size
     if part <= 1:
         return "prune.sample", array(list(range(first, last + 1)))
@@ -51,26 +51,26 @@ def sample(ends: tuple[int, int], limit: int, array: Callable[[Sequence[object]]
 
 
 def carried(finished: int, jobs: int, size: int) -> int:
-    """Bytes of all jobs that are over, about, by what some of them have."""
+    """Estimate the argument bytes of all finished jobs from a sample."""
     return finished * size // jobs if jobs >= min(finished, FEWEST) > 0 else 0
 
 
 def bare(tx: Tx, excess: int, since: Place, limit: int, hurry: Hurry) -> Trimmed:
-    """Take arguments from runs that are over, the oldest first, until `excess` bytes are gone.
+    """Remove the arguments of finished ranges, oldest first, until `excess` bytes are freed.
 
     Args:
-        tx: the pruning's.
-        excess: bytes.
-        since: where the last one ended.
-        limit: runs that may be passed now.
-        hurry: for `drop_bodies`.
+        tx: The pruning transaction.
+        excess: The bytes to free.
+        since: The position at which the previous call stopped.
+        limit: The maximum number of ranges to scan.
+        hurry: Passed to `drop_bodies`.
     """
     if excess <= 0:
         return Trimmed(0, since)
     over = sorted(row for state in (JobState.COMPLETED, JobState.CANCELLED)
                   for row in tx.run("prune.carrying", int(state), *since, limit).fetchall())
     if not over:
-        return Trimmed(0, START)  # some were passed while others had them locked, or ended by an earlier clock
+        return Trimmed(0, START)  # start over: some were skipped while locked, or have an earlier end time
     passed = 0
     runs: list[tuple[int, int, int, int]] = []
     for finished_ms, pack, till, first, jobs, size in over[:limit]:

@@ -1,7 +1,7 @@
-"""A push from asyncio that joins the transaction of an async connection.
+"""Transactional enqueue from asyncio, on the caller's async connection.
 
-It takes several statements, and between them plain code that may wait. So it runs in a thread, as every `apush` does,
-and has the loop run each statement: the loop is never held up, and no driver is patched.
+A push takes several statements, with synchronous code that may block between them. Like every `apush` it runs in a
+thread, and submits each statement to the event loop. The loop is never blocked, and no driver is patched.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ T = TypeVar("T")
 
 
 async def within(given: object, act: Callable[[LoopConnection], T], threads: StoreThreads) -> T:
-    """Do this in a thread, within the transaction that the caller's connection is in.
+    """Call `act` in a thread, within the transaction of the caller's connection.
 
     Args:
-        given: an AsyncSession or AsyncConnection of SQLAlchemy's, or the connection of an asyncio driver.
-        act: is given the driver's connection.
-        threads: of the store.
+        given: A SQLAlchemy AsyncSession or AsyncConnection, or an asyncio driver's connection.
+        act: Called with the driver's connection.
+        threads: The store's thread pool.
 
     Raises:
-        InvalidArgument: Raised when it is neither.
+        InvalidArgument: `given` is not an async connection.
     """
     raw = await _raw_of(given)
     if not (driver := loop_driver(raw)):
@@ -46,16 +46,16 @@ async def within(given: object, act: Callable[[LoopConnection], T], threads: Sto
         return await asyncio.shield(pushing)
     except asyncio.CancelledError:
         loop.cancel()
-        while not pushing.done():  # the caller rolls back next: nobody else may be at its connection then
+        while not pushing.done():  # the caller rolls back next, so the thread must be done with the connection
             with suppress(asyncio.CancelledError):  # anyio cancels each further await; the first is raised below
                 await asyncio.wait([pushing])
         if not pushing.cancelled():
-            pushing.exception()  # seen: it is of no interest any more
+            pushing.exception()  # mark the exception as retrieved
         raise
 
 
 class _Loop:
-    """The loop that runs here, for another thread. All but `wait` happens in the loop's own."""
+    """A handle on the running event loop for another thread. All methods but `wait` run in the loop's thread."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -63,12 +63,12 @@ class _Loop:
         self._cancelled = False
 
     def wait(self, act: Callable[[], Awaitable[T]]) -> T:
-        """Have it do this, and wait for it."""
+        """Run `act` on the loop and wait for its result."""
         return asyncio.run_coroutine_threadsafe(self._run(act), self._loop).result()
 
     async def _run(self, act: Callable[[], Awaitable[T]]) -> T:
         if self._cancelled:
-            self._cancelled = False  # only once: what was done is still to be undone
+            self._cancelled = False  # only once, because the rollback still has to run
             raise asyncio.CancelledError
         self._running = asyncio.current_task()
         try:
@@ -77,7 +77,7 @@ class _Loop:
             self._running = None
 
     def cancel(self) -> None:
-        """End the statement that runs, else the next one."""
+        """Cancel the running statement, or else the next one."""
         if self._running is None:
             self._cancelled = True
         else:
@@ -85,11 +85,11 @@ class _Loop:
 
 
 async def _raw_of(given: Any) -> object:
-    """The driver's connection. Where it is SQLAlchemy's, its transaction has begun by then: so its commit commits."""
+    """Return the driver's connection. Begin SQLAlchemy's transaction first, so that its commit takes effect."""
     if not hasattr(type(given), "get_raw_connection") and iscoroutinefunction(
             getattr(type(given), "connection", None)):
-        given = await given.connection()  # of an AsyncSession
+        given = await given.connection()  # an AsyncSession
     if not hasattr(type(given), "get_raw_connection"):
         return given
-    await given.exec_driver_sql("SELECT 1")  # some of its drivers begin with the first statement
+    await given.exec_driver_sql("SELECT 1")  # some drivers begin only with the first statement
     return (await given.get_raw_connection()).driver_connection

@@ -1,4 +1,4 @@
-"""What the operators' page reads: it costs the same however much the store holds."""
+"""Reads for the dashboard. Their cost does not depend on the size of the store."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 _FIRST: Final = PageMark(-(1 << 63), 0)
 _LAST: Final = PageMark((1 << 63) - 1, 0)
 _QUEUE, _NAME = 5, 6
-"""Columns of rows that are looked at."""
+"""Indexes of the filter columns in the result of `_rows`."""
 
 
 class BoardPart(Part):
@@ -66,7 +66,7 @@ class BoardPart(Part):
                      for queue in sorted({*others, *lines}))
 
     def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
-        """The first jobs of lines, and the lengths of those of a kind."""
+        """Return the first jobs of wait lists, and the lengths of all lists of one kind."""
         if len(fronts) > 1 and not lengths_of and "board.fronts" in self._dialect.statements:
             return WaitLists(self._fronts_at_once(fronts), {})
         calls: list[Call] = [("board.front", *front) for front in fronts]
@@ -78,7 +78,7 @@ class BoardPart(Part):
                      {line: jobs for call in lengths for line, jobs in rows[call]})
 
     def _fronts_at_once(self, fronts: Sequence[ListHead]) -> tuple[tuple[Waiter, ...], ...]:
-        """Read the first jobs of lines by one statement, where the dialect has it."""
+        """Read the heads of several wait lists in one statement, which only some dialects have."""
         array = self._dialect.array
         call = "board.fronts", array([line for line, _ in fronts]), array([jobs for _, jobs in fronts])
         runs: list[list[tuple[Any, ...]]] = [[] for _ in fronts]
@@ -89,12 +89,12 @@ class BoardPart(Part):
 
 
 def _in_order(tx: Tx, page: Sequence[PageMark], goes_on: PageMark | None, looked_at: int) -> JobsInOrder:
-    """The jobs of a page."""
+    """Load the jobs of a page."""
     return JobsInOrder(page_of(tx, [mark.ref for mark in page]), goes_on, looked_at)
 
 
 def _waiting_flows(tx: Tx, limit: int, before: PageMark) -> JobsInOrder:
-    """The newest of each queue's line of workflows, merged."""
+    """Return the newest waiting workflows, merged from the wait lists of all queues."""
     line, till = span_of(FLOW)
     found: list[PageMark] = []
     for _ in range(refusals.LOOK_AT):
@@ -109,17 +109,17 @@ def _waiting_flows(tx: Tx, limit: int, before: PageMark) -> JobsInOrder:
 
 def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
               wanted: tuple[int, str | None]) -> tuple[list[PageMark], PageMark | None, int, bool]:
-    """A page of what an index holds for all queues.
+    """Read a filtered page from an index that covers all queues.
 
     Args:
-        tx: to read in.
-        state: of the jobs.
-        limit: of them.
-        after: where to go on.
-        wanted: a column, and what must stand there; None: anything.
+        tx: A read transaction.
+        state: The jobs' state.
+        limit: The page size.
+        after: The end of the previous page.
+        wanted: A column and its required value. None matches anything.
 
     Returns:
-        Its marks, where it ended, how many rows were looked at, and whether there are more.
+        The page's marks, its end, the number of rows scanned, and whether more rows follow.
     """
     page: list[PageMark] = []
     last, looked_at = after, 0
@@ -143,7 +143,7 @@ def _filtered(tx: Tx, state: JobState, limit: int, after: PageMark | None,
 
 
 def _rows(tx: Tx, state: JobState, last: PageMark | None, most: int) -> Sequence[tuple[Any, ...]]:
-    """The runs that its index has next: place, pack, first, till, line, queue, and of those that ended the name."""
+    """Read the next ranges of a state's index: place, pack, first, till, line, queue and, for ended jobs, name."""
     if state not in SPANS:
         place, ref, _ = last or _LAST
         return tx.run("board.over_before", int(state), place, *place_of(ref), most).fetchall()
@@ -153,13 +153,13 @@ def _rows(tx: Tx, state: JobState, last: PageMark | None, most: int) -> Sequence
 
 
 def _behind(mark: PageMark) -> tuple[int, int, int]:
-    """Place, pack and till: runs beyond these have jobs behind the mark."""
+    """Return the index key (place, pack, till) above which ranges have jobs after the mark."""
     pack, at = place_of(mark.ref)
     return mark.place, pack, at + 1
 
 
 def _marks(run: tuple[Any, ...], after: PageMark | None, *, back: bool) -> Iterator[PageMark]:
-    """Of a run's jobs, forwards or back; where the page before ended within it, from there on."""
+    """Yield the marks of a range's jobs in either direction, resuming at `after` if that lies in the range."""
     place, pack, first, till, line = run[:5]
     low, high = ref_of(pack, first), ref_of(pack, till)
     if after is not None and after.place == place and line in {"", after.line} and low <= after.ref < high:
@@ -168,7 +168,7 @@ def _marks(run: tuple[Any, ...], after: PageMark | None, *, back: bool) -> Itera
 
 
 def _lone(place: int, pack: int) -> PageMark:
-    """Of a pack of one."""
+    """Return the mark of a single-job batch."""
     return PageMark(place, ref_of(pack))
 
 

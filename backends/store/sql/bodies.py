@@ -1,4 +1,4 @@
-"""Taking the arguments of jobs out of their packs."""
+"""Removal of job arguments from their batches."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 
 def drop_bodies(tx: Tx, runs: Iterable[tuple[int, int, int, int]], hurry: Hurry = nullcontext) -> None:
-    """Of these runs, which are locked: pack, how many jobs that has, first, till.
+    """Remove the arguments of locked ranges, each given as (batch, batch size, first, till).
 
-    A pack that keeps some is locked before it is read: who has locked another of its runs may do the same.
-    Packs that keep none are emptied within `hurry`: see `PrunePart._hurry`.
+    A batch that keeps some arguments is locked before it is read, because the holder of another of its ranges may be
+    doing the same. Batches that keep none are emptied within `hurry`; see `PrunePart._hurry`.
     """
     whole: list[int] = []
     parts: dict[tuple[int, int], list[Run]] = {}

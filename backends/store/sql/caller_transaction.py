@@ -1,4 +1,4 @@
-"""Pushing inside a transaction of the caller's own: what is rolled back was never pushed."""
+"""Transactional enqueue: a push in the caller's own transaction, which a rollback undoes."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ _LOOP_DRIVERS: Final = frozenset({"aiosqlite", "asyncpg", "aiomysql", "asyncmy"}
 
 
 class Seen(NamedTuple):
-    """What a push within a caller's transaction must know, as it was seen from outside of it, just before.
+    """The store state that a transactional push needs, read just before from outside the caller's transaction.
 
-    Looked up inside it may be of long ago, and whatever is met by an INSERT stays locked until the caller commits.
+    The caller's snapshot may be stale, and rows that an INSERT conflicts with stay locked until the caller commits.
 
     Attributes:
-        queues: rows of `producer.queues_of`, one of each of its queues.
-        ids: those of its jobs, and the heads of its packs, that the store has already.
-        free: those that were purged, which the caller's snapshot may still show.
-        holders: by unique key, the job that holds it.
+        queues: One row of `producer.queues_of` for each queue of the push.
+        ids: The job ids and batch heads that already exist.
+        free: Purged ids, which the caller's snapshot may still show.
+        holders: The id of the job that holds each unique key.
     """
 
     queues: Sequence[tuple[Any, ...]]
@@ -32,12 +32,12 @@ class Seen(NamedTuple):
 
 
 class LoopConnection(NamedTuple):
-    """A connection that belongs to an event loop, for a thread beside it; `from_loop` makes it.
+    """An async connection wrapped for use from another thread. Built by `async_push.within`.
 
     Attributes:
-        raw: the driver's own.
-        driver: the package that it comes from.
-        wait: has the loop do something, and waits for it.
+        raw: The driver's connection.
+        driver: The driver's package name.
+        wait: Runs a coroutine function on the event loop and returns its result.
     """
 
     raw: Any
@@ -46,7 +46,7 @@ class LoopConnection(NamedTuple):
 
 
 def loop_driver(raw: object) -> str:
-    """The driver for asyncio whose connection this is; "" where it is none."""
+    """Return the name of the connection's asyncio driver, or "" if it has none."""
     for kind in type(raw).__mro__:
         package = kind.__module__.partition(".")[0]
         if package in _LOOP_DRIVERS or (package == "psycopg" and kind.__name__ == "AsyncConnection"):
@@ -55,16 +55,16 @@ def loop_driver(raw: object) -> str:
 
 
 def driver_connection(given: object, is_ours: Callable[[object], bool]) -> Any:
-    """The driver's connection in a Session or Connection of SQLAlchemy's, Django's wrapper, or itself.
+    """Unwrap the driver's connection.
 
-    Where it is SQLAlchemy's, its transaction has begun by then: so its commit commits.
+    SQLAlchemy's transaction is begun first, so that its commit takes effect.
 
     Args:
-        given: what the caller has.
-        is_ours: whether it is a connection of the store's driver.
+        given: A SQLAlchemy Session or Connection, a Django connection, or a driver's connection.
+        is_ours: Tests for a connection of the store's driver.
 
     Raises:
-        InvalidArgument: Raised when there is none in it.
+        InvalidArgument: `given` contains no such connection.
     """
     inner: Any = given
     for _ in range(_WRAPPINGS_MAX):

@@ -1,6 +1,6 @@
-"""Handing out jobs that wait, in steps: choose, number the hands, write.
+"""Claiming of waiting jobs in three steps: choose them, number the assignments, write them.
 
-Where a server is asked, the choice comes with what opens the transaction, and the rest goes with its commit.
+On a database server, the choice is sent with the opening of the transaction and the rest with the commit.
 """
 
 from __future__ import annotations
@@ -24,42 +24,45 @@ if TYPE_CHECKING:
     from .tx import Call, Tx
 
 Chosen = tuple[int, int, int, int, int, str | None, str, bytes, int, int]
-"""A run: pack, first, till; the pack's jobs, the bytes of each, its unique key, and with one its id and options;
-whether it expires, and has a gate."""
+"""A chosen range.
+
+Columns: pack, first, till, batch size, bytes per job, unique key, id and options (both only with a unique key), whether
+it expires, and whether it has limits.
+"""
 _KEY: Final = itemgetter(0, 2)
 _PACK_JOBS: Final = itemgetter(3)
 _EACH_BYTES: Final = itemgetter(4)
 _ANY_BYTES: Final = 1 << 62
 _LONG_ROWS: Final = 32
-"""Among so many first runs of a line, one of several jobs is waited for."""
+"""A locked multi-job range is awaited only if it is among this many at the head of a wait list."""
 
 
 class ClaimRequest(NamedTuple):
-    """So many jobs of a line, for which so many rows are locked first."""
+    """A request for `jobs` jobs of a wait list, for which `rows` rows are locked initially."""
 
     line: str
     jobs: int
     rows: int
 
     def choose(self, rows: int, alive_ms: int = 0) -> Call:
-        """Choose the first runs; what expires at alive_ms or before is left out."""
+        """Build the call that locks the first ranges, skipping those that expire at or before `alive_ms`."""
         return "leader.choose", self.line, rows, alive_ms
 
     @property
     def long_runs(self) -> Call:
-        """Look which runs of several jobs it should choose; before it does."""
+        """The call that lists the multi-job ranges which `choose` should get. It runs before `choose`."""
         return "leader.long_runs", self.line, min(self.rows, _LONG_ROWS)
 
 
 class Choice:
-    """The first jobs of a line, which nobody else gets meanwhile: chosen once for all orders of a plan.
+    """The first jobs of a wait list, locked once for all assignments of a plan.
 
     Attributes:
-        ran_dry: an order got fewer than it might have.
+        ran_dry: An assignment got fewer jobs than it could have taken.
     """
 
     def __init__(self, tx: Tx, fronts: LockSizing, wish: ClaimRequest, alive_ms: int) -> None:
-        """Nothing is chosen yet."""
+        """Defer the choice until its first use."""
         self._tx = tx
         self._fronts = fronts
         self._wish = wish
@@ -68,19 +71,19 @@ class Choice:
         self.ran_dry = False
 
     def passed(self) -> Key | None:
-        """The first run of several jobs that was left out, for another act has locked it."""
+        """Return the first multi-job range that was skipped because another transaction has locked it."""
         long = self._tx.run(*self._wish.long_runs).fetchall()
         chosen = {(row[0], row[2]) for row in self._chosen()} if long else set[tuple[int, int]]()
         return next(((pack, till) for pack, till in long if (pack, till) not in chosen), None)
 
     def take(self, count: int, handful: Handful | None = None) -> list[Chosen]:
-        """The next of them leave their line, as long as they fit into the handful."""
+        """Remove up to `count` jobs from the wait list, within the byte budget of `handful`."""
         rows, whole = self._chosen(), 0
         front: list[Chosen] = []
         left_bytes = _ANY_BYTES if handful is None else handful.left_bytes
         lone = rows[: max(0, count)]
         if sum(map(_PACK_JOBS, lone)) == len(lone) and (size := sum(map(_EACH_BYTES, lone))) < left_bytes:
-            whole, count, left_bytes = len(lone), count - len(lone), left_bytes - size  # as below, but quicker
+            whole, count, left_bytes = len(lone), count - len(lone), left_bytes - size  # fast path of the loop below
         for row in rows[whole:]:
             if count <= 0 or left_bytes <= 0:
                 break
@@ -108,18 +111,18 @@ class Choice:
 
 
 def fitting(jobs: int, each_bytes: int, left_bytes: int) -> int:
-    """How many jobs of a run go into a handful: the one that exceeds it is the last."""
+    """Return how many jobs of a range fit a byte budget, including the one that exceeds it."""
     return jobs if each_bytes <= 0 else min(jobs, -(-left_bytes // each_bytes))
 
 
 def leave(tx: Tx, runs: Sequence[Chosen]) -> None:
-    """Whole runs leave their line."""
+    """Remove whole ranges from their wait list."""
     do_at(tx, "cuts.leave_waits", [*map(_KEY, runs)])
     drop_expiries(tx, [(run[0], run[2]) for run in runs if run[8]])
 
 
 class Assignments(NamedTuple):
-    """What the hands of one order have in common, as columns; taken_ms: they run at once."""
+    """The columns that the rows of one assignment share. `taken_ms` is set if the jobs are taken immediately."""
 
     session: int
     queue: str
@@ -131,11 +134,11 @@ class Assignments(NamedTuple):
 
 
 def may_be_plain(run: Chosen) -> bool:
-    """Whether its hand is, unless `lives` has a row of it when the hand is written."""
+    """Return True if the range's assignment is plain, provided it has no row in `lives` when it is written."""
     return run[5] is None and not run[9]
 
 
 def started(tx: Tx, chosen: Sequence[Chosen]) -> list[list[TakenColumns]]:
-    """Runs whose hands are written run at once; what a node needs of them, once the transaction is committed."""
+    """Start assigned ranges immediately. Return the rows for their node, which are valid after the commit."""
     free_keys(tx, [(run[5], run[6]) for run in chosen if run[5] is not None and frees_at_start(run[7])])
     return [tx.ask(*call) for call in grids(tx, "leader.given", [*map(_KEY, chosen)])]

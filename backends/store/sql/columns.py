@@ -1,4 +1,4 @@
-"""From rows to the jobs that nodes get, pools to and from their columns, and the versions of notes."""
+"""Column conversions for taken jobs and pools, and versions for key-value entries."""
 
 from __future__ import annotations
 
@@ -26,31 +26,34 @@ _UNREADABLE: Final = BatchOptions(at_most_once=True)
 TakenColumns = tuple[
     int, str, str, str, bytes, bytes, int, str | None, int, int, int, int, int, bytes | None, int, int, int, int, int,
     int]
-"""A run of a hand: pack, id, name, queue, the body of a pack of one, options, pushed_ms, unique_key, attempts, losses,
-doubts, step, due_ms, error, the pack's jobs, whether it has a gate, epoch, hand, first, till."""
+"""An assigned range.
+
+Columns: pack, id, name, queue, body (single jobs only), options, pushed_ms, unique_key, attempts, losses, doubts, step,
+due_ms, error, batch size, whether it has limits, epoch, hand, first, till.
+"""
 OPTIONS: Final = 5
 JOBS: Final = 14
 HAND: Final = 17
-"""Where they are in these."""
+"""Indexes into `TakenColumns`."""
 
 
 def id_in(pack_id: str, jobs: int, place: int) -> str:
-    """The id of a job of a pack that has so many."""
+    """Return the id of the job at index `place` in a batch of size `jobs`."""
     return id_at(pack_id, place) if jobs > 1 else pack_id
 
 
 def options_in(column: bytes) -> BatchOptions:
-    """A pack's options. One whose can't be read is never run, see `damaged.py`; it can be shown and moved."""
+    """Decode a batch's options. If they are unreadable, it can be shown and moved but never runs; see `damaged.py`."""
     return unpack_options(column) or _UNREADABLE
 
 
 def storable(number: int) -> int:
-    """Within what a column holds: one job's absurd priority or time must not fail an act for all."""
+    """Clamp a number to a column's range, so one job's extreme priority or time can't fail a whole transaction."""
     return max(-_STORED_MAX, min(number, _STORED_MAX))
 
 
 def taken(row: TakenColumns) -> TakenJob:
-    """The first job of a run, for its node."""
+    """Convert the first job of a range for its node."""
     (pack, job_id, name, queue, body, packed, pushed_ms, _, attempts, losses, doubts, step_number, due_ms, error, jobs,
      gated, epoch, hand, at, _) = row
     options, step = options_in(packed), _STEPS[step_number]
@@ -63,28 +66,28 @@ def taken(row: TakenColumns) -> TakenJob:
 
 
 def piece_of(row: TakenColumns, first: int, till: int) -> TakenColumns:
-    """Some of a run's places."""
+    """Narrow the row to a part of its range."""
     return (*row[:-2], first, till)
 
 
 def as_given(rows: Iterable[TakenColumns]) -> list[TakenColumns]:
-    """In the order of their tokens."""
+    """Sort rows by fencing token."""
     return sorted(rows, key=itemgetter(-4, -3, -2))
 
 
 def frees_at_start(options: bytes) -> bool:
-    """Whether a pack's unique key is held only until a node has taken its job."""
+    """Return True if a batch's unique key is held only until a node takes its job."""
     return options_in(options).unique_until is UniqueUntil.STARTED
 
 
 def pack_queues(pool: PoolReport) -> str:
-    """The column of a pool's queues."""
+    """Encode a pool's queues as a column value."""
     return json.dumps([[share.queue, share.weight] for share in pool.queues])
 
 
 @lru_cache(maxsize=256)
 def unpack_queues(column: str) -> tuple[QueueShare, ...]:
-    """The queues in a column; none where it is none of ours: its node writes it anew with its next heartbeat."""
+    """Decode a pool's queues. An invalid value yields none, until the node's next heartbeat rewrites it."""
     try:
         found: Sequence[tuple[object, object]] = json.loads(column)
         return tuple(QueueShare(str(queue), int(str(weight))) for queue, weight in found)
@@ -93,5 +96,5 @@ def unpack_queues(column: str) -> tuple[QueueShare, ...]:
 
 
 def new_version() -> int:
-    """A note's, at random: a counter would be a row that all acts wait for, and a restored copy would count again."""
+    """Return a random entry version. A counter would be a contended row, and would repeat after a restore."""
     return int.from_bytes(os.urandom(8)) % NUMBER_MAX + 1

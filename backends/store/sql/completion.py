@@ -1,4 +1,4 @@
-"""What a session runs, in short: enough to complete plain jobs by runs, and to mark starts."""
+"""A compact view of a session's running jobs, used to complete plain jobs by range and to mark starts."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from .tx import Tx
 
 HandRow = tuple[int, int, int, str, int, int, int, str, bytes, int]
-"""pack, first, till; the pack's id and jobs; epoch, hand, queue, options, plain."""
+"""Columns: pack, first, till, batch id, batch size, epoch, hand, queue, options, plain."""
 
 
 class Running:
-    """The runs that `finding.hands` has locked. One that was cut while it waited may be there in part only."""
+    """The ranges locked by `finding.hands`. One that was split during the lock wait may be incomplete."""
 
     def __init__(self, rows: Iterable[HandRow]) -> None:
-        """Of these."""
-        self.lone: dict[object, HandRow] = {}  # packs of one, by their `Held`
+        """Index the rows."""
+        self.lone: dict[object, HandRow] = {}  # single-job batches, by their `Held`
         self._of_pack: dict[int, list[HandRow]] = {}
         for row in rows:
             if row[4] == 1:
@@ -41,7 +41,7 @@ class Running:
                 self._of_pack.setdefault(row[0], []).append(row)
 
     def having(self, held: Held, jobs: int = 1) -> Iterator[tuple[HandRow, Run]]:
-        """The runs that have some of so many jobs from this one on, under these ids and tokens; and which."""
+        """Yield each range and its overlap with the `jobs` jobs from `held` on, if ids and tokens match."""
         if (lone := self.lone.get(held)) is not None:
             yield lone, (0, 1)
         pack, at = place_of(held.ref)
@@ -53,17 +53,17 @@ class Running:
 
 
 def locked(row: HandRow) -> Locked:
-    """Its run."""
+    """Return the row's range."""
     return Locked(Table.HANDS, *row[:3])
 
 
 def is_plain_end(outcome: Outcome) -> bool:
-    """Whether an outcome needs no more than a row in `ends`, if its hand is plain."""
+    """Return True if the outcome needs only a row in `ends`, provided its assignment is plain."""
     return outcome.kind is OutcomeKind.COMPLETED and outcome.progress is None and MEMBER not in outcome.held.id
 
 
 def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None:
-    """Count plain jobs of a session that have completed, by queue."""
+    """Update the counters for a session's completed plain jobs, given per queue."""
     for queue, count in jobs.items():
         tx.moved(queue, JobState.RUNNING, JobState.COMPLETED, count)
         tx.hold(session, queue, -count)
@@ -71,21 +71,21 @@ def count_completed(tx: Tx, session: SessionId, jobs: Mapping[str, int]) -> None
 
 
 class Completing:
-    """Completes jobs of whose end nobody need be told; written by `flush`."""
+    """Bulk completion of jobs that need no notification. Written by `flush`."""
 
     def __init__(self, tx: Tx, session: SessionId, running: Running) -> None:
-        """None has yet."""
+        """Start with no completed jobs."""
         self._tx = tx
         self._session = session
         self._running = running
         self._cuts = Cuts(tx)
         self._whole: list[Key] = []
-        self._empty: list[Key] = []  # those of them that returned nothing
+        self._empty: list[Key] = []  # the ranges in `_whole` without results
         self._ends: list[tuple[object, ...]] = []
         self._jobs: Counter[str] = Counter()
 
     def runs(self, runs: Sequence[EndedRange]) -> list[Outcome]:
-        """Complete what can be of these; the outcomes of the other jobs."""
+        """Complete the plain jobs in these ranges, and return the outcomes of the others."""
         others: list[Outcome] = []
         for run in runs:
             at = place_of(run.held.ref)[1]
@@ -100,13 +100,13 @@ class Completing:
         return others
 
     def singles(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
-        """The same of packs of one."""
+        """Complete the plain single-job batches, and return the other outcomes."""
         lone = self._running.lone
         others: list[Outcome] = []
         queues: list[str] = []
         empty: list[Key] = []
         for outcome in outcomes:
-            row = lone.pop(outcome.held, None)  # a second outcome of the same run comes after the first
+            row = lone.pop(outcome.held, None)  # a second outcome of one execution is handled after the first
             if row is None or not row[-1] or not is_plain_end(outcome):
                 others.append(outcome)
                 continue
@@ -121,7 +121,7 @@ class Completing:
         return others
 
     def flush(self) -> None:
-        """Write the ends, and what is left of the hands."""
+        """Write the ended ranges and the remainders of their assignments."""
         tx = self._tx
         tx.many("changes.complete", self._ends)
         do_at(tx, "changes.complete_all", self._empty, tx.now_ms, self._session)

@@ -1,4 +1,4 @@
-"""What makes a store's tables: one file for each database, in schemas/."""
+"""The SQL that creates a store's tables, from one file per database in schemas/."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from .versions import NEEDS_VERSION, SCHEMA_VERSION
 
 
 def schema_text(dialect: str, prefix: str = PREFIX) -> str:
-    """A dialect's file with its comments, for tables whose names begin with a checked prefix."""
+    """Return a dialect's schema file, with comments, for a validated table prefix."""
     if dialect == "mysql":  # managed services and Group Replication allow only InnoDB
         text = schema_text("mariadb", prefix).replace("ENGINE = MEMORY", "ENGINE = InnoDB")
         return text.replace(MARIADB.collation, MYSQL.collation).replace(MARIADB.title, MYSQL.title)
@@ -19,13 +19,13 @@ def schema_text(dialect: str, prefix: str = PREFIX) -> str:
 
 
 def schema_statements(dialect: str, prefix: str = PREFIX) -> list[str]:
-    """The statements of `schema_text`, one by one."""
+    """Split `schema_text` into statements."""
     lines = [line for line in schema_text(dialect, prefix).splitlines() if line and not line.lstrip().startswith("--")]
     return "\n".join(lines).removesuffix(";").split(";\n")
 
 
 def script(dialect: str, text: str, schema: str = "") -> str:
-    """Statements for an administrator: in one transaction where the database can, and in a checked schema if given."""
+    """Wrap statements for an administrator: in a transaction if possible, and in a validated schema if given."""
     if dialect in {"mariadb", "mysql"}:
         return text
     enter = f"CREATE SCHEMA IF NOT EXISTS {schema};\nSET LOCAL search_path TO {schema};\n" if schema else ""

@@ -1,4 +1,4 @@
-"""Packs that another program wrote, or a failing disk: what is not UTF-8 is read escaped. Their jobs never run."""
+"""Batches corrupted by another program or a failing disk. Invalid UTF-8 is read escaped, and the jobs never run."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 
 
 class Damaged(str):
-    r"""A text that was not UTF-8: the bytes that are none stand in it as `\xff`.
+    r"""Text that was not valid UTF-8, with the invalid bytes escaped as in `\xff`.
 
-    No name or id of ours has a backslash.
+    Valid names and ids never contain a backslash.
     """
 
     __slots__ = ()
 
 
 def readable(data: bytes) -> str:
-    """A text of the database, whatever its bytes are."""
+    """Decode text from the database, escaping invalid bytes."""
     try:
         return data.decode()
     except UnicodeDecodeError:
@@ -38,12 +38,12 @@ def readable(data: bytes) -> str:
 
 
 def ask_bodies(tx: Tx, packs: Collection[int]) -> list[tuple[int, bytes]]:
-    """Those of packs of many, each once however many hands it has; known after the commit."""
+    """Request the bodies of multi-job batches, once per batch. The result is valid after the commit."""
     return tx.ask("finding.bodies", tx.array(list(packs))) if packs else []
 
 
 def _hand(row: TakenColumns, shared: Mapping[int, bytes]) -> AssignedRange | None:
-    """The run for its node; None: its ids, name, options or bodies can't be read."""
+    """Convert a range for its node. Return None if its ids, name, options or bodies are unreadable."""
     if type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None:
         return None
     job = taken(row)
@@ -57,13 +57,13 @@ _CAUSE: Final = "another program wrote it, or the disk is failing"
 
 
 class DamagedPart(Part):
-    """What nodes take goes through here."""
+    """The corruption check for all jobs that nodes take."""
 
     def finish(self, session: SessionId, outcomes: Sequence[Outcome]) -> FinishReceipt:
         raise NotImplementedError
 
     def _sound(self, session: SessionId, rows: Sequence[TakenColumns], shared: Mapping[int, bytes]) -> TakenJobs:
-        """The jobs without damaged ones, which go to the failed list: there each has an id that can be named."""
+        """Return the intact jobs. Damaged ones fail permanently, under an id that an operator can type."""
         hands: list[AssignedRange] = []
         damaged: list[TakenColumns] = []
         for row in rows:
@@ -83,7 +83,10 @@ class DamagedPart(Part):
 
 
 def _without_hook(packed: bytes) -> bytes:
-    """A failed() can't be found by a name that was mended. What can't be read stays, so a retry fails the same way."""
+    """Disable the failed() hook, which can't be found under a repaired name.
+
+    Unreadable options are left as they are, so a retry fails in the same way.
+    """
     options = unpack_options(packed)
     return packed if options is None else pack_options(options._replace(has_failed_hook=False))
 

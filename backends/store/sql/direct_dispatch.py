@@ -1,7 +1,7 @@
-"""Standing orders where each commit waits for the disk: `core/leader/direct_dispatch.py` says what they are.
+"""Direct dispatch for stores whose commits wait for the disk; see `core/leader/direct_dispatch.py`.
 
-A push reads its queue's order with what it reads anyway. Only where there is one, the push of a lone job locks the
-session and the queue, with the statement that writes the job: it skips what others hold, so it never waits for them.
+A push reads the dispatch target along with the queue's settings. Only if there is one does a single-job push lock the
+session and the queue, in the round trip that writes the job. It skips locked rows, so it never waits for them.
 """
 
 from __future__ import annotations
@@ -28,16 +28,16 @@ _SEPARATOR: Final = " "
 
 
 class DirectDispatcher:
-    """The push of a lone job, whose queue has an order."""
+    """The direct dispatch of a single job, pushed to a queue that has a dispatch target."""
 
     def __init__(self, tx: Tx, order: str, row: Alike, tell: Callable[[Tx, DirectDispatcher], None]) -> None:
-        """Ask whether the order holds; the answers come with the next statement that is run.
+        """Queue the checks of the target. Their results arrive with the next statement.
 
         Args:
-            tx: the push's act, which has not written the job yet.
-            order: as it stands at the queue.
-            row: the job.
-            tell: has the node hear of the job, once the act is committed.
+            tx: The push's transaction, which has not written the job yet.
+            order: The dispatch target, as stored in the queue's row.
+            row: The job.
+            tell: Arranges for the node to be notified after the commit.
         """
         epoch, session, most, self.pool = order.split(_SEPARATOR, 3)
         self.epoch, self.session, self._most = int(epoch), SessionId(int(session)), int(most)
@@ -51,11 +51,11 @@ class DirectDispatcher:
 
     @property
     def topic(self) -> str:
-        """What is rung for the job."""
+        """The notification topic for the job."""
         return given_topic(self.session, self.pool)
 
     def carry_out(self, tx: Tx, pack: int) -> bool:
-        """Give the job, whose pack has been written, to the order's pool. Returns False if the order is void."""
+        """Assign the job, whose batch is written, to the target pool. Return False if the target is no longer valid."""
         if not self._locked or not self._room or not self._has_room(*self._room[0]):
             return False
         ttl_s, heard_ms = self._locked[0]
@@ -75,17 +75,17 @@ class DirectDispatcher:
 
 
 class DirectDispatchStore(SqlStore):
-    """A store that carries orders out."""
+    """A store that supports direct dispatch."""
 
     _hearing: frozenset[SessionId] = frozenset()
-    """Sessions of this process that hear of jobs which pushes gave."""
+    """This process's sessions that listen for directly dispatched jobs."""
 
     def _hears(self) -> bool:
-        """Whether rings reach this process, as long as the server does."""
+        """Return True if this process receives notifications while the server is reachable."""
         return True
 
     def _note_hearing(self, session: SessionId) -> None:
-        """From now on this session may be given jobs by orders. What can't be written is, with its next heartbeat."""
+        """Enable direct dispatch to the session. If the write fails, its next heartbeat repeats it."""
         self._hearing |= {session}
         try:
             with self._act() as tx:

@@ -1,7 +1,8 @@
-"""No job twice, whether it comes in a pack or alone with an id that counts.
+"""Deduplication between the jobs of a batch and single jobs with the same sequential ids.
 
-The index of the packs' ids decides. So who pushes such a job alone first writes an empty pack for its head: that waits
-for a pack that is on its way, and keeps out one that comes later, whose jobs are then pushed one by one.
+The unique index on batch ids decides. A push of such a single job first writes an empty batch for its head, the id that
+its batch would have. That waits for an uncommitted batch and excludes a later one, whose jobs are then pushed one by
+one.
 """
 
 from __future__ import annotations
@@ -30,12 +31,12 @@ _NO_RUN: Final = (None,) * 10
 
 
 def heads_of(ids: Iterable[str]) -> dict[str, str]:
-    """By id, of those that count."""
+    """Map each sequential id to its head."""
     return {job_id: found[0] for job_id in ids if job_id[12:13] == COUNTS and (found := split_id(job_id))}
 
 
 def apart(parts: Sequence[NewJob | NewBatch], there: Collection[str] = ()) -> Sequence[NewJob | NewBatch]:
-    """With the single jobs of each pack whose head is `there`, or is another part's, too."""
+    """Split into single jobs each batch whose head is in `there` or is shared with another part."""
     if not any(isinstance(part, NewBatch) for part in parts):
         return parts
     ids = [(part.job if isinstance(part, NewBatch) else part).id for part in parts]
@@ -46,7 +47,7 @@ def apart(parts: Sequence[NewJob | NewBatch], there: Collection[str] = ()) -> Se
 
 
 def claim_heads(tx: Tx, insert: Insert, heads: Collection[str]) -> None:
-    """Write an empty pack for each that has none."""
+    """Write an empty batch for each head that has none."""
     if heads:
         common = Common("", "", 0, 0, tx.now_ms, None, None, b"")
         empty = Alike(Spot("", 0), common, [(head, None, b"", 0) for head in sorted(heads)])
@@ -54,15 +55,15 @@ def claim_heads(tx: Tx, insert: Insert, heads: Collection[str]) -> None:
 
 
 def keep_heads(tx: Tx, packs: Iterable[int]) -> None:
-    """Packs without a run get an empty one: so they stay as long as the id of a job that ends now."""
+    """Give batches without ranges an empty one, which retains them as long as the id of a job that ends now."""
     tx.many("changes.end", [(pack, 0, 0, int(JobState.FORGOTTEN), 0, tx.now_ms, *_NO_RUN) for pack in packs])
 
 
 def in_packs(tx: Tx, ids: Collection[str]) -> dict[str, bool]:
-    """Those of the ids that are a place of a pack of many, and whether each is known: not freed, nor too old."""
+    """Map the ids that belong to multi-job batches to whether they are still taken: neither freed nor too old."""
     return {one.id: not one.free for one in states_of(tx, ids) if one.counted} if ids else {}
 
 
 def ids_of(head: str) -> tuple[str, str]:
-    """The least and the greatest id with this head."""
+    """Return the lowest and the highest id with this head."""
     return id_at(head, 0), id_at(head, PACK_PLACES - 1)

@@ -1,4 +1,4 @@
-"""What a database's errors mean for an act."""
+"""Transaction errors shared by all dialects."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from callboard.core.errors import StoreUnavailable
 
 
 class CommitUncertain(StoreUnavailable):
-    """Raised when a commit failed in a way that leaves open whether it was done."""
+    """Raised when a commit failed but may have taken effect."""
 
 
 class Clash(StoreUnavailable):
-    """Raised when another transaction was in the way (a deadlock, say): nothing was done, trying again helps."""
+    """Raised on a conflict with another transaction, such as a deadlock. Nothing was written; a retry may succeed."""
 
 

@@ -1,4 +1,4 @@
-"""The notes that say when jobs expire. A run has one exactly while it waits and can expire."""
+"""Key-value entries for expiry times. A range has one exactly while it waits and can expire."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from .tx import Tx
 
 EXPIRES: Final = "expires"
-"""Their kind; the id is the ref of the run's last job, the place the instant."""
+"""The entries' kind. The id is the ref of the range's last job, and the position is the expiry time."""
 
 
 def put_expiries(tx: Tx, runs: Sequence[tuple[int, int, int]]) -> None:
-    """These runs wait from now on: pack, till, and until which instant."""
+    """Write entries for ranges that start waiting, each given as (batch, till, expiry time in ms)."""
     if runs:
         version = new_version()
         tx.many("notes.put", [(EXPIRES, str(ref_of(pack, till - 1)), version, "", at_ms, b"")
@@ -26,5 +26,5 @@ def put_expiries(tx: Tx, runs: Sequence[tuple[int, int, int]]) -> None:
 
 
 def drop_expiries(tx: Tx, runs: Sequence[tuple[int, int]]) -> None:
-    """These wait no more."""
+    """Delete the entries of ranges that stop waiting."""
     tx.do_for("notes.drop", [str(ref_of(pack, till - 1)) for pack, till in runs], EXPIRES)

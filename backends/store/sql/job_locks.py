@@ -1,9 +1,9 @@
-"""Locking jobs, which move from table to table meanwhile.
+"""Locking of jobs that may move between tables concurrently.
 
-A job's lock is that of its run in `waits`, `hands` or `ends`; only who has it cuts the run, moves the job or writes its
-row in `lives`. The job is read by a later statement than the one that locks it: one that has waited for a lock shows
-other rows as they were before. If it is found in a run that was not locked, it has moved in between, or its run was
-cut, and it is locked again.
+A job's lock is the row lock of its range in `waits`, `hands` or `ends`. Only its holder may split the range, move the
+job or write its row in `lives`. Locking and reading are separate statements, because a statement that has waited for a
+lock sees other rows as they were before. A job found in an unlocked range has moved or been split off in between, and
+is locked again.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ LIVING: Final = Table.WAITS, Table.HANDS
 
 
 def table_of(row: JobRow) -> Table | None:
-    """Where the job was seen; None: nowhere, which only another program brings about."""
+    """Return the table in which the job was found. None means that another program removed its range."""
     if row.line is not None:
         return Table.WAITS
     if row.stored is None:
@@ -42,13 +42,13 @@ def table_of(row: JobRow) -> Table | None:
 
 
 def run_of(row: JobRow) -> Locked | None:
-    """The job's run, which the act has locked."""
+    """Return the job's range, which the transaction must have locked."""
     table = table_of(row)
     return None if table is None else Locked(table, row.pack, *row.run, None if row.line is None else row.expiring_ms)
 
 
 def names_of(ids: Iterable[str]) -> list[str]:
-    """What the part `by_ids` takes: for each pack that may have a job, four digits of its place, and the pack's id."""
+    """Encode ids for the SQL part `by_ids`: for each candidate batch, the job's four-digit index and the batch id."""
     names: list[str] = []
     for job_id in sorted(set(ids)):
         if (counted := split_id(job_id)) is not None:
@@ -59,17 +59,17 @@ def names_of(ids: Iterable[str]) -> list[str]:
 
 
 def named(rows: Sequence[JobRow]) -> list[JobRow]:
-    """One job for each id: the whole id wins."""
+    """Keep one job per id, preferring a single job to a batch member."""
     whole = {row.id for row in rows if row.jobs == 1}
     return [row for row in rows if row.jobs == 1 or row.id not in whole]
 
 
 class Found(NamedTuple):
-    """A job in short.
+    """A job's identity and state.
 
     Attributes:
-        counted: it is one of a pack of many.
-        free: a new job may have its id.
+        counted: It belongs to a multi-job batch.
+        free: A new job may reuse its id.
     """
 
     id: str
@@ -80,12 +80,12 @@ class Found(NamedTuple):
 
 
 def ask_states(array: Callable[[Sequence[object]], object], ids: Iterable[str]) -> Call:
-    """What `states_in` reads."""
+    """Build the call for `states_in`."""
     return "finding.states", array(names_of(ids))
 
 
 def states_in(tx: Tx, call: Call) -> list[Found]:
-    """The jobs, unlocked. Where two have one id, that which counts is the later one."""
+    """Read jobs without locking them. Of two jobs with one id, the batch member is listed first."""
     found = [Found(id_in(pack_id, jobs, at), ref_of(pack, at), state_of(line, stored), jobs > 1,
                    bool(freed) or (line is None and stored is None))
              for pack_id, jobs, at, line, stored, freed, pack in tx.run(*call)]
@@ -93,7 +93,7 @@ def states_in(tx: Tx, call: Call) -> list[Found]:
 
 
 def states_of(tx: Tx, ids: Iterable[str]) -> list[Found]:
-    """Both in one."""
+    """Read jobs by id without locking them."""
     return states_in(tx, ask_states(tx.array, ids))
 
 
@@ -107,14 +107,14 @@ class JobLocks(NamedTuple):
 
     @property
     def calls(self) -> tuple[Call, ...]:
-        """What a transaction can be opened with."""
+        """The calls, for use as a transaction's opening statements."""
         return *self.locks, self.read
 
     def rows(self, tx: Tx) -> list[JobRow]:
-        """The jobs. Those that are in one of the tables stay as they are until the commit.
+        """Read the jobs. Those in one of `tables` stay locked until the commit.
 
         Raises:
-            Clash: Raised when one keeps moving.
+            Clash: A job moved during every attempt to lock it.
         """
         own: set[tuple[object, ...]] = set()
         missed: list[JobRow] = []
@@ -126,7 +126,7 @@ class JobLocks(NamedTuple):
         raise Clash(f"job {missed[0].id} changed its state each time that it was to be locked; try again")
 
     def attempt(self, tx: Tx, own: set[tuple[object, ...]]) -> tuple[list[JobRow], list[JobRow]]:
-        """The jobs, and those of them that are in one of the tables but not locked; own: runs that are, so far."""
+        """Try once. Return all jobs, and those in `tables` that were missed. `own` collects the locked ranges."""
         if not tx.concurrent:
             return self.pick([*map(job_row, tx.run(*self.read))]), []
         if not tx.knows(self.read):
@@ -138,12 +138,12 @@ class JobLocks(NamedTuple):
 
 
 def by_ref(refs: object, *tables: Table) -> JobLocks:
-    """Jobs by an array of their refs, none of which is there twice."""
+    """Select jobs by an array of distinct refs."""
     return JobLocks(tables, [(f"finding.lock_{table.value}", refs) for table in tables], ("finding.rows", refs))
 
 
 def as_held(array: Callable[[Sequence[object]], object], jobs: Sequence[Held]) -> JobLocks:
-    """Jobs that a node says it holds."""
+    """Select the jobs that a node reports as held."""
     refs = {one.ref for one in jobs}
     if any(one.ref % PACK_PLACES or split_id(one.id) for one in jobs):
         return by_ref(array(list(refs)), Table.HANDS)
@@ -152,17 +152,17 @@ def as_held(array: Callable[[Sequence[object]], object], jobs: Sequence[Held]) -
 
 
 def by_id(array: Callable[[Sequence[object]], object], ids: Iterable[str], *tables: Table) -> JobLocks:
-    """Jobs by their ids."""
+    """Select jobs by id."""
     names = array(names_of(ids))
     locks = [(f"finding.lock_{table.value}_by_id", names) for table in tables]
     return JobLocks(tables, locks, ("finding.rows_by_id", names), named)
 
 
 def if_free(refs: object, table: Table) -> JobLocks:
-    """The same as `by_ref`, for an `attempt` that waits for nobody."""
+    """Select jobs like `by_ref`, for an `attempt` that skips locked rows."""
     return JobLocks((table,), [(f"finding.try_{table.value}", refs)], ("finding.rows", refs))
 
 
 def held_by(session: int) -> JobLocks:
-    """The first job of each run of a session that is locked, so that it gets no more."""
+    """Select the first job of each of a session's ranges. The session must be locked, so that it gets no more."""
     return JobLocks((Table.HANDS,), [("finding.lock_hands_of", session)], ("finding.rows_of", session))

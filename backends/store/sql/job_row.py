@@ -1,4 +1,4 @@
-"""A job as the tables have it together: its pack, where it is, and what it has lived through."""
+"""A job as joined from the tables: its batch, its current range and its history."""
 
 from __future__ import annotations
 
@@ -19,35 +19,35 @@ if TYPE_CHECKING:
     from callboard.core.storage.batches import BatchOptions
 
 STOP: Final = 1
-"""Of the flags in `lives`: its run is asked to stop."""
+"""Flag in `lives`: the running job was asked to stop."""
 AWAITED: Final = 2
-"""Whoever waits for its end is rung."""
+"""Flag in `lives`: clients are notified when the job ends."""
 NOTED: Final = 4
-"""It has notes that go with it."""
+"""Flag in `lives`: the job has key-value entries, which are deleted with it."""
 TIMELESS: Final = 8
-"""An operator has let it begin anew: it does not expire any more."""
+"""Flag in `lives`: an operator retried the job, so it no longer expires."""
 
 _STATES: Final = {int(state): state for state in JobState}
 
 
 def state_of(line: str | None, stored: int | None) -> JobState:
-    """By the line that a job stands in, or by its hand or end; one that is nowhere is as good as forgotten."""
+    """Derive a job's state from its wait list or its stored state. A job with neither counts as forgotten."""
     if line is not None:
         return state_in(line)
     return JobState.FORGOTTEN if stored is None else _STATES[stored]
 
 
 class JobRow(NamedTuple):
-    """What decides about a job, without its body: the part `job` of the statements.
+    """A job without its body, as selected by the SQL part `job`.
 
     Attributes:
-        jobs: of its pack.
-        at: its place there.
-        first, till: the run that it is in; None: it is nowhere.
-        aging_ms: its queue's setting.
-        stored: its state, unless it stands in a line.
-        lived: it has a row in `lives`; where not, the columns from there on are as if it had.
-        epoch: from here on: of its last run.
+        jobs: The size of its batch.
+        at: Its index in the batch.
+        first, till: Its range, or None if it has none.
+        aging_ms: Its queue's aging setting.
+        stored: Its state, unless it is in a wait list.
+        lived: It has a row in `lives`. If not, the following columns have the values that the row would have.
+        epoch: This and the following columns describe its last execution.
     """
 
     pack: int
@@ -91,53 +91,52 @@ class JobRow(NamedTuple):
 
     @property
     def ref(self) -> int:
-        """Its number."""
+        """The job's number in the store."""
         return ref_of(self.pack, self.at)
 
     @property
     def run(self) -> tuple[int, int]:
-        """First and till; one that is nowhere is by itself."""
+        """The job's range as (first, till). A job without one counts as a range of one."""
         return (self.at, self.at + 1) if self.first is None or self.till is None else (self.first, self.till)
 
     @property
     def state(self) -> JobState:
-        """Where it is."""
         return state_of(self.line, self.stored)
 
     @property
     def options(self) -> BatchOptions:
-        """Its pack's."""
+        """The options of the job's batch."""
         return options_in(self.packed)
 
     @property
     def token(self) -> Token | None:
-        """The last token."""
+        """The last fencing token."""
         if self.epoch is None or self.hand is None:
             return None
         return token_of(self.epoch, self.hand, (self.hand_place or 0) + self.at)
 
     @property
     def expires_ms(self) -> int | None:
-        """As users see it."""
+        """The expiry time shown to users."""
         return None if self.flags & TIMELESS else self.pushed_expires_ms
 
     @property
     def expiring_ms(self) -> int | None:
-        """When it expires if it waits then: its failed() never does."""
+        """The time at which the job expires if it is waiting. Its failed() hook never expires."""
         return self.expires_ms if self.step == Step.HANDLE else None
 
     @property
     def life(self) -> tuple[object, ...]:
-        """The columns that `lives` keeps."""
+        """The columns stored in `lives`."""
         return self[_LIFE:]
 
     @property
     def last_run(self) -> tuple[object, ...]:
-        """Those of them that `ends` keeps, too."""
+        """The columns of `life` that are also stored in `ends`."""
         return self[_LAST_RUN:]
 
     def each(self, most: int = PACK_PLACES) -> list[JobRow]:
-        """The first jobs of its run, which are all alike."""
+        """Expand the row into up to `most` jobs from the start of its range."""
         first, till = self.run
         if till - first == 1:
             return [self] if most > 0 else []
@@ -146,12 +145,12 @@ class JobRow(NamedTuple):
                 for at in range(first, min(till, first + most))]
 
     def expired(self, now_ms: int) -> bool:
-        """Whether it must not be assigned any more."""
+        """Return True if the job has expired and must not be assigned."""
         return self.expiring_ms is not None and self.expiring_ms <= now_ms
 
 
 def job_row(columns: Sequence[Any]) -> JobRow:
-    """Of the part `job`, which has the id of the pack."""
+    """Build a row from the SQL part `job`, replacing the batch id with the job id."""
     row = JobRow._make(columns)
     return row._replace(id=id_at(row.id, row.at)) if row.jobs and row.jobs > 1 else row
 

@@ -1,4 +1,4 @@
-"""A SQL store's acts on notes. All that an act has to know is read and locked by the statements that open it."""
+"""Key-value operations. Each transaction reads and locks all it needs in its opening statements."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from .tx import Call, Tx
 
 _LAST_CHARACTER: Final = "\U0010ffff"
-"""Behind a prefix, it sorts after all that begin so."""
+"""A suffix that makes a prefix sort after all strings that start with it."""
 
 
 class KvPart(Part):
@@ -53,7 +53,7 @@ class KvPart(Part):
     def notes(
         self, asks: Sequence[Ask], epoch: Epoch | None = None, *, news_max: int = 0, lengths_of: str = ""
     ) -> Found:
-        """Read notes, news and the lengths of lines."""
+        """Read entries, the change feed and wait-list lengths."""
         calls = [self._call_for(ask) for ask in asks]
         news, lengths = ("news.first", news_max), ("notes.lengths", lengths_of)
         more: list[Call] = [*([news] if news_max else []), *([lengths] if lengths_of else [])]
@@ -74,7 +74,7 @@ class KvPart(Part):
 
     @again
     def note(self, changes: Sequence[Change], epoch: Epoch | None = None, *, durable: bool = False) -> WriteResult:
-        """Carry out the changes whose conditions hold."""
+        """Apply the changes whose conditions hold."""
         check(changes)
         reads, jobs = _reads(changes, self._dialect.array), _jobs(changes, self._dialect.array)
         others: list[Call] = [("news.others", OTHERS_MAX)] if any(change.unless_news_of for change in changes) else []
@@ -118,7 +118,7 @@ class KvPart(Part):
 
 
 def _notes(ask: Ask, rows: Iterable[tuple[Any, ...]], now_ms: int) -> tuple[KvEntry, ...]:
-    """The store's time comes with the same answer: so what is not due is left out here."""
+    """Convert rows to entries. Those not yet due are dropped here, as the store's time arrives in the same reply."""
     last = now_ms if not isinstance(ask, ByIds) and ask.last is None else NUMBER_MAX
     return tuple(KvEntry(note_id, version, line, place, bytes(data)) for note_id, version, line, place, data in rows
                  if place <= last)
@@ -132,7 +132,7 @@ def _by_kind(named: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 
 def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> list[Call]:
-    """News, then notes, then `_jobs`: each act locks them in this order."""
+    """Build the locking reads. The lock order is always: change feed, entries, then `_jobs`."""
     reads: list[Call] = []
     if heard := [n for change in changes for n in change.hears]:
         reads.append(("news.heard", array(heard)))
@@ -142,7 +142,7 @@ def _reads(changes: Sequence[Change], array: Callable[[Sequence[object]], object
 
 
 def _jobs(changes: Sequence[Change], array: Callable[[Sequence[object]], object]) -> JobLocks | None:
-    """Those that the changes name. Where they only ask whether jobs run, no others need be locked."""
+    """Select the jobs that the changes name. If they only test whether jobs run, lock only assigned jobs."""
     ids = named_jobs(changes)
     tables = ANYWHERE if any(change.moves or change.owner for change in changes) else (Table.HANDS,)
     return by_id(array, ids, *tables) if ids else None
@@ -176,7 +176,7 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
             tx.do("notes.sweep", sweep.kind, sweep.line, sweep.last)
     for kind, ids in _by_kind(drops).items():
         tx.do("notes.drop", kind, tx.array(ids))
-    # A row that is not there can't be locked: to insert it decides who was first.
+    # A missing row can't be locked, so the INSERT decides the race.
     absent = {(one.kind, one.id) for change in changes for one in change.expects if one.version == ABSENT}
     rows: dict[str, list[tuple[object, ...]]] = {
         "notes.claim": [], "notes.put": [], "notes.put_heard": [], "notes.move": []}
@@ -193,7 +193,7 @@ def _write(tx: Tx, changes: Sequence[Change], version: int) -> None:
 
 
 def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, JobRow]) -> int:
-    """Move and flag jobs; how many became ready."""
+    """Move and flag jobs. Return the number that became ready."""
     moves, stops = moves_of(changes, facts.jobs)
     changed, ready = Changes(tx), 0
     for job_id in noted_jobs(changes):
@@ -202,7 +202,7 @@ def _move(tx: Tx, changes: Sequence[Change], facts: Facts, rows: Mapping[str, Jo
         changed.stop(rows[job_id])
     for move in moves:
         if move.event in RETRIES:
-            key_holder(tx, rows[move.job_id])  # it has its unique key again, unless another job has it by now
+            key_holder(tx, rows[move.job_id])  # retake its unique key, unless another job holds it
         ready += changed.apply(rows[move.job_id], move.event, delay_s=delay_of(move, tx.now_ms), error=move.error,
                                ordered=Spot(move.line, move.place)) is JobState.READY
     changed.flush()

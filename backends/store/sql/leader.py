@@ -1,4 +1,4 @@
-"""The leader's acts, but for handing out jobs."""
+"""Leader operations other than assignment and pruning."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 
 class Due(NamedTuple):
-    """A run of delayed jobs: the part `due`."""
+    """A range of delayed jobs, as selected by the SQL part `due`."""
 
     pack: int
     first: int
@@ -58,18 +58,18 @@ class Due(NamedTuple):
 
 
 class LeaderPart(Part):
-    """`callboard.core.ports.LeaderStore`, most of it."""
+    """Most of `callboard.core.ports.LeaderStore`."""
 
     @again
     def begin_term(self, claim: TermClaim) -> Epoch:
-        """Synced to the disk before this returns, for an epoch must never go back."""
+        """Begin a term durably, because an epoch must never go back."""
         with self._act(durable=True, fence=Fence.MOVE) as tx:
             number = _next_epoch(tx.row, claim)
             tx.do("store.set_fence", number, claim.owner, claim.cluster_id, claim.backend, claim.number)
             return Epoch(number, claim.owner)
 
     def survey(self, epoch: Epoch, ready_limit: int, known: int | None = None) -> Survey:
-        """All sessions are read at once, which costs little more than to find those that changed."""
+        """Read all sessions, which costs little more than finding the changed ones."""
         del known
         with self._look(("leader.ready",), ("leader.isolated",), *VIEWS) as tx:
             tx.fenced(epoch)
@@ -93,9 +93,9 @@ class LeaderPart(Part):
                 entries="".join(str(version) for (version,) in tx.run("leader.entries")))
 
     _backlog: Backlog | None = None
-    """Where more jobs are due than one act moves."""
+    """Set while more jobs are due than one transaction promotes."""
     _begun: Sequence[int] = ()
-    """Runs that had their turn in it, and have jobs left."""
+    """The backlog's partly promoted ranges."""
     _fronts: LockSizing
 
     @again
@@ -114,7 +114,7 @@ class LeaderPart(Part):
         return Promoted(sum(jobs for _, jobs in due), next_s, expired)
 
     def _due(self, tx: Tx, limit: int) -> list[tuple[Due, int]]:
-        """The runs that are moved, and how many jobs of each: the earliest, unless other queues wait behind them."""
+        """Choose the ranges to promote and their job counts: earliest first, with a share for queues behind them."""
         first = [*map(Due._make, self._fronts.read(
             LATER, limit, self._fronts.rows_for(LATER, limit),
             lambda rows: tx.run("leader.due", tx.now_ms, rows).fetchall()))]
@@ -153,17 +153,17 @@ class LeaderPart(Part):
 
 
 VIEWS: Final = (("leader.pools",), ("leader.held",), ("leader.sessions",))
-"""What `session_views` reads."""
+"""The calls that `session_views` runs."""
 
 
 def _spot(due_ms: int, ref: int) -> tuple[int, int, int]:
-    """Where a run stands in the index of lines, by its last job."""
+    """Return a range's key in the wait-list index, given the ref of its last job."""
     pack, at = place_of(ref)
     return due_ms, pack, at + 1
 
 
 def _shares(runs: Iterable[Due], limit: int, given: Mapping[Due, int]) -> list[tuple[Due, int]]:
-    """What is `given` of some runs, and the first jobs of these up to the limit."""
+    """Return job counts per range: those in `given`, filled up to `limit` from the start of `runs`."""
     shares = {run[:3]: (run, jobs) for run, jobs in given.items()}
     left = limit - sum(given.values())
     for run in runs:
@@ -177,7 +177,7 @@ def _shares(runs: Iterable[Due], limit: int, given: Mapping[Due, int]) -> list[t
 
 
 def _promote(tx: Tx, due: Sequence[tuple[Due, int]]) -> None:
-    """Move the first jobs of runs that are due to their places among the ready ones."""
+    """Move the first jobs of due ranges to their positions among the ready jobs."""
     moves: list[tuple[str, int, int, int, int]] = []
     fronts: list[tuple[str, int, int, int, int]] = []
     expiring: list[tuple[int, int, int]] = []
@@ -201,7 +201,7 @@ def _promote(tx: Tx, due: Sequence[tuple[Due, int]]) -> None:
 
 
 def _next_epoch(row: StoreRow, claim: TermClaim) -> int:
-    """The epoch that the claim gets."""
+    """Validate the claim and return its epoch."""
     if not row.epoch and not row.cluster_id:
         return 1
     if claim.cluster_id != row.cluster_id or claim.backend != row.backend:
@@ -212,7 +212,7 @@ def _next_epoch(row: StoreRow, claim: TermClaim) -> int:
 
 
 def session_views(tx: Tx) -> tuple[SessionView, ...]:
-    """Live sessions, and what they hold. Rows of a queue that no pool of the session serves any more count nowhere."""
+    """Read the live sessions and their job counts. Jobs of queues that a session no longer serves are not counted."""
     reports: dict[int, list[PoolReport]] = {}
     for session, pool, queues, slots, capacity in tx.run("leader.pools"):
         reports.setdefault(session, []).append(PoolReport(pool, unpack_queues(queues), slots, capacity))

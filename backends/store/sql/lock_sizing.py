@@ -1,7 +1,7 @@
-"""How many rows are locked for so many jobs at the front of a line.
+"""An estimate of the rows to lock for a number of jobs at the head of a wait list.
 
-No statement reads runs up to a number of jobs. So it goes by the runs that the line had last time, and asks for more
-where those were too few.
+No statement can read ranges up to a job count. The estimate uses the range sizes of the previous read, and more rows
+are requested if it was too low.
 """
 
 from __future__ import annotations
@@ -12,31 +12,31 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 FIRST_ROWS: Final = 64
-"""Of a line that was never read."""
+"""Maximum initial row count for a wait list that was never read."""
 _GROWTH: Final = 8
 _LINES_MAX: Final = 10_000
 
 
 class LockSizing:
-    """What a leader has seen of lines."""
+    """The average range size that a leader last saw in each wait list."""
 
     def __init__(self) -> None:
-        """Nothing yet."""
+        """Start without estimates."""
         self._run_jobs: dict[str, int] = {}
 
     def rows_for(self, line: str, jobs: int) -> int:
-        """How many rows are asked for first."""
+        """Return the number of rows to request first."""
         run_jobs = self._run_jobs.get(line)
         return min(jobs, FIRST_ROWS if run_jobs is None else jobs // run_jobs + 2)
 
     def read(self, line: str, jobs: int, rows: int, ask: Callable[[int], list[Any]]) -> list[Any]:
-        """Runs with so many jobs at least, or all.
+        """Read ranges until they contain at least `jobs` jobs or the wait list is exhausted.
 
         Args:
-            line: theirs.
-            jobs: how many are wanted.
-            rows: what `rows_for` said.
-            ask: gives the first so many, each beginning with pack, first and till.
+            line: The wait list.
+            jobs: The number of jobs wanted.
+            rows: The result of `rows_for`.
+            ask: Returns the first n rows, each starting with pack, first and till.
         """
         while True:
             found = ask(rows)

@@ -1,4 +1,4 @@
-"""New jobs as rows. Most of a push have the same options: what follows from those is worked out and sent once."""
+"""Conversion of new jobs to rows. Most jobs of a push share their options, so these are encoded and sent once."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ if TYPE_CHECKING:
     from callboard.core.storage.placement import Spot
 
 OWN: Final = 4
-"""Columns in which the rows of a group differ: the last of `producer.insert`."""
+"""The number of trailing columns of `producer.insert` that differ within a group."""
 Own = tuple[str, str | None, bytes, int]
 
 
 class Common(NamedTuple):
-    """The columns of `producer.insert` that a group's packs have in common."""
+    """The columns of `producer.insert` that a group's batches share."""
 
     queue: str
     name: str
@@ -36,11 +36,11 @@ class Common(NamedTuple):
 
 
 class Alike(NamedTuple):
-    """Packs of jobs that follow each other and have the same options.
+    """A group of consecutive batches with the same options.
 
     Attributes:
-        spot: where they will wait.
-        own: of each its id, unique key, bodies, and how many jobs it has.
+        spot: Their wait list and position.
+        own: The id, unique key, bodies and size of each batch.
     """
 
     spot: Spot
@@ -49,22 +49,20 @@ class Alike(NamedTuple):
 
     @property
     def queue(self) -> str:
-        """Theirs."""
         return self.common.queue
 
     @property
     def state(self) -> JobState:
-        """Theirs."""
         return state_in(self.spot.line)
 
 
 def pack_id(pack: NewBatch) -> str:
-    """As it is stored."""
+    """Return the batch's stored id."""
     return pack.job.id[:-4] + HEAD
 
 
 def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[str, float]) -> list[Alike]:
-    """The jobs as rows, in their order; aging_s: by queue."""
+    """Convert jobs to rows, keeping their order. `aging_s` is keyed by queue."""
     groups: list[Alike] = []
     for kind, following in groupby(parts, type):
         some: list[Any] = list(following)
@@ -78,14 +76,14 @@ def rows_of(parts: Sequence[NewJob | NewBatch], now_ms: int, aging_s: Mapping[st
 
 
 def lone_row(job: NewJob, now_ms: int, aging_s: float) -> Alike:
-    """The same of one job."""
+    """Convert a single job to a row."""
     return _group(job, ((job.id, job.unique, job.body, 1),), now_ms, aging_s)
 
 
 def _alike(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
     for _, alike in groupby(jobs, shared_of):
         some = list(alike)
-        # Where a job with a gate stands depends on its id, too.
+        # The wait list of a job with limits also depends on its id.
         yield from [some] if some[0].gate is None else [list(part) for _, part in groupby(some, waits_for_others)]
 
 

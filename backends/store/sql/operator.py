@@ -1,4 +1,4 @@
-"""What operators order."""
+"""Admin commands."""
 
 from __future__ import annotations
 
@@ -31,20 +31,20 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _Run = tuple[int, int, int]
-"""pack, first, till."""
+"""A range as (pack, first, till)."""
 
 BATCH_ROWS: Final = 2_000
-"""Rows of one transaction where an order concerns any number: others get their turn in between."""
+"""Rows per transaction of a bulk command, so that other writers can run in between."""
 _LOOK_AT: Final = 10_000
-"""Rows that one statement reads where no index has them by queue: of all queues' it would take too long."""
+"""Rows per statement when scanning an index that covers all queues. Reading it whole would take too long."""
 _BEFORE_ALL: Final = (-(1 << 63), 0, 0)
 _PURGED: Final = LIVE - {JobState.RUNNING}
 _ANY_TERM: Final = -1
-"""Each term of an adopted cluster is newer."""
+"""A term number below every term of an adopted cluster."""
 
 
 class OperatorPart(Part):
-    """`callboard.core.ports.OperatorStore`, the orders."""
+    """The commands of `callboard.core.ports.OperatorStore`."""
 
     @again
     def retry_failed(self, job_id: str, token: Token | None) -> None:
@@ -71,7 +71,7 @@ class OperatorPart(Part):
     def retry_all_failed(
         self, queue: str | None = None, *, until_ms: int | None = None, told: Told | None = None
     ) -> Retried:
-        """In transactions of 2,000 jobs each."""
+        """Retry failed jobs in transactions of 2,000."""
         retried = kept = 0
         for found in self._failed(queue, until_ms, told):
             done = self._retry(found)
@@ -89,14 +89,14 @@ class OperatorPart(Part):
         self, job_ids: Sequence[str] | None, queue: str | None = None, *, until_ms: int | None = None,
         told: Told | None = None,
     ) -> int:
-        """In transactions of 2,000 jobs each."""
+        """Forget failed jobs in transactions of 2,000."""
         if job_ids is None:
             return sum(self._forget_found(found) for found in self._failed(queue, until_ms, told))
         unique_ids = sorted(set(job_ids))
         return sum(self._forget(part, queue) for part in _slices(unique_ids, told))
 
     def _failed(self, queue: str | None, until_ms: int | None, told: Told | None) -> Iterator[list[int]]:
-        """Slices of those that failed until then."""
+        """Yield chunks of the refs of jobs that failed up to `until_ms`."""
         with self._look() as tx:
             last_ms = tx.now_ms if until_ms is None else until_ms
         place = _BEFORE_ALL
@@ -135,14 +135,14 @@ class OperatorPart(Part):
             return CancelResult.CANCELLED
 
     def purge(self, queue: str, told: Told | None = None, *, tenant: str | None = None) -> int:
-        """In transactions of 2,000 runs each. A job that was seen goes wherever it is by then, unless it runs."""
+        """Purge in transactions of 2,000 ranges. A job that moves after the scan is still purged, unless it runs."""
         with self._look() as tx:
             (last,) = tx.run("operator.last_pack").fetchone()
         purged = self._purge_until(last, queue, tenant, told)
-        return purged and purged + self._purge_until(last, queue, tenant, told)  # what nodes returned behind the scan
+        return purged and purged + self._purge_until(last, queue, tenant, told)  # jobs released behind the scan
 
     def _purge_until(self, last: int, queue: str, tenant: str | None, told: Told | None) -> int:
-        """Scan the queue once, and purge the jobs of the packs up to `last`."""
+        """Scan the queue once, and purge the jobs of the batches up to `last`."""
         purged = 0
         for found in self._unbegun(queue):
             runs = [run for run in found if run[0] <= last]
@@ -154,7 +154,7 @@ class OperatorPart(Part):
         return purged
 
     def _of_tenant(self, runs: Sequence[_Run], tenant: str) -> list[_Run]:
-        """Those that were pushed for it. A pack's gate never changes."""
+        """Return the tenant's ranges. A batch's tenant never changes."""
         packs = sorted({run[0] for run in runs})
         found: set[int] = set()
         for start in range(0, len(packs), BATCH_ROWS):
@@ -165,7 +165,7 @@ class OperatorPart(Part):
 
     @again
     def _purge(self, runs: Sequence[_Run]) -> tuple[int, list[_Run]]:
-        """Purge the front of each, as far as that is one run still; how many jobs went, and what is behind those."""
+        """Purge each range up to where it was split meanwhile. Return the number of jobs purged and the remainders."""
         tills = {ref_of(pack, first): till for pack, first, till in runs}
         finding = by_ref(self._dialect.array(list(tills)), *LIVING)
         with self._act(*finding.calls) as tx:
@@ -182,7 +182,7 @@ class OperatorPart(Part):
             return jobs, left
 
     def _unbegun(self, queue: str) -> Iterator[list[_Run]]:
-        """The queue's runs, state by state as jobs pass them: so what moves on meanwhile is met, too."""
+        """Yield the queue's unstarted ranges in lifecycle order, so that jobs which advance meanwhile are found too."""
         for first, till in (SPANS[JobState.WAITING], SPANS[JobState.DELAYED], *ready_spans(queue)):
             place = first, *_BEFORE_ALL
             while True:
@@ -200,7 +200,7 @@ class OperatorPart(Part):
 
     @again
     def set_queue(self, queue: str, *, paused: bool | None = None, limits: QueueLimits | None = None) -> None:
-        """Change the settings that are given; pausing withdraws what is assigned, uncharged."""
+        """Change the given settings. Pausing withdraws assigned jobs without counting an attempt."""
         checked = None if limits is None else refusals.checked_limits(limits)
         with self._act() as tx:
             tx.many("node.know_queue", [(queue,)])
@@ -249,7 +249,7 @@ def _set_paused(tx: Tx, queue: str, *, paused: bool) -> None:
 
 
 def _slices(found: list[T], told: Told | None, jobs: Callable[[list[T]], int] = len) -> Iterator[list[T]]:
-    """So many at a time as one transaction deals with."""
+    """Yield one chunk per transaction, reporting progress to `told`."""
     for start in range(0, len(found), BATCH_ROWS):
         part = found[start : start + BATCH_ROWS]
         yield part
@@ -258,7 +258,7 @@ def _slices(found: list[T], told: Told | None, jobs: Callable[[list[T]], int] = 
 
 
 def key_holder(tx: Tx, row: JobRow) -> str | None:
-    """Take the key again that a failed job had until it was done; the other job that has it, if one does."""
+    """Retake a failed job's unique key if it is held until done. Return the id of another holder, if any."""
     if row.unique_key is None or row.options.unique_until is not UniqueUntil.DONE:
         return None
     holder = take_key(tx, row.unique_key, row.id, None)
@@ -266,7 +266,7 @@ def key_holder(tx: Tx, row: JobRow) -> str | None:
 
 
 def _change(tx: Tx, rows: Sequence[JobRow], event: Event) -> int:
-    """Apply one event to all of these; how many they are."""
+    """Apply one event to all jobs and return their number."""
     changes = Changes(tx)
     for row in rows:
         changes.apply(row, event)

@@ -17,18 +17,18 @@ RETENTION = Retention(
 
 @dataclass(frozen=True, slots=True)
 class SqlStoreOptions:
-    """Settings of a SQL store; every process on the same database should give the same.
+    """Settings of a SQL store. All processes on one database should use the same values.
 
     Attributes:
-        busy_s: how long an act waits for its turn before it raises StoreUnavailable.
-        retention: how long what is over is kept. Ids are remembered at least `ids_age_s` after their job's end, which
+        busy_s: The time an operation may wait before it raises StoreUnavailable.
+        retention: The retention of ended jobs. An id is remembered for at least `ids_age_s` after its job ends, which
             is longer than a push is retried.
-        spare_max_bytes: what completed and cancelled jobs may carry as arguments; the oldest lose theirs at the next
-            pruning where it is more.
-        queue_max_jobs: jobs of one queue that may wait or run; a push that would exceed it raises QueueFull.
-        aging_s: seconds of waiting that make up for one step of priority, for queues without a setting of their own.
-        machine_boot_id: tells boots of the machine apart; None reads it from the kernel.
-        table_prefix: what the names of all tables begin with; up to 31 of a-z, 0-9 and _, the last one _.
+        spare_max_bytes: The total argument size of completed and cancelled jobs. Above it, the next pruning removes the
+            arguments of the oldest.
+        queue_max_jobs: The maximum of waiting and running jobs per queue. A push beyond it raises QueueFull.
+        aging_s: The waiting time that equals one step of priority, for queues without their own setting.
+        machine_boot_id: Identifies the machine's current boot. None reads it from the kernel.
+        table_prefix: The prefix of all table names: up to 31 of a-z, 0-9 and _, then a final _.
     """
 
     busy_s: float = 5.0

@@ -1,4 +1,4 @@
-"""How often a table is looked at, where a server can't notify."""
+"""The polling interval for servers that can't send notifications."""
 
 from __future__ import annotations
 
@@ -6,28 +6,28 @@ import time
 from typing import Final
 
 POLL_MIN_S: Final = 0.005
-"""Between two looks while bells ring: a ring from another machine is heard after 2 to 3 ms."""
+"""The interval during activity. A notification from another machine then arrives after 2 to 3 ms."""
 POLL_MAX_S: Final = 0.05
-"""Between two looks after a while without rings."""
+"""The interval after a while without notifications."""
 LIVELY_S: Final = 1.0
-"""How long after a ring the next one is looked for quickly."""
+"""The time for which polling stays fast after a notification."""
 _SLOWER: Final = 1.2
 _RESTS: Final = 5
 _REST_MAX_S: Final = 0.25
 
 
 class PollInterval:
-    """Quick while something happens, then slower and slower."""
+    """An interval that is short during activity and grows when idle."""
 
     def __init__(self) -> None:
-        """Begin quickly."""
+        """Start with the shortest interval."""
         self._pause_s = POLL_MIN_S
         self._lively_s = time.monotonic()
 
     def next_s(self, *, lively: bool, took_s: float = 0.0) -> float:
-        """Return how long to wait for the next look, after one that found something or did not.
+        """Return the wait before the next poll. `lively` means that the last poll found something.
 
-        After one that took long the wait is longer, so that polls leave a busy server or machine to the real work.
+        A slow poll lengthens the wait, which leaves a busy server or machine to its real work.
         """
         now_s = time.monotonic()
         if lively:

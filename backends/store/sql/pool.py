@@ -1,4 +1,4 @@
-"""A server's connections that are kept for the next transaction."""
+"""The connection pool for database servers."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
 CONNECTIONS_MAX: Final = 8
-"""Of one store; a node's threads seldom need more than four at once."""
+"""The limit per store. A node's threads seldom need more than four at once."""
 REST_S: Final = 10.0
-"""A connection that nobody has needed in a time of this length is closed, but for one."""
+"""Connections that are unused for this long are closed, except for one."""
 
 
 class Pooled(Protocol):
-    """A connection."""
+    """A pooled connection."""
 
     @property
     def open(self) -> bool:
-        """Whether it can be used, as far as this side knows."""
+        """True if the connection is usable, as far as the client knows."""
         ...
 
     def close(self) -> None:
-        """Hang up; called once."""
+        """Close the connection. Called once."""
         ...
 
 
@@ -37,28 +37,28 @@ C = TypeVar("C", bound=Pooled)
 
 
 class _Turn(Generic[C]):
-    """One who waits until another gives something back."""
+    """A thread's pending request for a connection."""
 
     def __init__(self) -> None:
         self.has_come = threading.Event()
-        self.connection: C | None = None  # None: there is room for a new one
+        self.connection: C | None = None  # None: the thread may open a new one
 
 
 class Pool(Generic[C]):
-    """A few connections, for many threads.
+    """A small, thread-safe connection pool.
 
-    The one that was used last goes first, so that those of a burst are left alone afterwards, and closed. When all are
-    lent, who came first is served first: otherwise a thread that comes again at once would overtake all who sleep.
+    The most recently used connection is reused first, so those opened for a burst fall idle and are closed. Waiting
+    threads are served in order; otherwise a thread that returns immediately would overtake them.
     """
 
     def __init__(self, name: str, connect: Callable[[], C], wait_s: float, most: int = CONNECTIONS_MAX) -> None:
-        """Open nothing yet.
+        """Create an empty pool.
 
         Args:
-            name: for messages.
-            connect: opens one.
-            wait_s: how long a borrower waits for one at most.
-            most: connections at most.
+            name: The store's name, for messages.
+            connect: Opens a connection.
+            wait_s: The maximum wait for a free connection.
+            most: The maximum number of connections.
         """
         self.most = most
         self._name = name
@@ -73,22 +73,22 @@ class Pool(Generic[C]):
         self._idle: list[C] = []
         self._lent = 0
         self._waiting: deque[_Turn[C]] = deque()
-        self._spare = 0  # how many were idle all the time since the last look
+        self._spare = 0  # the lowest idle count since the last check
         self._looked_s = time.monotonic()
 
     def after_fork(self) -> None:
-        """In a forked child: the connections are the parent's; let go of them without a word to the server."""
+        """Drop the parent's connections in a forked child, without sending anything to the server."""
         self._begin()
 
     def another(self) -> Pool[C]:
-        """Return an empty one like it."""
+        """Return an empty pool with the same settings."""
         return Pool(self._name, self._connect, self._wait_s, self.most)
 
     def borrow(self) -> tuple[C, bool]:
-        """A connection, and whether it was opened just now.
+        """Return a connection and whether it is newly opened.
 
         Raises:
-            StoreUnavailable: Raised when others have had all of them for too long, or the pool was closed.
+            StoreUnavailable: No connection became free in time, or the pool is closed.
         """
         turn: _Turn[C] | None = None
         with self._lock:
@@ -111,7 +111,7 @@ class Pool(Generic[C]):
             raise
 
     def give_back(self, connection: C, *, sound: bool) -> None:
-        """Keep it, or close one that is not sound, and the idle ones: what befell it has most likely befallen all."""
+        """Return a connection to the pool. If it is broken, close it and the idle ones, which likely are too."""
         sound = sound and connection.open
         gone: list[C] = []
         with self._lock:
@@ -130,13 +130,13 @@ class Pool(Generic[C]):
         _close(gone)
 
     def drop_idle(self) -> None:
-        """Close those that are not lent."""
+        """Close the idle connections."""
         with self._lock:
             gone, self._idle = self._idle, []
         _close(gone)
 
     def close(self) -> None:
-        """Close them; those that are lent follow when they come back."""
+        """Close the idle connections now, and borrowed ones when they are returned."""
         with self._lock:
             self._closed = True
             while self._waiting:
@@ -165,7 +165,7 @@ class Pool(Generic[C]):
         return turn.connection
 
     def _withdrew(self, turn: _Turn[C]) -> bool:
-        """Wait no more. Returns False if the turn has come meanwhile."""
+        """Cancel a pending request. Return False if it was granted meanwhile."""
         with self._lock:
             if turn not in self._waiting:
                 return False
@@ -173,7 +173,7 @@ class Pool(Generic[C]):
             return True
 
     def _leave(self) -> None:
-        """Give back the room of a connection that was not opened."""
+        """Release the slot of a connection that was not opened."""
         with self._lock:
             self._make_room()
 
@@ -189,7 +189,7 @@ class Pool(Generic[C]):
         turn.has_come.set()
 
     def _rested(self) -> list[C]:
-        """Those to be closed, for nobody has needed them since the last look."""
+        """Remove and return the connections that were unused since the last check."""
         now_s = time.monotonic()
         if now_s - self._looked_s < REST_S:
             return []

@@ -1,7 +1,7 @@
-"""Runs by their keys, and how pieces are cut out of them.
+"""Addressing and splitting of job ranges.
 
-A run's key is its pack and its `till`. So a run that loses its front keeps its row, and who waits for its lock gets it.
-Only who has locked a run cuts it.
+A range's key is its batch and its `till`. A range that loses its first jobs therefore keeps its row, and a transaction
+waiting for its lock still gets it. Only the lock holder may split a range.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from .tx import Call, Tx
 
 Key = tuple[int, int]
-"""A pack, and a run's `till` or a job's place."""
+"""A batch, and a range's `till` or a job's index."""
 _PACK: Final = itemgetter(0)
 _PLACE: Final = itemgetter(1)
 
 
 class Table(Enum):
-    """Where runs are, in the order in which each act locks them. Statements for one end with its name."""
+    """The tables that hold ranges, in lock order. Each value is the suffix of that table's statement names."""
 
     WAITS = "waits"
     HANDS = "hands"
@@ -37,9 +37,9 @@ class Table(Enum):
 
 
 def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]:
-    """Calls of a statement that names the rows of some packs at some places, which together name exactly these.
+    """Build calls that together select exactly `keys`, for a statement that takes batches times indexes.
 
-    One is enough for any number of packs of one, and one for all runs of a pack.
+    One call covers any number of single-job batches, or all ranges of one batch.
     """
     if not keys:
         return []
@@ -59,13 +59,13 @@ def grids(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> list[Call]
 
 
 def do_at(tx: Tx, name: str, keys: Sequence[Key], *values: object) -> None:
-    """As `Tx.do`, for these rows."""
+    """Run a statement like `Tx.do` for the rows with these keys."""
     for call in grids(tx, name, keys, *values):
         tx.do(*call)
 
 
 class Locked(NamedTuple):
-    """A run that this act has locked; expires_ms: it waits, and has a note of that."""
+    """A range locked by this transaction. `expires_ms` is set if it is waiting and has an expiry entry."""
 
     table: Table
     pack: int
@@ -75,28 +75,28 @@ class Locked(NamedTuple):
 
 
 class Cuts:
-    """What one transaction takes out of runs; written by `flush`."""
+    """The range splits of one transaction. Written by `flush`."""
 
     def __init__(self, tx: Tx) -> None:
-        """Nothing is cut yet."""
+        """Start with no splits."""
         self._tx = tx
         self._gone: list[Locked] = []
-        self._pieces: dict[Locked, tuple[list[Run], set[Run]]] = {}  # that leave, and that stay
+        self._pieces: dict[Locked, tuple[list[Run], set[Run]]] = {}  # removed parts and split-off parts
 
     def take(self, run: Locked, piece: Run) -> None:
-        """The piece leaves its table."""
+        """Remove a part of the range from its table."""
         if piece == run[2:4]:
             self._gone.append(run)
         else:
             self._pieces.setdefault(run, ([], set()))[0].append(piece)
 
     def part(self, run: Locked, piece: Run) -> None:
-        """The piece stays, as a run of its own."""
+        """Split a part off as a range of its own, in the same table."""
         if piece != run[2:4]:
             self._pieces.setdefault(run, ([], set()))[1].add(piece)
 
     def flush(self) -> None:
-        """Write what is left of each."""
+        """Write the remainder of each range."""
         tx, gone = self._tx, self._gone
         expiring: list[tuple[int, int, int]] = []
         for run, (leaving, staying) in self._pieces.items():

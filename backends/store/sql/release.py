@@ -1,4 +1,4 @@
-"""Ending a session and releasing its rows, one act, so that nothing is stranded in between; and what expires."""
+"""Job expiry, and ending a session. Its jobs are released in the same transaction, so none is stranded."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ _REF_DIGITS: Final = 18
 
 
 def has_expired(tx: Tx) -> bool:
-    """Some job that waits has; by `leader.next_expiry`."""
+    """Return True if some waiting job has expired, according to `leader.next_expiry`."""
     (first_ms,) = tx.run("leader.next_expiry").fetchone()
     return first_ms is not None and first_ms <= tx.now_ms
 
 
 def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
-    """Cancel up to `limit` jobs that wait and have expired. Returns their number."""
+    """Cancel up to `limit` expired waiting jobs and return their number."""
     notes = tx.run("notes.in_line", EXPIRES, "", -(1 << 63), tx.now_ms, limit).fetchall()
     refs = {note_id: int(note_id) for note_id, *_ in notes if note_id.isdecimal() and len(note_id) <= _REF_DIGITS}
     rows, busy = if_free(tx.array(list(set(refs.values()))), Table.WAITS).attempt(tx, set()) if refs else ([], [])
@@ -38,7 +38,7 @@ def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
     changes, expired = Changes(tx), 0
     for note_id, version, *_ in sorted(notes, key=lambda note: (note[3], refs.get(note[0], -1))):
         row = due.pop(refs.get(note_id, -1), None)
-        if row is None:  # it has gone on just now; or the note is not ours, and would keep the leader from resting
+        if row is None:  # the job has just moved, or the entry is invalid and would keep the leader awake
             tx.do("damaged.drop_expiry", note_id, version)
         elif row.ref not in left_out and (row.state is JobState.READY or not only_ready):
             for one in row.each(limit - expired):
@@ -49,14 +49,14 @@ def expire(tx: Tx, limit: int, *, only_ready: bool = False) -> int:
 
 
 def release_reads(session: SessionId) -> tuple[Call, ...]:
-    """What `release` reads first."""
+    """Return the opening statements for `release`."""
     return ("node.lock_session", session), ("node.slots_of", session), *held_by(session).calls
 
 
 def release(tx: Tx, session: SessionId, reason: str, why: str, counter: int | None = None) -> Released:
-    """End the session; what it was assigned goes back, what had started is a loss, unless its node was stopping.
+    """End a session and release its jobs. Started jobs count as losses, unless the node was shutting down.
 
-    Nothing where it had ended, nor where a counter is named and the session has another: it has beaten since.
+    Does nothing if the session has already ended, or if `counter` is given and a heartbeat has changed it since.
     """
     found = tx.run("node.lock_session", session).fetchone()
     if found is None:

@@ -1,4 +1,4 @@
-"""What a statement gave, where its driver's own cursor is not at hand any more."""
+"""Buffered statement results, which outlive the driver's cursor."""
 
 from __future__ import annotations
 
@@ -9,26 +9,23 @@ if TYPE_CHECKING:
 
 
 class Rows:
-    """All rows; `callboard.backends.store.sql.dialect.Result`."""
+    """A fully fetched `callboard.backends.store.sql.dialect.Result`."""
 
     __slots__ = ("_next", "_rows", "rowcount")
 
     def __init__(self, rows: list[Any], rowcount: int) -> None:
-        """All of it."""
+        """Wrap the fetched rows."""
         self._rows = rows
         self._next = 0
         self.rowcount = rowcount
 
     def fetchone(self) -> Any:
-        """The next row, or None."""
         self._next += 1
         return self._rows[self._next - 1] if self._next <= len(self._rows) else None
 
     def fetchall(self) -> list[Any]:
-        """The rows that are left."""
         rows, self._next = self._rows[self._next :], len(self._rows)
         return rows
 
     def __iter__(self) -> Iterator[Any]:
-        """The rows that are left."""
         return iter(self.fetchall())

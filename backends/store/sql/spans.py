@@ -1,4 +1,4 @@
-"""Which ranges of the index of lines hold the jobs of a state; each from a name up to, but without, another."""
+"""The half-open spans of wait-list names that hold the jobs of each state."""
 
 from __future__ import annotations
 
@@ -9,16 +9,16 @@ from callboard.core.storage.wait_lists import ALONE, LATER, SPANS
 
 Span = tuple[str, str]
 _ALL_READY: Final = ("", LATER), ("0", "\x7f")
-"""Around those that begin with a slash, but for the lines of jobs that run alone. Queues' names are ASCII."""
+"""All names except those that start with a slash, plus the lists of isolated jobs. Queue names are ASCII."""
 
 
 def ready_spans(queue: str) -> tuple[Span, Span]:
-    """The two lines of a queue's ready jobs. No name goes on with a space, or with what sorts before it."""
+    """Return the spans of a queue's two ready lists. No queue name contains a space or a lower character."""
     return (queue, queue + " "), (ALONE + queue, f"{ALONE}{queue} ")
 
 
 def spans_of(state: JobState, queue: str | None) -> tuple[Span, Span]:
-    """Of a state in which jobs wait; jobs of other queues may be among them."""
+    """Return the spans of a waiting state. They may include jobs of other queues."""
     if state is not JobState.READY:
         return SPANS[state], ("", "")
     return _ALL_READY if queue is None else ready_spans(queue)

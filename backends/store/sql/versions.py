@@ -1,4 +1,4 @@
-"""Versions of the schema, and what a store's two numbers mean for this callboard."""
+"""Schema versions and compatibility checks."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ from typing import Final, NamedTuple
 from callboard.backends.store import refusals
 
 SCHEMA_VERSION: Final = 13
-"""Of the tables in schemas/."""
+"""The version of the tables in schemas/."""
 NEEDS_VERSION: Final = 13
-"""The oldest version whose code may work on them. A version that only adds leaves it as it is."""
+"""The oldest version whose code may use these tables. Purely additive versions do not raise it."""
 UNDER_WAY: Final = 1013
-"""Stands for that number while `callboard migrate` carries a store over: no version may work on it then."""
+"""The required version while `callboard migrate` upgrades a store, which locks out all versions."""
 _NEVER_RELEASED: Final = {11: 11, 1011: 11, 12: 12, 1012: 12}
-"""Formats between two releases, by the numbers of whole and of half migrated stores: nothing carries them over."""
+"""Unreleased formats, keyed by the numbers of complete and half-migrated stores. They can't be migrated."""
 
 
 class Versions(NamedTuple):
-    """What a database says of itself; both are 0 where it has no tables of ours.
+    """A database's schema versions. Both are 0 if it has no callboard tables.
 
     Attributes:
         has: the version of its tables, from `callboard_schema`.
@@ -29,16 +29,16 @@ class Versions(NamedTuple):
 
     @property
     def old(self) -> bool:
-        """Whether `callboard migrate` has to carry it over, or has yet to finish that."""
+        """True if `callboard migrate` has to upgrade the store or finish doing so."""
         return 0 < self.has < NEEDS_VERSION or self.needs == UNDER_WAY
 
 
 def readable_versions(name: str, has: list[object], needs: list[object]) -> Versions:
-    """The versions from the rows of both tables.
+    """Parse the versions from the rows of both tables.
 
     Raises:
-        StoreError: Raised when they are no numbers, or those of a format that was never released.
-        SchemaTooNew: Raised when a newer callboard has changed what this one needs.
+        StoreError: They are not numbers, or belong to an unreleased format.
+        SchemaTooNew: A newer callboard made incompatible changes.
     """
     if len(has) != 1 or not str(has[0]).isdecimal() or not all(isinstance(one, int) for one in needs):
         raise refusals.unreadable_version(name)
@@ -54,7 +54,7 @@ def has_tables(name: str, found: Versions) -> bool:
     """Return True if the database has tables that this version works on, False if it has none.
 
     Raises:
-        SchemaTooOld: Raised when it has older ones, or is half migrated.
+        SchemaTooOld: The tables are older or half migrated.
     """
     if found.old:
         raise refusals.too_old(name, begun=found.needs == UNDER_WAY)

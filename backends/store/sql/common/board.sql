@@ -1,4 +1,4 @@
--- Pages in a state's own order, each from the run in which the one before ended.
+-- Pages in each state's own order. A page starts in the range in which the previous one ended.
 -- name: ready_after
 SELECT place, pack, first, till FROM (
     SELECT place, pack, first, till FROM callboard_waits {by callboard_waits_line}
@@ -9,14 +9,14 @@ SELECT place, pack, first, till FROM (
     WHERE line = ?2 AND {beyond > place ?3 pack ?4 till ?5} ORDER BY place, pack, till LIMIT ?6) AS alone
 ORDER BY place, pack, till LIMIT ?6
 
--- Through lines up to, but without, ?5.
+-- Scans wait lists up to but excluding ?5.
 -- name: lines_after
 SELECT w.place, w.pack, w.first, w.till, w.line, p.queue FROM callboard_waits w {by callboard_waits_line}
 {beside callboard_packs p pack = w.pack}
 WHERE {beyond > w.line ?1 w.place ?2 w.pack ?3 w.till ?4} AND w.line < ?5
 ORDER BY w.line, w.place, w.pack, w.till LIMIT ?6
 
--- Of packs of one.
+-- For single-job batches only.
 -- name: line_before
 SELECT place, pack FROM callboard_waits {by callboard_waits_line}
 WHERE line = ?1 AND {beyond < place ?2 pack ?3} ORDER BY place DESC, pack DESC LIMIT ?4
@@ -38,7 +38,7 @@ GROUP BY p.queue
 -- name: flows
 SELECT id FROM callboard_notes {by callboard_notes_line} WHERE kind = 'plan' LIMIT ?
 
--- `nullif` leads to no index: that of pack is the way.
+-- `nullif` rules out the state index, so the pack index is used.
 -- name: ended_flows
 SELECT finished_ms, pack FROM callboard_ends
 WHERE {part named} AND nullif(state, 0) = ?2 ORDER BY finished_ms + 0 DESC, pack DESC

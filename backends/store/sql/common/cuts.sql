@@ -1,4 +1,4 @@
--- Runs by their keys, and their cutting: see range_cuts.py.
+-- Deleting and splitting ranges by key: see range_cuts.py.
 -- name: leave_waits
 DELETE FROM callboard_waits WHERE {part runs}
 

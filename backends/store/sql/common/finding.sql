@@ -1,4 +1,4 @@
--- A job is locked by its run in waits, hands or ends, and read by a later statement: see job_locks.py.
+-- A job is locked through its range in waits, hands or ends, and read by a later statement: see job_locks.py.
 -- name: lock_waits
 {part lock_runs by_refs callboard_waits}
 
@@ -17,7 +17,7 @@
 -- name: lock_ends_by_id
 {part lock_runs by_ids callboard_ends}
 
--- These leave out what others hold: who holds rows already does not wait for more of them.
+-- These skip locked rows, because a transaction that already holds rows must not wait for more.
 -- name: try_waits
 {part lock_runs by_refs callboard_waits skip}
 
@@ -38,14 +38,13 @@ SELECT {part job} FROM {part by_refs} {part joins} WHERE p.pack IS NOT NULL
 -- name: rows_by_id
 SELECT {part job} FROM {part by_ids} {part joins}
 
--- The first job of each run.
+-- The first job of each range.
 -- name: rows_of
 SELECT {part job}
 FROM (SELECT pack, first AS place, till FROM callboard_hands {by callboard_hands_session} WHERE session = ?) AS j
 {part joins_by till j.till}
 
--- What a session runs of some packs, in short, all locked. Nothing here comes from lives. What stands in brackets leads
--- to no index.
+-- Locks a session's running ranges in some batches, without reading lives. The bracketed test can't use an index.
 -- name: hands
 SELECT {part hand} FROM (
     SELECT pack, first, till, epoch, hand, queue, plain FROM callboard_hands {by callboard_hands_pack}
@@ -58,7 +57,7 @@ SELECT p.id, p.jobs, j.place, w.line, {part stored}, e.freed, p.pack FROM {part 
 -- name: bodies
 SELECT pack, bodies FROM callboard_packs WHERE pack {ints ?}
 
--- The same as `lock_hands` and `rows` of the first jobs of packs: shorter ways for packs of one.
+-- Fast paths of `lock_hands` and `rows` for single-job batches.
 -- name: lock_lone
 SELECT pack, till FROM callboard_hands {by callboard_hands_pack} WHERE pack {ints ?} ORDER BY pack, till {lock}
 

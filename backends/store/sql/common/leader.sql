@@ -14,7 +14,7 @@ SELECT h.session, h.queue, h.held
 FROM callboard_sessions s JOIN callboard_held h ON h.session = s.session
 WHERE s.ended_ms IS NULL AND h.held > 0
 
--- Of each queue that has ready jobs, how many by the counters: runs can't be read up to a number of jobs.
+-- Ready jobs per queue, taken from the counters because ranges can't be read up to a job count.
 -- name: ready
 SELECT q.queue, {part ready_count} - (
     SELECT count(*) FROM callboard_waits w {by callboard_waits_line} WHERE w.line = {part alone_line})
@@ -63,14 +63,14 @@ UPDATE callboard_queues SET idle = ? WHERE queue = ?
 {part due_joins}
 ORDER BY w.place, w.pack, w.till
 
--- In whichever line they are by now.
+-- Finds the ranges in whichever wait list they are by now.
 -- name: due_among
 {part due} FROM (
     SELECT line, place, pack, first, till FROM callboard_waits {by callboard_waits_pack}
     WHERE {part runs} {lock skip}) AS w
 {part due_joins}
 
--- Each with the ref of its last job.
+-- Returns each range with the ref of its last job.
 -- name: due_before
 SELECT w.place, w.pack * 4096 + w.till - 1, p.queue FROM callboard_waits w {by callboard_waits_line}
 {beside callboard_packs p pack = w.pack}
@@ -94,7 +94,7 @@ WHERE w.jobs > 0
 -- name: known
 SELECT session, known FROM callboard_sessions WHERE ended_ms IS NULL ORDER BY session
 
--- The first runs of a line, locked until the commit, which gives them away.
+-- Locks the first ranges of a wait list until the commit that assigns them.
 -- name: choose
 SELECT {part chosen} FROM (
     SELECT place, pack, first, till FROM callboard_waits w WHERE line = ?1 AND {part alive}
@@ -113,7 +113,7 @@ WHERE p.id {texts ?4}
 SELECT {part taken} FROM callboard_hands h {by callboard_hands_pack} {part taken_joins}
 WHERE h.pack {ints ?1} AND h.till {ints ?2}
 
--- Who is on a shelf has been to a node, and so has a row there.
+-- An unroutable job has been on a node, so it has a row in lives.
 -- name: unshelve
 UPDATE callboard_lives {by callboard_lives_pack} SET due_ms = ?3 WHERE pack {ints ?1} AND place {ints ?2}
 
@@ -122,7 +122,7 @@ SELECT w.place, w.pack * 4096 + w.till - 1, p.queue FROM callboard_waits w {by c
 {beside callboard_packs p pack = w.pack}
 WHERE w.line = '/later' AND {beyond > w.place ?1 w.pack ?2 w.till ?3} ORDER BY w.place, w.pack, w.till LIMIT ?4
 
--- Which of them have several jobs, whoever has locked them.
+-- The multi-job ranges at the head of a wait list, locked or not.
 -- name: long_runs
 SELECT pack, till FROM (
     SELECT place, pack, first, till FROM callboard_waits {by callboard_waits_line} WHERE line = ?

@@ -1,8 +1,8 @@
--- What the leader has to hear of workflows and limits.
+-- The change feed, which informs the leader about workflows and limits.
 -- name: tell
 INSERT INTO callboard_news (id, state, data) VALUES (?, ?, ?)
 
--- With their data as `shows_data` in core/kv/rules.py says.
+-- Includes the data according to `shows_data` in core/kv/rules.py.
 -- name: first
 SELECT n, id, state, CASE WHEN state = 3 OR id >= '~' THEN data END FROM callboard_news ORDER BY n LIMIT ?
 

@@ -38,7 +38,7 @@ INSERT INTO callboard_pools (session, pool, position, queues, slots, capacity) V
 -- name: know_queue
 INSERT INTO callboard_queues (queue) VALUES (?) ON CONFLICT DO NOTHING
 
--- As they are: core/kv/slots.py reads them.
+-- Raw entries, decoded by core/kv/slots.py.
 -- name: desired_of
 SELECT id, data FROM callboard_notes
 WHERE kind = 'desired' AND id IN ('*', (SELECT node FROM callboard_sessions WHERE session = ?))
@@ -55,8 +55,8 @@ SELECT coalesce(sum(CASE WHEN taken_ms IS NULL THEN till - first END), 0),
     coalesce(sum(CASE WHEN taken_ms IS NOT NULL THEN till - first END), 0)
 FROM callboard_hands {by callboard_hands_session} WHERE session = ?
 
--- Those with less than so many bytes ahead of them: the first one whatever its size. A hand that another act held
--- meanwhile is looked at again once it is ours: so its state stands outside, too.
+-- The ranges with fewer than ?3 bytes before them, which always includes the first. A row is rechecked after a lock
+-- wait, so the conditions on its state are repeated in the locking query.
 -- name: assigned_jobs
 SELECT {part taken}, {part body_bytes} FROM (
     SELECT pack, first, till, queue, epoch, hand FROM callboard_hands {by callboard_hands_session}

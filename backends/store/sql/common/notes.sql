@@ -1,4 +1,4 @@
--- Rows beside the jobs: core/kv/values.py.
+-- Key-value entries: see core/kv/values.py.
 -- name: these
 SELECT id, version, line, place, data FROM callboard_notes WHERE kind = ? AND id {texts ?}
 
@@ -12,11 +12,11 @@ SELECT line, count(*) FROM callboard_notes {by callboard_notes_line} WHERE kind 
 -- name: versions
 SELECT id, version, place FROM callboard_notes WHERE kind = ? AND id {texts ?} ORDER BY id {lock}
 
--- Of notes that must not be there: whoever was quicker makes it fail, and the act is tried again.
+-- For entries that must not exist. A concurrent insert makes this fail, and the transaction is retried.
 -- name: claim
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?)
 
--- The same within a caller's transaction, which an error would end.
+-- As `claim`, for a caller's transaction, which an error would abort.
 -- name: claim_if_new
 INSERT INTO callboard_notes (kind, id, version, line, place, data) VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (id, kind) DO NOTHING
 

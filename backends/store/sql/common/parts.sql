@@ -1,38 +1,38 @@
--- Pieces that several statements share, as {part NAME}; $1, $2 are the words behind NAME.
+-- Shared fragments, inserted by {part NAME}. $1, $2 are the words after NAME.
 
--- Jobs j, each a pack and a place: by their refs in ?1.
+-- Jobs j as (pack, place), from the refs in ?1.
 -- name: by_refs
 (SELECT t.value >> 12 AS pack, t.value & 4095 AS place FROM {each ints ?1}) AS j
 
--- The same by what `finding.names_of` makes of their ids.
+-- Jobs j as (pack, place), from ids encoded by `job_locks.names_of`.
 -- name: by_ids
 (SELECT p.pack, CAST(substr(t.value, 1, 4) AS integer) AS place
     FROM {each texts ?1} {beside callboard_packs p id = substr(t.value, 5)}
     WHERE CAST(substr(t.value, 1, 4) AS integer) < coalesce(p.jobs, 0)) AS j
 
--- Lock the runs that the jobs of the part $1 have in the table $2; if $3 is `skip`, only those that nobody holds.
+-- Locks the ranges in table $2 of the jobs from part $1. If $3 is `skip`, locked ranges are skipped.
 -- name: lock_runs
 SELECT x.pack, x.till FROM (
     SELECT DISTINCT r.pack, r.till FROM {part $1} {within $2 r j.pack} ORDER BY 1, 2) AS k
 {locking $2 $3}
 
--- Runs by their keys: see `cuts.grids`.
+-- Ranges by key: see `range_cuts.grids`.
 -- name: runs
 pack {ints ?1} AND till {ints ?2}
 
--- Where a job j is. One statement sees it in exactly one of the three tables.
+-- The batch and range of a job j. One statement sees the job in exactly one of the three tables.
 -- name: runs_of
 {beside callboard_packs p pack = j.pack}
 {within callboard_waits w j.pack}
 {within callboard_hands h j.pack}
 {within callboard_ends e CASE WHEN w.pack IS NULL AND h.pack IS NULL THEN j.pack END}
 
--- And what it has lived through.
+-- As `runs_of`, plus the job's row in lives.
 -- name: joins
 {part runs_of}
 {beside callboard_lives l pack = j.pack AND l.place = j.place}
 
--- The same without a search, where the column $1 of its run is known to be $2.
+-- As `joins` without a search, when column $1 of the range is known to be $2.
 -- name: joins_by
 {beside callboard_packs p pack = j.pack}
 {beside callboard_waits w pack = j.pack AND w.$1 = $2}
@@ -40,7 +40,7 @@ pack {ints ?1} AND till {ints ?2}
 {beside callboard_ends e pack = CASE WHEN w.pack IS NULL AND h.pack IS NULL THEN j.pack END AND e.$1 = $2}
 {beside callboard_lives l pack = j.pack AND l.place = j.place}
 
--- A JobRow, of those.
+-- A `JobRow`, from those joins.
 -- name: job
 p.pack, p.id, p.jobs, j.place, coalesce(w.first, h.first, e.first), coalesce(w.till, h.till, e.till),
 p.name, coalesce(h.queue, p.queue), p.priority, p.pushed_ms, p.due_ms, p.expires_ms, p.unique_key,
@@ -57,7 +57,7 @@ coalesce(h.assigned_ms, e.assigned_ms, l.assigned_ms),
 CASE WHEN h.hand IS NOT NULL THEN h.taken_ms WHEN e.pack IS NULL THEN l.taken_ms ELSE e.taken_ms END,
 CASE WHEN h.hand IS NOT NULL THEN h.started_ms WHEN e.pack IS NULL THEN l.started_ms ELSE e.started_ms END
 
--- What `records_of` takes, of the same. What jobs share comes with the first one that is asked for.
+-- The input of `records_of`, from those joins. Data shared by several jobs comes with the first one requested.
 -- name: record
 {part job}, CASE WHEN j.former IS NULL THEN p.bodies END, CASE WHEN coalesce(j.former, -1) < e.first THEN e.results END,
 e.results_first, e.results_till, e.results_until_ms,
@@ -67,11 +67,11 @@ CASE WHEN (l.flags & 4) <> 0 THEN (SELECT n.place FROM {part progress}) END, p.g
 -- name: progress
 callboard_notes n WHERE n.id = CASE WHEN p.jobs > 1 THEN {part counted_id} ELSE p.id END AND n.kind = 'progress'
 
--- Of a hand h.
+-- The node of an assignment h.
 -- name: node
 (SELECT s.node FROM callboard_sessions s WHERE s.session = h.session)
 
--- TakenColumns, of a hand h and the joins that follow.
+-- `TakenColumns`, from an assignment h and `taken_joins`.
 -- name: taken
 h.pack, p.id, p.name, h.queue, CASE WHEN p.jobs = 1 THEN p.bodies END, p.options, p.pushed_ms, p.unique_key,
 coalesce(l.attempts, 0), coalesce(l.losses, 0), coalesce(l.doubts, 0), coalesce(l.step, 0), coalesce(l.due_ms, p.due_ms),
@@ -81,27 +81,27 @@ l.error, p.jobs, p.gate IS NOT NULL, h.epoch, h.hand, h.first, h.till
 {beside callboard_packs p pack = h.pack}
 {beside callboard_lives l pack = h.pack AND l.place = h.first}
 
--- Of hands: all of them, which are no more than the pools' capacities.
+-- Matches all assignments, whose number is bounded by the pools' capacities.
 -- name: held
 session {among SELECT s.session FROM callboard_sessions s WHERE s.ended_ms IS NULL}
 
--- Packs by their ids in ?1.
+-- Batches by their ids in ?1.
 -- name: named
 pack {among SELECT p.pack FROM callboard_packs p WHERE p.id {texts ?1}}
 
--- A job that waits in w has not expired by ?3; with 0 none has.
+-- True if the waiting job w has not expired by ?3, or if ?3 is 0.
 -- name: alive
 (?3 = 0 OR (
     SELECT 1 FROM callboard_packs p WHERE p.pack = w.pack AND p.expires_ms <= ?3
         AND (SELECT 1 FROM callboard_lives l WHERE l.pack = p.pack AND l.place = w.first
             AND (l.step = 1 OR (l.flags & 8) <> 0)) IS NULL) IS NULL)
 
--- A `Chosen`, of a run w of a pack p.
+-- A `Chosen`, from a range w of a batch p.
 -- name: chosen
 p.pack, w.first, w.till, p.jobs, {part body_bytes}, p.unique_key, CASE WHEN p.unique_key IS NOT NULL THEN p.id END,
 CASE WHEN p.unique_key IS NOT NULL THEN p.options END, p.expires_ms IS NOT NULL, p.gate IS NOT NULL
 
--- A `Due`: what gives a run that is due in w its place among the ready ones. Only a sleeper (outcome 8) needs its history.
+-- A `Due`: the columns that rank a due range w among ready jobs. Only a sleeping job (outcome 8) needs its history.
 -- name: due
 SELECT w.pack, w.first, w.till, p.queue, p.priority, w.place, coalesce(l.losses, 0),
     (SELECT aging_ms FROM callboard_queues q WHERE q.queue = p.queue), w.line, p.expires_ms, p.pushed_ms,
@@ -111,7 +111,7 @@ SELECT w.pack, w.first, w.till, p.queue, p.priority, w.place, coalesce(l.losses,
 {beside callboard_packs p pack = w.pack}
 {beside callboard_lives l pack = w.pack AND l.place = w.first}
 
--- What prune needs of an end e.
+-- The columns of an ended range e that pruning needs.
 -- name: old
 SELECT e.finished_ms, e.pack, e.first, e.till, p.id, p.jobs, p.queue, l.flags
 
@@ -119,7 +119,7 @@ SELECT e.finished_ms, e.pack, e.first, e.till, p.id, p.jobs, p.queue, l.flags
 {beside callboard_packs p pack = e.pack}
 {beside callboard_lives l pack = e.pack AND l.place = e.first}
 
--- A hand h as an end that completed; its node, its places, when, and its results follow.
+-- Inserts an assignment h as completed. The statement appends the node, range, time and results.
 -- name: completed
 INSERT INTO callboard_ends (pack, state, epoch, hand, hand_place, outcome, assigned_ms, taken_ms, started_ms,
     node, first, till, finished_ms, results_until_ms, results_first, results_till, results)
@@ -133,42 +133,42 @@ ON CONFLICT (pack, place) DO UPDATE SET
     node = excluded.node, assigned_ms = excluded.assigned_ms, taken_ms = excluded.taken_ms,
     started_ms = excluded.started_ms
 
--- The job of a row x is of the queue ?1, or that is null.
+-- True if the job of row x is in queue ?1, or if ?1 is null.
 -- name: of_queue
 {any (SELECT p.queue FROM callboard_packs p WHERE p.pack = x.pack) ?1}
 
--- A job's state, unless it stands in a line.
+-- A job's state, unless it is in a wait list.
 -- name: stored
 CASE WHEN h.hand IS NULL THEN e.state WHEN h.taken_ms IS NULL THEN 2 ELSE 3 END
 
--- Jobs j, each with the place of the one before it in its pack.
+-- Jobs j, each with the index of the previous selected job of its batch.
 -- name: in_turn
 j.pack, j.place, lag(j.place) OVER (PARTITION BY j.pack ORDER BY j.place) AS former
 
--- The id of a job j of a pack p of many.
+-- The id of a job j in a multi-job batch p.
 -- name: counted_id
 substr(p.id, 1, 28) || printf('%04x', j.place)
 
--- Of each job of a pack p, on average.
+-- The average body size of the jobs in a batch p.
 -- name: body_bytes
 CASE WHEN p.jobs > 1 THEN length(p.bodies) / p.jobs - 2 ELSE length(p.bodies) END
 
--- A `HandRow`, of a hand h of a pack p.
+-- A `HandRow`, from an assignment h of a batch p.
 -- name: hand
 h.pack, h.first, h.till, p.id, p.jobs, h.epoch, h.hand, h.queue, p.options, h.plain
 
--- What the session ?1 is assigned of the queues ?2, each run with the bytes of those before it.
+-- The ranges of queues ?2 assigned to session ?1, each with the total bytes of those before it.
 -- name: placed
 (SELECT m.pack, m.till, m.hand, sum((m.till - m.first) * {part body_bytes}) OVER (ORDER BY m.epoch, m.hand, m.till)
         - (m.till - m.first) * {part body_bytes} AS ahead
     FROM callboard_hands m {by callboard_hands_session} {beside callboard_packs p pack = m.pack}
     WHERE m.session = ?1 AND m.taken_ms IS NULL AND m.queue {texts ?2}) AS placed
 
--- A run begins before the ref ?2. This leads to no index.
+-- True if a range starts before the ref ?2. Can't use an index.
 -- name: older
 pack * 4096 + first < ?2
 
--- Of a queue q.
+-- True if queue q has ready jobs.
 -- name: has_ready
 (SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
 
@@ -178,6 +178,6 @@ q.ready
 -- name: alone_line
 '/alone ' || q.queue
 
--- What a push reads of a queue. The last column is its standing order, where a leader waits that left one.
+-- The queue settings that a push reads. The last column is the direct dispatch target, if a waiting leader set one.
 -- name: queue
 queue, aging_ms, max_depth, NULL FROM callboard_queues

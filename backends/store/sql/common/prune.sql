@@ -41,7 +41,7 @@ GROUP BY session, queue HAVING sum(jobs) <> 0
 -- name: drop_zeros
 DELETE FROM callboard_held WHERE held = 0
 
--- The numbers of the packs that ended first and last.
+-- The numbers of the batches that ended first and last.
 -- name: span
 SELECT coalesce(
     (SELECT pack FROM callboard_ends {by callboard_ends_over} WHERE state = 4 ORDER BY finished_ms, pack LIMIT 1),
@@ -53,14 +53,14 @@ SELECT coalesce(
         WHERE state = 6 ORDER BY finished_ms DESC, pack DESC LIMIT 1),
     0)
 
--- The jobs of those of these packs of which some completed or were cancelled, and what they carry. `nullif` leads to no
--- other index.
+-- The job count and body size of those given batches that have completed or cancelled jobs. `nullif` rules out the
+-- state index.
 -- name: sample
 SELECT coalesce(sum(p.jobs), 0), coalesce(sum(length(p.bodies)), 0) FROM callboard_packs p
 WHERE p.pack {ints ?} AND (
     SELECT 1 FROM callboard_ends e WHERE e.pack = p.pack AND nullif(e.state, 0) IN (4, 6) LIMIT 1) IS NOT NULL
 
--- Behind a place in their order.
+-- Ended ranges after a position, by end time.
 -- name: carrying
 SELECT e.finished_ms, e.pack, e.till, e.first, p.jobs, length(p.bodies) FROM (
     SELECT pack, first, till, finished_ms FROM callboard_ends {by callboard_ends_over}
@@ -68,7 +68,7 @@ SELECT e.finished_ms, e.pack, e.till, e.first, p.jobs, length(p.bodies) FROM (
     ORDER BY finished_ms, pack, till LIMIT ?5 {lock skip}) AS e
 {beside callboard_packs p pack = e.pack}
 
--- Who has locked a pack of many asks: whether it has a run left, and whether jobs with its head were pushed one by one.
+-- For a locked multi-job batch: whether it has a range left, and whether jobs with its head were pushed one by one.
 -- name: in_use
 SELECT (SELECT min(till) FROM callboard_waits {by callboard_waits_pack} WHERE pack = ?1) IS NOT NULL
         OR (SELECT min(till) FROM callboard_hands WHERE pack = ?1) IS NOT NULL

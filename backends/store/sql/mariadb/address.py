@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 _TITLES: Final = {"mariadb": "MariaDB", "mysql": "MySQL"}
-"""By scheme. Either scheme works with either server."""
+"""Server names by scheme. Either scheme works with either server."""
 PORT: Final = 3306
 _FILES: Final = ("ssl_ca", "ssl_cert", "ssl_key")
 _OPTIONS: Final = (*_FILES, "ssl_mode", "socket")
@@ -25,13 +25,13 @@ _NAME_MAX: Final = 64
 
 
 class MariadbAddress(NamedTuple):
-    """Where a database is, and how to get in.
+    """A database's location and credentials.
 
     Attributes:
-        socket: a Unix socket, which goes before host and port; empty: none.
-        ssl_mode: disabled; preferred (encrypted where the server can, by PyMySQL 1.2 and later), the default; required;
-            verify_ca; verify_identity (the certificate names the host, too), the default where ssl_ca is given.
-        login: has user and password as they are now.
+        socket: A Unix socket, which takes precedence over host and port. Empty if there is none.
+        ssl_mode: One of disabled; preferred (the default: encrypted if the server supports it, with PyMySQL 1.2 or
+            later); required; verify_ca; verify_identity (also checks the host name; the default with `ssl_ca`).
+        login: The source of the current user and password.
     """
 
     host: str
@@ -47,25 +47,25 @@ class MariadbAddress(NamedTuple):
     scheme: str = "mariadb"
 
     def __repr__(self) -> str:
-        """Without the password."""
+        """Show the address without the password."""
         return f"MariadbAddress({self.name})"
 
     @property
     def name(self) -> str:
-        """For messages: no password in it."""
+        """The address for messages, without the password."""
         place = self.socket or f"{f'[{self.host}]' if ':' in self.host else self.host}:{self.port}"
         return f"{self.scheme}://{self.user}@{place}/{self.database}"
 
     @property
     def password(self) -> str:
-        """As it is now."""
+        """The current password."""
         return unquote(urlsplit(self.login.address).password or "")
 
     def arguments(self) -> dict[str, Any]:
-        """What the driver's `connect` needs.
+        """Return the arguments for the driver's `connect`.
 
         Raises:
-            StoreUnavailable: Raised when a certificate's file can't be read.
+            StoreUnavailable: A certificate file can't be read.
         """
         where: dict[str, Any] = {"unix_socket": self.socket} if self.socket else {"host": self.host, "port": self.port}
         user = unquote(urlsplit(self.login.address).username or "")
@@ -95,11 +95,11 @@ def _no_passphrase() -> str:
 
 
 def parse_address(url: str) -> MariadbAddress:
-    """The parts of an address. No message shows its password.
+    """Parse an address. Error messages never include its password.
 
     Raises:
-        InvalidArgument: Raised when a part is missing, or can't be what it is.
-        UnknownOption: Raised when it has an option that is none of ours.
+        InvalidArgument: A part is missing or invalid.
+        UnknownOption: It has an unknown option.
     """
     scheme = "mysql" if url.startswith("mysql:") else "mariadb"
     title = _TITLES[scheme]

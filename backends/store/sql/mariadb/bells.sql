@@ -1,5 +1,5 @@
--- Run after a commit: whoever commits before the leader looks is seen by it, whoever commits later sees that it waits.
--- A plain SELECT, for in a compound statement it would wait for rows that others have locked.
+-- Runs after a commit. The leader sees any commit before its own check, and any later committer sees that it waits.
+-- A plain SELECT, because inside a compound statement it would wait for locked rows.
 -- name: wake
 SELECT 1 FROM callboard_bell b
 WHERE b.one = 1 AND b.waiting = 1 AND (
@@ -28,10 +28,10 @@ DELETE FROM callboard_bells WHERE rung_s < unix_timestamp() - ?
 -- name: drop_all
 DELETE FROM callboard_bells
 
--- The server looks by itself, ?4 times, with ?5 seconds before each, until one of the topics ?1 is rung by another than
--- ?3 (?2 are the rings that are known). Each ?7 looks it sees what callers' own transactions have pushed, and ends when
--- that is not ?6 any more (NULL: nobody asks). It counts its looks, for its clock may be set, and sleeps in a statement
--- of its own, for what a statement reads is locked while it lasts.
+-- Polls on the server ?4 times, sleeping ?5 seconds before each, until a sender other than ?3 notifies one of the
+-- topics ?1 (?2 are the known notifications). Every ?7 polls it counts the jobs pushed in callers' own transactions,
+-- and ends if that differs from ?6 (NULL disables this). It counts polls because the clock may be changed. The sleep is
+-- a separate statement because a statement locks what it reads while it runs.
 -- name: wait
 BEGIN NOT ATOMIC
     DECLARE v_callers BIGINT DEFAULT ?6;

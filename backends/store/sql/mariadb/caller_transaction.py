@@ -1,4 +1,4 @@
-"""A caller's own connection to the database of a MariaDB or MySQL store."""
+"""Transactional enqueue on a caller's MariaDB or MySQL connection."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _DRIVERS: Final = {"pymysql": "pymysql.cursors", "MySQLdb": "MySQLdb.cursors"}
 
 
 def send(connection: LoopConnection, text: str) -> Rows:
-    """Run a text without places."""
+    """Run SQL without placeholders on an async connection."""
     cursors: Any = import_module(CURSORS[connection.driver])
 
     async def run() -> Rows:
@@ -35,40 +35,37 @@ def send(connection: LoopConnection, text: str) -> Rows:
 
 
 class CallerConnection:
-    """It runs the dialect's statements one by one, whatever the caller made of its rows; see the protocol."""
+    """A `Connection` on the caller's connection. It runs statements one by one, and ignores custom row types."""
 
     def __init__(self, raw: Any) -> None:
-        """Run on this one: PyMySQL's or mysqlclient's."""
+        """Wrap a PyMySQL or mysqlclient connection."""
         self._raw = raw
         cursors: Any = import_module(_DRIVERS[_driver_of(raw)])
         self._cursor = raw.cursor(cursors.Cursor)
 
     def run(self, text: str, values: Sequence[object] = (), /) -> Rows:
-        """Run a statement; what its last part gave. No value has a semicolon in it: see `literals`."""
+        """Run a statement and return its last part's result. Values never contain a semicolon; see `literals`."""
         return [self.send(part) for part in statement(text).filled(values).split(";")][-1]
 
     def do(self, text: str, values: Sequence[object] = (), /) -> None:
-        """The same, for what nobody needs an answer of."""
         self.run(text, values)
 
     def ask(self, text: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """The same, and its rows go to `sink`."""
         sink(self.run(text, values).fetchall())
 
     def many(self, text: str, rows: Sequence[tuple[object, ...]], /) -> int:
-        """Run a statement over rows."""
         return sum(self.send(part).rowcount for part in statement(text).for_rows(rows, MESSAGE_CHARS)) if rows else 0
 
     def later(self, text: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """Not here: nobody tells us of the caller's commit."""
+        """Do nothing, because the caller's commit can't be observed."""
 
     def begins_by_itself(self) -> bool:
-        """Whether the driver knows that each statement is part of a transaction."""
+        """Return True if the driver knows that autocommit is off."""
         return not self._raw.get_autocommit()
 
     def join(self) -> None:
         """Set a savepoint. Raises InvalidArgument if the connection is in no transaction."""
-        self.send("SAVEPOINT callboard_push")  # never released: the next one of its name takes its place
+        self.send("SAVEPOINT callboard_push")  # never released: the next one of this name replaces it
         if self.begins_by_itself():
             return
         try:
@@ -84,25 +81,24 @@ class CallerConnection:
         self.send("ROLLBACK TO SAVEPOINT callboard_push")
 
     def send(self, text: str) -> Rows:
-        """Run a text without places."""
+        """Run SQL without placeholders."""
         self._cursor.execute(text)
         rows = list(self._cursor.fetchall()) if self._cursor.description else []
         return Rows(len(rows) if self._cursor.description else self._cursor.rowcount, rows, self._cursor.lastrowid or 0)
 
 
 class LoopCaller(CallerConnection):
-    """The same on a connection that belongs to an event loop."""
+    """A `CallerConnection` for asyncio drivers."""
 
     def __init__(self, connection: LoopConnection) -> None:
-        """Run on this one."""
+        """Wrap an async connection."""
         self._connection = connection
 
     def begins_by_itself(self) -> bool:
-        """The server is asked."""
+        """Return False, so that `join` asks the server."""
         return False
 
     def send(self, text: str) -> Rows:
-        """Run a text without places."""
         return send(self._connection, text)
 
 
@@ -115,7 +111,7 @@ def _caller_of(given: object) -> CallerConnection:
 
 
 def _driver_of(one: object) -> str:
-    """PyMySQL or mysqlclient; "" where it is none of their connections."""
+    """Return the package name of a PyMySQL or mysqlclient connection, or "" for anything else."""
     for kind in type(one).__mro__:
         driver = kind.__module__.partition(".")[0]
         if driver in _DRIVERS and kind.__name__ == "Connection":
@@ -125,11 +121,10 @@ def _driver_of(one: object) -> str:
 
 @contextmanager
 def visit(given: object, name: str) -> Generator[CallerConnection]:
-    """The caller's transaction; what we did in it is undone where an error comes out.
+    """Join the caller's transaction within a savepoint, which is rolled back on any error.
 
     Raises:
-        InvalidArgument: Raised when it is no connection of PyMySQL's or mysqlclient's, or is in no transaction and
-            begins none by itself.
+        InvalidArgument: `given` is not a supported driver's connection, or is in autocommit mode with no transaction.
     """
     caller = _caller_of(given)
     try:
@@ -137,7 +132,7 @@ def visit(given: object, name: str) -> Generator[CallerConnection]:
         try:
             yield caller
         except BaseException:
-            with suppress(Exception):  # a deadlock has undone all of it
+            with suppress(Exception):  # a deadlock has already rolled back the whole transaction
                 caller.undo()
             raise
     except Exception as error:

@@ -1,4 +1,4 @@
--- Each is a join: by a list of whole keys, a DELETE reads a small table whole, past rows that others have locked.
+-- These use joins: given a list of keys, a DELETE scans a small table and waits for unrelated locked rows.
 -- name: leave_waits
 DELETE x FROM {part grid} STRAIGHT_JOIN callboard_waits x {by PRIMARY} ON x.pack = k.pack AND x.till = k.place
 

@@ -1,4 +1,4 @@
-"""Jobs that pushes gave to a pool: rings have no room for them here, so each ring is one read."""
+"""Fetching of directly dispatched jobs. Notifications have no payload here, so each one triggers a read."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ _LOG: Final = logging.getLogger(__name__)
 
 
 class DispatchedJobs:
-    """Who hears of one pool's jobs. The numbers of hands grow with each commit: what is after the last seen is new."""
+    """The receiver of one pool's jobs. Assignment numbers grow in commit order, so any above the last seen are new."""
 
     def __init__(
         self, read: Callable[[Call], list[Any]], session: SessionId, pool: str, callback: Callable[[TakenJob], None]
     ) -> None:
-        """Begin with what is given from now on; read: runs a statement, and gives its rows."""
+        """Start with the jobs dispatched from now on. `read` runs a statement and returns its rows."""
         self._read = read
         self._session = session
         self._pool = pool
         self._callback = callback
         self._lock = threading.Lock()
         self._last: int | None = None
-        with suppress(QueueError):  # what is given until the first ring heals then, as after any ring that is lost
+        with suppress(QueueError):  # jobs up to the first notification are then recovered as if it were lost
             self._last = self._last_hand()
 
     def fetch(self) -> None:
-        """At a ring, from any of the bells' threads."""
+        """Read and deliver the new jobs. Called at each notification, from any notifier thread."""
         with self._lock:
             try:
                 if self._last is None:

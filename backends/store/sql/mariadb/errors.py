@@ -13,7 +13,7 @@ from callboard.core.errors import QueueError, StoreError, StoreReset, StoreUnava
 _NO_PASSWORD: Final = 1698
 _KILLED: Final = 1927
 _SHUTDOWN: Final = 1053
-_AFTER_GONE: Final = 4031  # MySQL's and newer MariaDB's word for a connection that idled too long
+_AFTER_GONE: Final = 4031  # the idle timeout of MySQL and newer MariaDB
 _PASSWORD_EXPIRED: Final = (1820, 1862)
 _OFFLINE: Final = 3032
 _NOT_REPLICATED: Final = 3100
@@ -24,7 +24,7 @@ _GONE: Final = frozenset({
     CR.CR_SERVER_LOST_EXTENDED, CR.CR_UNKNOWN_HOST, CR.CR_COMMANDS_OUT_OF_SYNC, _KILLED, _SHUTDOWN, _AFTER_GONE,
 })
 _IN_THE_WAY: Final = frozenset({
-    ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD, ER.DUP_ENTRY,  # the last: somebody was first to take a key
+    ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD, ER.DUP_ENTRY,  # the last: a lost race for a key
 })
 _MEANS: Final = {
     **dict.fromkeys((ER.ACCESS_DENIED_ERROR, _NO_PASSWORD),
@@ -62,13 +62,13 @@ _DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_
 
 
 def code_of(error: BaseException) -> int:
-    """The number of an error; 0 where it has none."""
+    """Return the error's code, or 0 if it has none."""
     code = error.args[0] if error.args else 0
     return code if isinstance(code, int) else 0
 
 
 def is_gone(error: BaseException) -> bool:
-    """The connection is of no use any more, and nothing is known of the last statement."""
+    """Return True if the connection is lost and the last statement's outcome is unknown."""
     if isinstance(error, err.InterfaceError):
         return True
     if isinstance(error, err.MySQLError):
@@ -77,17 +77,17 @@ def is_gone(error: BaseException) -> bool:
 
 
 def is_refused(error: BaseException) -> bool:
-    """The server does not accept user and password."""
+    """Return True if the server rejected the user or password."""
     return code_of(error) in {ER.ACCESS_DENIED_ERROR, _NO_PASSWORD}
 
 
 def is_elsewhere(error: BaseException) -> bool:
-    """This server takes no writes, or is cut off. A new connection may lead to the one that serves now."""
+    """Return True if the server is read-only or partitioned. A new connection may reach the current primary."""
     return code_of(error) in {*_READ_ONLY, _NOT_REPLICATED, ER.UNKNOWN_COM_ERROR}
 
 
-def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 - an error each
-    """The error to raise instead: Clash, StoreUnavailable, StoreReset or StoreError; says what to do about it."""
+def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 - one return per kind of error
+    """Convert a driver error to Clash, StoreUnavailable, StoreReset or StoreError, with a remedy in the message."""
     code = code_of(error)
     what, said = f"job store {name}", str(error.args[-1] if error.args else error)
     if code in _IN_THE_WAY:

@@ -1,4 +1,4 @@
--- Found first and locked then, by the primary key: the way there leads past runs that other sessions have locked.
+-- Finds the rows first and then locks them by primary key, because the search passes ranges locked by other sessions.
 -- name: hands
 SELECT {part hand} FROM (
     SELECT x.pack, x.first, x.till, x.epoch, x.hand, x.queue, x.plain

@@ -9,11 +9,11 @@ SELECT queue, sum(held) FROM callboard_held WHERE session = ? GROUP BY queue
 -- name: lock_sessions
 SELECT session FROM callboard_sessions {by PRIMARY} WHERE session {ints ?} ORDER BY session FOR UPDATE
 
--- Not shared: who finds nothing to give notes that in these rows.
+-- An exclusive lock, because a leader that finds nothing to assign updates these rows.
 -- name: lock_queues
 SELECT queue FROM callboard_queues {by PRIMARY} WHERE queue {texts ?} ORDER BY queue FOR UPDATE
 
--- A lock finds the newest rows, and packs are read as they were at the first look: one that is younger is left out.
+-- The locking read sees the newest rows, but packs is read from a snapshot, so a newer batch is skipped.
 -- name: choose
 SELECT {part chosen} FROM (
     SELECT place, pack, first, till FROM callboard_waits w {by callboard_waits_line} WHERE line = ?1 AND {part alive}
@@ -21,7 +21,7 @@ SELECT {part chosen} FROM (
 STRAIGHT_JOIN callboard_packs p {by PRIMARY} ON p.pack = w.pack
 ORDER BY w.place, w.pack, w.till
 
--- Until the commit nobody else draws numbers: LAST_INSERT_ID is where they stood before. ?8 runs, each a row of ?9.
+-- Locks the counter until the commit; LAST_INSERT_ID is its previous value. ?9 has one row for each of the ?8 ranges.
 -- name: hold
 UPDATE callboard_tokens SET seq = last_insert_id(seq) + ?8 WHERE one = 1;
 INSERT INTO callboard_hands (session, queue, pool, epoch, assigned_ms, taken_ms, alone, hand, pack, first, till, plain)

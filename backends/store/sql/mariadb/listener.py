@@ -26,37 +26,37 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 LOOKS_S: Final = 0.02
-"""Between two looks of the server's own while nothing rings."""
+"""The interval of server-side polls while there are no notifications."""
 _CALLERS_S: Final = 0.1
-"""The same for what callers' own transactions pushed."""
+"""The interval of polls for jobs pushed in callers' own transactions."""
 _WAIT_S: Final = 5.0
 _ANSWER_S: Final = 15.0
-"""A server that is so busy that its looks take as long as its pauses answers after twice the time."""
+"""The reply timeout. A busy server whose polls take as long as its pauses replies after twice `_WAIT_S`."""
 _POLLS_S: Final = 60.0
-"""How long we ask instead, after the server could not wait."""
+"""The time for which the client polls after a server-side wait failed."""
 _PAUSE_MIN_S: Final = 0.1
 _PAUSE_MAX_S: Final = 5.0
 _JOIN_S: Final = 2.0
 _TOPIC_CHARS: Final = 64  # as wide as the column
 _PATIENCE: Final = f"SET SESSION max_statement_time = {_ANSWER_S:g}, long_query_time = 31536000"
-"""It may last, and is no slow query: it sleeps."""
+"""Session settings that let the sleeping statement run long and keep it out of the slow query log."""
 
 
 class Listener:
-    """Hears what others ring, on a connection of its own, and calls back who listens here."""
+    """The receiver of other processes' notifications. It has its own connection and calls the local subscribers."""
 
     def __init__(
         self, connect: Callable[[float], Raw], statements: Mapping[str, str], here: Notifier, sender: str, *,
         callers: bool
     ) -> None:
-        """Hear nothing yet.
+        """Set up the listener without starting it.
 
         Args:
-            connect: opens a connection whose answers may take so many seconds.
-            statements: the dialect's.
-            here: who listens in this process.
-            sender: who rings from here, and has told those who listen here.
-            callers: whether to look for what callers' own transactions pushed: their commits ring nobody.
+            connect: Opens a connection with the given read timeout in seconds.
+            statements: The dialect's statements.
+            here: This process's subscribers.
+            sender: The local sender's id. Its notifications are already delivered locally.
+            callers: If True, poll for jobs pushed in callers' own transactions, whose commits do not notify.
         """
         self._connect = connect
         self._statements = statements
@@ -75,53 +75,53 @@ class Listener:
         self.hears = False
 
     def start(self) -> None:
-        """Begin to hear; harmless when repeated."""
+        """Start the thread. Idempotent."""
         with self._changed:
             if self._thread is None and not self._closed:
                 self._thread = started(self._run, "callboard-listen")
 
     @property
     def started(self) -> bool:
-        """Whether anybody has listened."""
+        """True once the thread has been started."""
         return self._thread is not None
 
     def new(self) -> list[str]:
-        """Topics that are listened to, and not known yet."""
+        """Return the subscribed topics that have no baseline yet."""
         topics = self._here.topics()
         with self._changed:
             return sorted(topics - self._seen.keys())
 
     def know(self, topics: Collection[str], rows: Sequence[Any]) -> None:
-        """What was rung last: from now on, another ring is heard."""
+        """Record the topics' latest notifications as the baseline for detecting new ones."""
         found = {key: rung for key, rung, _ in rows}
         with self._changed:
-            for topic in self._here.topics().intersection(topics):  # who did not wait for this may have left meanwhile
+            for topic in self._here.topics().intersection(topics):  # a subscriber may have left meanwhile
                 self._seen.setdefault(topic, found.get(key_of(topic), 0))
             self._changed.notify_all()
 
     def forget(self, topic: str) -> None:
-        """One listener less."""
+        """Drop the topic's baseline if it has no subscribers left."""
         with self._changed:
             if topic not in self._here.topics():
                 self._seen.pop(topic, None)
 
     def wait_for(self, topic: str, wait_s: float) -> None:
-        """Until rings of this topic are heard, or can't be."""
+        """Wait until the topic is being watched, or until that has failed."""
         with self._changed:
             self._changed.wait_for(lambda: topic in self._seen or self._deaf or self._closed, wait_s)
 
     def stir(self) -> None:
-        """Something goes on: look more often for a while."""
+        """Record activity, which speeds up polling for a while."""
         self._lively_s = time.monotonic()
 
     def end(self) -> None:
-        """Hear no more, as soon as the statement under way ends."""
+        """Stop listening once the current statement ends."""
         with self._changed:
             self._closed = True
             self._changed.notify_all()
 
     def join(self) -> None:
-        """Wait until the thread has ended; hang up where the server does not answer."""
+        """Wait for the thread to end, and disconnect if the server does not reply."""
         thread = self._thread
         if thread is None or thread is threading.current_thread():
             return
@@ -146,7 +146,7 @@ class Listener:
             self.hears = False
             pause_s = _PAUSE_MIN_S if time.monotonic() - begun_s > _PAUSE_MAX_S else min(pause_s * 2, _PAUSE_MAX_S)
             with self._changed:
-                self._deaf = True  # whoever waits for it polls
+                self._deaf = True  # subscribers fall back to polling
                 self._changed.notify_all()
                 self._changed.wait_for(lambda: self._closed, pause_s)
 
@@ -193,13 +193,13 @@ class Listener:
         return [*self._here.topics(), self.own]
 
     def _look(self, connection: MariadbConnection) -> None:
-        """Ask what was rung."""
+        """Poll once for notifications."""
         topics = self._listened()
         keys = Many(key_of(topic) for topic in topics)
         self._hear(topics, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
 
     def _wait(self, connection: MariadbConnection) -> bool:
-        """Have the server wait for a ring. Returns False where it can't."""
+        """Wait for a notification on the server. Return False if the server can't do that."""
         topics = self._listened()
         with self._changed:
             known = Many({0, *self._seen.values()})
@@ -212,7 +212,7 @@ class Listener:
             rows = connection.block(self._statements["bells.wait"], values)
         except (MySQLError, OSError) as error:
             self._polls_until_s = time.monotonic() + _POLLS_S
-            if is_gone(error):  # perhaps by a proxy that ends what lasts
+            if is_gone(error):  # perhaps a proxy ends long statements
                 raise
             _LOG.debug("the server can't wait for bells, they are looked for: %s", error)
             return False
@@ -221,7 +221,7 @@ class Listener:
         return True
 
     def _hear(self, topics: Sequence[str], rows: Sequence[Any]) -> None:
-        """What was found of these topics: tell who listens to those that others have rung since the last time."""
+        """Call the subscribers of the topics that other senders have notified since the last poll."""
         found = {key: (rung, sender) for key, rung, sender in rows}
         heard: list[str] = []
         with self._changed:
@@ -233,7 +233,7 @@ class Listener:
                 if topic in listened:
                     self._seen[topic] = rung
                 if missed or (before not in (None, rung) and rung and sender != self._sender):
-                    heard.append(topic)  # if missed: it may have been rung while nobody listened
+                    heard.append(topic)  # if missed: it may have been notified while disconnected
             self._changed.notify_all()
         if heard:
             self.stir()
@@ -241,7 +241,7 @@ class Listener:
             self._here.ring(topic)
 
     def _heed(self, callers: int | None) -> None:
-        """What callers' own transactions have pushed since pruning counted it elsewhere."""
+        """Notify the leader if the count of jobs pushed in callers' transactions has changed. Pruning resets it."""
         before, self._callers = self._callers, callers
         if callers and callers != before:
             self.stir()
@@ -250,7 +250,7 @@ class Listener:
 
 
 def key_of(topic: str) -> str:
-    """The topic's name in the table: of a long one, a digest."""
+    """Return the topic's key in the table, which is a digest if the topic is long."""
     if len(topic) <= _TOPIC_CHARS:
         return topic
     return f"#{sha256(topic.encode()).hexdigest()[: _TOPIC_CHARS - 1]}"

@@ -1,6 +1,6 @@
-"""Values in the text of statements, for the driver has no parameters of the protocol's own.
+"""SQL literals for statement parameters, because the driver has no server-side parameter binding.
 
-No value can end its literal, whatever the session's sql_mode is: text that is not plain goes as hexadecimal digits.
+No value can escape its literal under any sql_mode: text with special characters is written in hexadecimal.
 """
 
 from __future__ import annotations
@@ -24,35 +24,35 @@ _VALUES: Final = re.compile(r"(INSERT .*\bVALUES )(\([^()]*\))(.*)", re.DOTALL)
 
 
 class Many(tuple[object, ...]):
-    """Values that are one in a statement: `IN ?`, or a row of `VALUES`."""
+    """A parenthesised list of values, for `IN ?` or a row of `VALUES`."""
 
     __slots__ = ()
 
 
 class Written(str):
-    """SQL already."""
+    """SQL text that is inserted verbatim."""
 
     __slots__ = ()
 
 
 class Listed(tuple[object, ...]):
-    """The same without parentheses."""
+    """A list of values without parentheses."""
 
     __slots__ = ()
 
 
 def literal(value: object) -> str:
-    """The value as SQL.
+    """Return the value as a SQL literal.
 
     Raises:
-        InvalidArgument: Raised when MariaDB can't keep it.
+        InvalidArgument: The server can't store the value.
     """
     write = _WRITERS.get(type(value))
     if write is not None:
         return str(write(value))
     if isinstance(value, Written):
         return str(value)
-    for kind, write_kind in _WRITERS.items():  # an IntEnum, say
+    for kind, write_kind in _WRITERS.items():  # a subclass, such as an IntEnum
         if isinstance(value, kind):
             return str(write_kind(value))
     raise InvalidArgument(f"{quoted(value)} can't be stored")
@@ -73,7 +73,7 @@ def _float(value: Any) -> str:
 def _many(values: Any) -> str:
     if not values:
         return "(NULL)"
-    get = _WRITERS.get  # once a value of each row that is pushed
+    get = _WRITERS.get  # hot path: used for each value of each pushed row
     return f"({','.join([write(value) if (write := get(type(value))) else literal(value) for value in values])})"
 
 
@@ -97,12 +97,12 @@ _WRITERS: Final[dict[type, Any]] = {
 
 
 class Statement:
-    """A statement with the places of its values."""
+    """A statement, split at its placeholders."""
 
     __slots__ = ("_numbered", "_order", "_parts", "_rows")
 
     def __init__(self, text: str) -> None:
-        """Find the places: `?`, or `?1`, `?2` where one is used twice."""
+        """Parse the placeholders: `?`, or `?1`, `?2` if one is used twice."""
         self._parts = tuple(_VALUE.split(text)[::2])
         numbers = _VALUE.findall(text)
         self._order = tuple(int(number) - 1 if number else place for place, number in enumerate(numbers))
@@ -112,7 +112,7 @@ class Statement:
         self._rows = (found[1], Statement(found[2]), found[3]) if found is not None and whole else None
 
     def filled(self, values: Sequence[object]) -> str:
-        """With values."""
+        """Return the SQL with the values filled in."""
         if len(values) != len(self._order) and not self._numbered:
             raise ValueError(f"{len(values)} values for {len(self._order)} places")
         literals = [literal(value) for value in values]
@@ -120,11 +120,11 @@ class Statement:
         return parts[0] + "".join([literals[place] + parts[at] for at, place in enumerate(self._order, 1)])
 
     def for_rows(self, rows: Sequence[tuple[object, ...]], max_chars: int) -> list[str]:
-        """Texts that together do the same as one for each row, in fewer statements where it has a row of VALUES.
+        """Return SQL that runs the statement for each row, merged into multi-row INSERTs where possible.
 
         Args:
-            rows: values of each row.
-            max_chars: of each text, unless one row needs more.
+            rows: The values of each row.
+            max_chars: The maximum length of each text, unless one row needs more.
         """
         if self._rows is not None:
             head, values, tail = self._rows
@@ -133,7 +133,7 @@ class Statement:
 
 
 def _chunks(texts: Sequence[str], glue: str, max_chars: int) -> list[str]:
-    """Joined, in as few as fit."""
+    """Join texts into as few chunks as `max_chars` allows."""
     found: list[str] = []
     begin = chars = 0
     for place, text in enumerate(texts):
@@ -146,11 +146,11 @@ def _chunks(texts: Sequence[str], glue: str, max_chars: int) -> list[str]:
 
 
 def joined(texts: Sequence[str], max_chars: int) -> list[str]:
-    """Statements that go together in one message each."""
+    """Join statements into messages."""
     return _chunks(texts, ";", max_chars) if texts else []
 
 
 @lru_cache(maxsize=1024)
 def statement(text: str) -> Statement:
-    """Read once."""
+    """Parse a statement, with caching."""
     return Statement(text)

@@ -2,7 +2,7 @@
 UPDATE callboard_sessions {by PRIMARY} SET counter = counter + 1 WHERE session = ?1 AND ended_ms IS NULL;
 SELECT node FROM callboard_sessions WHERE session = ?1 AND ended_ms IS NULL
 
--- Of a row that is there nothing is locked: INSERT IGNORE alone would share it, and who then changes it deadlocks.
+-- Does not lock an existing row. INSERT IGNORE alone would take a shared lock, and a later update could deadlock.
 -- name: know_queue
 INSERT IGNORE INTO callboard_queues (queue)
 SELECT ?1 FROM dual WHERE NOT EXISTS (SELECT 1 FROM callboard_queues WHERE queue = ?1)
@@ -10,7 +10,7 @@ SELECT ?1 FROM dual WHERE NOT EXISTS (SELECT 1 FROM callboard_queues WHERE queue
 -- name: live_of_node
 SELECT session, boot_id, host, pid, ttl_s FROM callboard_sessions WHERE live_node = ? FOR UPDATE
 
--- A hand that another act held meanwhile is looked at again once it is ours: so its state stands outside, too.
+-- A row is rechecked after a lock wait, so the conditions on its state are repeated in the locking query.
 -- name: assigned_jobs
 SELECT {part taken}, {part body_bytes} FROM (
     SELECT own.pack, own.first, own.till, own.queue, own.epoch, own.hand FROM {part placed}

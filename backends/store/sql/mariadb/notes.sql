@@ -1,4 +1,4 @@
--- Each names its index: a way through the other one would wait for rows that others have locked.
+-- Each statement forces its index, because the other index would make it wait for unrelated locked rows.
 -- name: these
 SELECT id, version, line, place, data FROM callboard_notes {by PRIMARY} WHERE kind = ? AND id {texts ?}
 

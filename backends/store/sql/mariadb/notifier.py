@@ -1,4 +1,4 @@
-"""Bells between nodes: a table of topics, whose rings the server waits for; on one machine also sockets."""
+"""Notifications between nodes, through a polled table of topics and, on one machine, also through sockets."""
 
 from __future__ import annotations
 
@@ -32,33 +32,32 @@ _LOG: Final = logging.getLogger(__name__)
 _PAUSE_MIN_S: Final = 0.1
 _PAUSE_MAX_S: Final = 5.0
 _KEEP_S: Final = 20
-"""How old a ring may be when it is heard. The table holds some 46,000, and each awaited job that ends is one."""
+"""The retention of a notification. The table holds about 46,000, and each awaited job that ends adds one."""
 _TIDY_S: Final = 5.0
 _NOW: Final = Written("unix_timestamp()")
 _REST_S: Final = 10.0
-"""After so long without a ring the connection for them is closed: it would count against the server's limit."""
+"""The idle time after which the sending connection is closed, because it counts against the server's limit."""
 
 
 class MariadbNotifier:
-    """Who listens here is rung by every client of the same store; nobody but a slow poll makes up for a lost ring.
+    """Notifications between all clients of a store. Only slow polling makes up for a lost one.
 
-    One thread hears (`Listener`), one rings, each on a connection of its own: what was rung while the server waits for
-    a
-    ring can't be said on the same one.
+    One thread receives (`Listener`) and one sends. Each has its own connection, because nothing can be sent on one
+    while the server waits on it.
     """
 
     def __init__(
         self, connect: Callable[[float], Raw], statements: Mapping[str, str], subject: str, wait_s: float, *,
         callers: bool = False,
     ) -> None:
-        """Connect nothing yet: that is done with the first listener or ring.
+        """Set up the notifier, which connects at the first subscription or notification.
 
         Args:
-            connect: opens a connection whose answers may take so many seconds.
-            statements: the dialect's.
-            subject: the same for all clients of the store.
-            wait_s: how long `listen` waits for the server; without an answer it hears as soon as there is one.
-            callers: whether the leader is rung for what callers' own transactions pushed.
+            connect: Opens a connection with the given read timeout in seconds.
+            statements: The dialect's statements.
+            subject: A name shared by all clients of the store.
+            wait_s: The time `listen` waits for the server. After that, listening starts in the background.
+            callers: If True, notify the leader of jobs pushed in callers' own transactions.
         """
         self._connect = connect
         self._statements = statements
@@ -72,7 +71,7 @@ class MariadbNotifier:
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        """In a child: the parent's threads are not here, and hear the child as somebody else."""
+        """Reset in a forked child, which lacks the parent's threads and needs its own sender id."""
         self._begin()
 
     def _begin(self) -> None:
@@ -83,10 +82,10 @@ class MariadbNotifier:
         self._thread: threading.Thread | None = None
 
     def listen(self, topic: str, callback: Callable[[], None]) -> Subscription:
-        """Call back at each ring of topic, until the handle is closed."""
+        """Call `callback` at each notification on `topic`, until the subscription is closed."""
         here = self._here.listen(topic, callback)
         near: Subscription | None = None
-        with suppress(StoreUnavailable):  # no safe directory for sockets: the table does it alone
+        with suppress(StoreUnavailable):  # no safe directory for sockets, so only the table is used
             near = self._near.listen(topic, callback)
         self._ears.start()
         with self._changed:
@@ -96,7 +95,7 @@ class MariadbNotifier:
         return _Handle(self, topic, here, near)
 
     def ring(self, topic: str) -> None:
-        """Wake who listens, here and on this machine at once and elsewhere soon. Never blocks, never raises."""
+        """Notify listeners on this machine now, and others in the background. Never blocks or raises."""
         self.ring_near(topic)
         with self._changed:
             if self._closed:
@@ -106,32 +105,32 @@ class MariadbNotifier:
             self._changed.notify_all()
 
     def ring_near(self, topic: str) -> None:
-        """Wake who listens here and on this machine."""
+        """Notify listeners in this process and on this machine."""
         self._near.ring(topic)
         self._here.ring(topic)
         self._ears.stir()
 
     def ringing(self, *topics: str) -> str:
-        """The statement that rings elsewhere, for who has a connection at hand."""
+        """Return the SQL that notifies other machines, for callers that already have a connection."""
         rows = Listed(Many((key_of(topic), secrets.randbits(63), "" if topic == self._ears.own else self._sender, _NOW))
                       for topic in sorted(topics, key=key_of))  # InnoDB locks them in this order
         return statement(self._statements["bells.ring"]).filled((rows,))
 
     def hears(self) -> bool:
-        """Whether the server tells of rings now."""
+        """Return True if notifications from the server are being received."""
         return self._ears.hears
 
     def forget(self, topic: str) -> None:
-        """One listener less."""
+        """Record that a subscription has closed."""
         self._ears.forget(topic)
 
     def close(self) -> None:
-        """Ring and listen no more."""
+        """Stop sending and receiving notifications."""
         self._ears.end()
         with self._changed:
             self._closed = True
             if self._ears.started:
-                self._to_ring.add(self._ears.own)  # the server need not wait any more
+                self._to_ring.add(self._ears.own)  # ends the server-side wait
             self._changed.notify_all()
             thread = self._thread
         if thread is not None and thread is not threading.current_thread():
@@ -152,7 +151,7 @@ class MariadbNotifier:
             try:
                 self._serve()
             except (MySQLError, OSError, QueueError) as error:
-                if self._served:  # the connection may have died while nobody used it
+                if self._served:  # the connection may have died while idle
                     pause_s = _PAUSE_MIN_S
                     continue
                 if not self._closed:
@@ -168,7 +167,7 @@ class MariadbNotifier:
                     return
 
     def _serve(self) -> None:
-        """Until nothing was to be rung for a while."""
+        """Send notifications until there have been none for `_REST_S`."""
         self._has_work_within(None)
         if self._closed and not self._to_ring:
             return
@@ -185,14 +184,14 @@ class MariadbNotifier:
                 raw.close()
 
     def _work_off(self, connection: MariadbConnection) -> None:
-        """Its names are its own: the thread that waits for more keeps no topic."""
+        """Handle the pending topics. This is a separate function so that the idle thread holds no reference to them."""
         new, to_ring = self._next()
         if new:
             keys = Many(key_of(topic) for topic in new)
             self._ears.know(new, connection.run(self._statements["bells.rung"], (keys,)).fetchall())
-            to_ring.append(self._ears.own)  # they listen to these, too, from then on
+            to_ring.append(self._ears.own)  # restart the listener's wait with the new topics
         if to_ring:
-            # what was rung just before the end, too: a leader that resigned
+            # Also while closing: a leader may just have resigned.
             self._send_or_keep(connection, to_ring)
 
     def _has_work(self) -> bool:
@@ -203,13 +202,13 @@ class MariadbNotifier:
             return self._changed.wait_for(self._has_work, wait_s)
 
     def _next(self) -> tuple[list[str], list[str]]:
-        """Topics that are new here, and those that are to be rung."""
+        """Return the newly subscribed topics, and take those to notify."""
         with self._changed:
             to_ring, self._to_ring = sorted(self._to_ring), set()
         return self._ears.new(), to_ring
 
     def _send_or_keep(self, connection: MariadbConnection, topics: Sequence[str]) -> None:
-        """A connection that nobody used may have died meanwhile: what was to be rung then waits for the next one."""
+        """Send notifications. If the connection has died, keep them for the next one."""
         try:
             self._send(connection, topics)
         except (MySQLError, OSError):
@@ -227,7 +226,7 @@ class MariadbNotifier:
         except MySQLError as error:
             if code_of(error) != ER.RECORD_FILE_FULL:
                 raise
-            connection.run(self._statements["bells.drop_all"])  # a full one refuses topics that it has, too
+            connection.run(self._statements["bells.drop_all"])  # a full table rejects even existing topics
             connection.send([ringing])
 
 
@@ -242,7 +241,7 @@ class _Handle:
         self._near = near
 
     def close(self) -> None:
-        """Stop calling back. Harmless when repeated."""
+        """Unsubscribe. Idempotent."""
         bells, self._bells = self._bells, None
         if bells is not None:
             self._here.close()

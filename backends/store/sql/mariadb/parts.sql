@@ -2,11 +2,11 @@
 {upsert attempts losses doubts step flags due_ms error history
     epoch hand hand_place outcome node assigned_ms taken_ms started_ms}
 
--- Of a queue q. For min() the server would read the whole line, and for EXISTS it may read all lines.
+-- True if queue q has ready jobs. With min() the server would read the whole wait list, with EXISTS perhaps all lists.
 -- name: has_ready
 (SELECT 1 FROM callboard_waits w {by callboard_waits_line} WHERE w.line = q.queue LIMIT 1) IS NOT NULL
 
--- Without a limit the order of a derived table counts for nothing.
+-- Without a LIMIT, the server ignores the ORDER BY of a derived table.
 -- name: all
 LIMIT 18446744073709551615
 
@@ -31,7 +31,7 @@ queue, aging_ms, max_depth,
     CASE WHEN standing IS NOT NULL THEN (SELECT q.standing FROM callboard_bell b WHERE b.one = 1 AND b.waiting = 1) END
 FROM callboard_queues q
 
--- Keys k: each of the packs ?1 at each of the places ?2.
+-- Keys k: the cross product of the batches ?1 and the indexes ?2.
 -- name: grid
 (SELECT t.value AS pack, places.value AS place
     FROM (SELECT t.value FROM {each ints ?2}) AS places STRAIGHT_JOIN {each ints ?1}) AS k

@@ -1,7 +1,7 @@
 -- name: totals
 SELECT coalesce(sum(finished), 0), coalesce(sum(failed), 0) FROM callboard_counts
 
--- What goes is chosen first, past rows that others have locked; then only that is touched.
+-- These select their rows first, skipping locked ones, and then touch only those.
 -- name: drop_results
 UPDATE (
     SELECT pack, till FROM callboard_ends {by callboard_ends_results}

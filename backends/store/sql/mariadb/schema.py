@@ -1,4 +1,4 @@
-"""Opening a database: look whether the server does, make its tables where it has none."""
+"""Opening a database: check the server's settings, and create the tables if they are missing."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
     from callboard.backends.store.sql.mariadb.connection import Raw
 
 PACKET_MIN_BYTES: Final = 8 << 20
-"""The server takes messages of at least this size: a job's body of 1 MiB is twice as long in a statement."""
+"""The minimum max_allowed_packet. A job body of 1 MiB doubles in size in a statement."""
 MIGRATION_TIMEOUT_S: Final = 3_600
-"""Large tables take their time."""
+"""The read timeout for schema changes, which are slow on large tables."""
 DENIED: Final = frozenset({ER.TABLEACCESS_DENIED_ERROR, ER.DBACCESS_DENIED_ERROR, ER.COLUMNACCESS_DENIED_ERROR,
                            ER.SPECIFIC_ACCESS_DENIED_ERROR})
 _SERVER: Final = (
@@ -37,12 +37,12 @@ _SERVER: Final = (
 
 
 class Server(NamedTuple):
-    """What matters of a server's settings.
+    """The server settings that matter to the store.
 
     Attributes:
-        packet_max_bytes: of one message.
-        unsynced: the variable by which commits return before they are on its disk; "" if they are durable.
-        galera: it is a node of a cluster that writes everywhere.
+        packet_max_bytes: The maximum message size.
+        unsynced: The variable that lets commits return before they are on disk, or "" if commits are durable.
+        galera: The server is a node of a multi-primary Galera cluster.
     """
 
     flavor: Flavor
@@ -53,18 +53,18 @@ class Server(NamedTuple):
 
 
 def prepare(address: MariadbAddress, wait_s: float, prefix: str = PREFIX) -> Server:
-    """Make the database a store, unless it is one; another process may be doing the same.
+    """Check the server and create missing tables. Safe to call from several processes at once.
 
     Args:
-        address: the database, which exists.
-        wait_s: how long to wait for another process that makes the tables.
-        prefix: what the tables' names begin with.
+        address: An existing database.
+        wait_s: The maximum wait for another process that is creating the tables.
+        prefix: The table name prefix.
 
     Raises:
-        StoreUnavailable: Raised when the server can't be reached, or does not do; the message says why.
-        SchemaTooOld: Raised when `callboard migrate` has to carry it over.
-        SchemaTooNew: Raised when a newer callboard migrated it.
-        StoreError: Raised when the tables are none of ours, or this user may not make them.
+        StoreUnavailable: The server is unreachable or unsuitable.
+        SchemaTooOld: The tables need `callboard migrate`.
+        SchemaTooNew: A newer callboard migrated the tables.
+        StoreError: The tables are not callboard's, or this user may not create them.
     """
     try:
         with closing(connect(address)) as raw:
@@ -77,7 +77,7 @@ def prepare(address: MariadbAddress, wait_s: float, prefix: str = PREFIX) -> Ser
 
 
 def version(address: MariadbAddress, prefix: str = PREFIX) -> Versions:
-    """What the database says of itself. Arguments as for `prepare`."""
+    """Read the database's schema versions. Arguments as for `prepare`."""
     try:
         with closing(connect(address)) as raw:
             return versions_at(raw, address.name, prefix)
@@ -116,7 +116,7 @@ def _look(raw: Raw, name: str) -> Server:
 
 
 def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
-    """As `version`, on this connection. Raises what the driver raises."""
+    """Read the schema versions on this connection. Raises the driver's errors."""
     try:
         has = _ask(raw, f"SELECT version_num FROM {prefix}schema")  # noqa: S608 - a checked name
     except MySQLError as error:
@@ -124,20 +124,20 @@ def versions_at(raw: Raw, name: str, prefix: str) -> Versions:
             return Versions()
         raise
     if not has:
-        return Versions()  # who made the tables has not come to the end
+        return Versions()  # the creation of the tables is incomplete
     needs = _ask(raw, f"SELECT schema_version FROM {prefix}store")  # noqa: S608 - as above
     return readable_versions(name, [row[0] for row in has], [row[0] for row in needs])
 
 
 def connect_patiently(address: MariadbAddress, wait_s: float) -> Raw:
-    """A connection for work on tables: its statements take as long as they need, and wait so long for others."""
+    """Connect for schema changes, with no statement timeout and lock waits longer than `wait_s`."""
     lock_s = round(wait_s) + 30
     return connect(address, MIGRATION_TIMEOUT_S, Timeouts(0, lock_s, lock_s))
 
 
 @contextmanager
 def turn(raw: Raw, address: MariadbAddress, wait_s: float, prefix: str) -> Generator[None]:
-    """Be the only one who changes these tables. After an error the turn ends with the connection."""
+    """Hold the lock for schema changes. After an error, closing the connection releases it."""
     lock = f"{prefix}{sha256(address.database.encode()).hexdigest()}"[:64]
     if _ask(raw, f"SELECT GET_LOCK('{lock}', {max(1, round(wait_s))})") != ((1,),):
         raise StoreUnavailable(f"job store {address.name}: another process has been changing its tables for "
@@ -147,7 +147,7 @@ def turn(raw: Raw, address: MariadbAddress, wait_s: float, prefix: str) -> Gener
 
 
 def _create(address: MariadbAddress, wait_s: float, prefix: str) -> None:
-    """One process makes the tables, the others wait."""
+    """Create the tables while other processes wait."""
     with closing(connect_patiently(address, wait_s)) as raw, turn(raw, address, wait_s, prefix):
         if has_tables(address.name, versions_at(raw, address.name, prefix)):
             return

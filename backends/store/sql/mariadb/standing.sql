@@ -7,7 +7,7 @@ UPDATE callboard_queues SET standing = NULL WHERE standing IS NOT NULL AND coale
 -- name: leave
 UPDATE callboard_queues {by PRIMARY} SET standing = ?1 WHERE queue = ?2 AND NOT standing <=> ?1
 
--- What somebody holds is left out: so a push waits for nobody, and the leader does the rest.
+-- Skips locked rows, so a push never waits. The leader then assigns the job.
 -- name: lock
 SELECT s.ttl_s, s.heard_ms FROM callboard_sessions s {by PRIMARY}
 WHERE s.session = ?2 AND s.ended_ms IS NULL AND EXISTS (
@@ -15,7 +15,7 @@ WHERE s.session = ?2 AND s.ended_ms IS NULL AND EXISTS (
     WHERE t.one = 1 AND t.epoch = ?1 AND q.queue = ?3 AND q.paused = 0 {lock key} SKIP LOCKED)
 FOR UPDATE SKIP LOCKED
 
--- Nothing, where the leader does not wait, the node drains or runs a job alone, or some job would be overtaken.
+-- Returns no row if the leader is active, the node is draining or has an isolated job, or a job would be overtaken.
 -- name: room
 SELECT p.queues, p.capacity, (
     SELECT json_objectagg(h.queue, h.held) FROM (
@@ -33,7 +33,7 @@ WHERE p.session = ?1 AND p.pool = ?2
         STRAIGHT_JOIN callboard_queues q ON q.queue = substr(w.line, length('/alone ') + 1)
         WHERE w.line >= '/alone ' AND w.line < '/alone!' AND q.paused = 0)
 
--- The numbers of hands are drawn in the order of commits.
+-- Assignment numbers are issued in commit order.
 -- name: give
 UPDATE callboard_tokens SET seq = last_insert_id(seq) + 1 WHERE one = 1;
 INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, till, alone,

@@ -24,13 +24,13 @@ SET epoch = ?, owner = ?, cluster_id = ?, backend = ?, term_number = ? WHERE one
 -- name: set_waiting
 UPDATE callboard_bell SET waiting = ?1 WHERE one = 1 AND waiting <> ?1
 
--- Counters are in many rows, so that those who push into one queue do not wait for each other's commit.
+-- Counters are sharded, so that pushes to one queue do not wait for each other's commits.
 -- name: add_counts
 INSERT INTO callboard_counts (queue, shard, `delayed`, ready, assigned, running, failed, finished, completed, cancelled)
 VALUES (?, @@pseudo_thread_id % 32, ?, ?, ?, ?, ?, ?, ?, ?)
 {add callboard_counts `delayed` ready assigned running failed finished completed cancelled}
 
--- What a session got and what it gave back are counted apart: its leader and itself do not wait for each other.
+-- Increments and decrements use separate rows, so that the leader and the session do not block each other.
 -- name: add_held
 INSERT INTO callboard_held (session, queue, side, held) VALUES (?1, ?2, ?3 < 0, ?3)
 {add callboard_held held}
@@ -39,7 +39,7 @@ INSERT INTO callboard_held (session, queue, side, held) VALUES (?1, ?2, ?3 < 0, 
 SELECT 1 FROM callboard_counts c JOIN callboard_queues q ON q.queue = c.queue
 WHERE q.paused = 0 GROUP BY c.queue HAVING sum(c.ready) > 0 LIMIT 1
 
--- A caller's own transaction may take long: its counters are rows that nobody else writes to, until pruning folds them.
+-- A caller's transaction may stay open for long, so it gets its own counter rows, which pruning merges later.
 -- name: add_caller_counts
 INSERT INTO callboard_counts (queue, shard, `delayed`, ready, assigned, running, failed, finished, completed, cancelled)
 VALUES (?, -@@pseudo_thread_id, ?, ?, ?, ?, ?, ?, ?, ?)

@@ -1,4 +1,4 @@
-"""Where a PostgreSQL database is."""
+"""Parsing of PostgreSQL addresses."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ _SCHEMA: Final = re.compile(r"[a-z_][a-z0-9_]{0,62}")
 
 
 class PostgresqlAddress:
-    """Where a database is, with its password kept out of sight."""
+    """A database's address, which never shows its password."""
 
     def __init__(self, url: str, timeout_s: float) -> None:
-        """Read the address.
+        """Parse the address.
 
         Raises:
-            InvalidArgument: Raised when it is none.
+            InvalidArgument: The address is invalid.
         """
         url, self.schema = _split_schema(url)
-        """Of callboard's own; "": where the user's connections look for tables."""
+        """The schema of callboard's tables, or "" for the user's search path."""
         try:
             parts: dict[str, Any] = dict(conninfo_to_dict(url))
         except (psycopg.ProgrammingError, UnicodeDecodeError):  # the latter from %FF, say
@@ -44,14 +44,14 @@ class PostgresqlAddress:
             "application_name": "callboard",
         }
         if "," in str(parts.get("host") or parts.get("hostaddr") or ""):
-            defaults["target_session_attrs"] = "read-write"  # the primary, wherever it is now
-        # Whatever the database's own encoding is: the server converts, or says what it can't keep.
+            defaults["target_session_attrs"] = "read-write"  # find the current primary
+        # Use UTF-8 whatever the database's encoding is. The server converts text, or rejects what it can't store.
         self.conninfo = make_conninfo("", **(defaults | parts | {"client_encoding": "UTF8"}))
         self.login = Login(url, _is_refusal, self._renew)
-        """Keeps user and password in `conninfo` as they are now."""
+        """The source of current credentials for `conninfo`."""
         user, host, port = parts.get("user", ""), parts.get("host", ""), parts.get("port", "")
         self.shares_sessions: bool | None = None
-        """Whether a pooler on the way gives our sessions to others between transactions; None: not known yet."""
+        """True if a pooler reassigns server sessions between transactions. None until known."""
         self.name = (f"postgresql://{user}{'@' if user else ''}{host}{f':{port}' if port else ''}"
                      f"/{parts.get('dbname', user)}")
 
@@ -60,21 +60,21 @@ class PostgresqlAddress:
         self.conninfo = make_conninfo(self.conninfo, user=parts.get("user"), password=parts.get("password"))
 
     def connect(self, kind: type[C], **how: Any) -> C:
-        """A connection of the driver's. Raises psycopg.Error."""
+        """Open a driver connection. Raises psycopg.Error."""
         return self.login.connect(lambda: kind.connect(self.conninfo, **how))
 
     def __repr__(self) -> str:
-        """Without the password."""
+        """Show the address without the password."""
         return f"<PostgresqlAddress {self.name}>"
 
 
 def _is_refusal(error: Exception) -> bool:
-    """By the server's English words: the driver gives no code for what it says to who connects."""
+    """Detect a failed login by the server's English message, because connection errors have no code."""
     return isinstance(error, psycopg.OperationalError) and "authentication failed" in str(error)
 
 
 def _split_schema(url: str) -> tuple[str, str]:
-    """The address for libpq, and the schema that stands behind its question mark."""
+    """Split the URL into the address for libpq and the value of its `schema` option."""
     address, _, query = url.partition("?")
     options = query.split("&")
     found = [option.removeprefix("schema=") for option in options if option.startswith("schema=")]
@@ -88,7 +88,7 @@ def _split_schema(url: str) -> tuple[str, str]:
 
 
 def _refuse_unknown_options(url: str) -> None:
-    if "@" in url.partition("?")[2]:  # what stands there may be a password's end
+    if "@" in url.partition("?")[2]:  # the query may be the end of a password
         return
     known = ["table", "schema", *(one.keyword.decode() for one in psycopg.pq.Conninfo.get_defaults())]
     for name in parse_qs(url.partition("?")[2], keep_blank_values=True):

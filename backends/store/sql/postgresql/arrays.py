@@ -1,4 +1,4 @@
-"""Arrays for PostgreSQL, packed here: psycopg's own way costs microseconds for each value."""
+"""Binary encoding of PostgreSQL arrays. psycopg's own encoder takes microseconds per value."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 _CAST: Final = re.compile(r"\$(\d+)::(\w+)\[\]")
-_HEADER: Final = struct.Struct(">iiIii")  # dimensions, whether one is null, the values' type, how many, the first index
+_HEADER: Final = struct.Struct(">iiIii")  # dimensions, has nulls, element type, length, lower bound
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)
 _INT: Final = struct.Struct(">iq")
 
 
 class Array:
-    """Values of one type, None among them."""
+    """Values of one type, which may include None."""
 
     __slots__ = ("values",)
 
@@ -49,7 +49,7 @@ class Blobs(Array):
 
 
 def array(values: Sequence[Any]) -> Array:
-    """Numbers or texts, by the first; where there is none, a statement's cast makes of it what it needs."""
+    """Wrap integers or strings, judging by the first value. The statement's cast gives an empty array its type."""
     return Texts(values) if values and isinstance(values[0], str) else Ints(values)
 
 
@@ -59,16 +59,16 @@ class _ArrayDumper(Dumper):
 
     @staticmethod
     def pack(value: Any) -> bytes:
-        """One value, its length before it."""
+        """Encode one value with a length prefix."""
         raise NotImplementedError
 
     def dump(self, obj: Array) -> bytes:
-        """PostgreSQL's binary form."""
+        """Encode the array in PostgreSQL's binary format."""
         values, pack = obj.values, self.pack
         if not values:
             return _HEADER.pack(0, 0, self.element, 0, 0)[:12]
         nulls = None in values
-        if values.count(values[0]) == len(values):  # what many jobs have in common
+        if values.count(values[0]) == len(values):  # encode a shared value only once
             packed = [_NULL if nulls else pack(values[0])] * len(values)
         else:
             packed = [_NULL if value is None else pack(value) for value in values] if nulls else [*map(pack, values)]
@@ -76,39 +76,36 @@ class _ArrayDumper(Dumper):
 
 
 class IntsDumper(_ArrayDumper):
-    """Of Ints."""
+    """The encoder for `Ints`."""
 
     oid = 1016
     element = 20
 
     @staticmethod
     def pack(value: int) -> bytes:
-        """One value, its length before it."""
         return _INT.pack(8, value)
 
 
 class TextsDumper(_ArrayDumper):
-    """Of Texts."""
+    """The encoder for `Texts`."""
 
     oid = 1009
     element = 25
 
     @staticmethod
     def pack(value: str) -> bytes:
-        """One value, its length before it."""
         data = value.encode()
         return _LENGTH.pack(len(data)) + data
 
 
 class BlobsDumper(_ArrayDumper):
-    """Of Blobs."""
+    """The encoder for `Blobs`."""
 
     oid = 1001
     element = 17
 
     @staticmethod
     def pack(value: bytes) -> bytes:
-        """One value, its length before it."""
         return _LENGTH.pack(len(value)) + value
 
 
@@ -116,16 +113,16 @@ DUMPERS: Final = ((Ints, IntsDumper), (Texts, TextsDumper), (Blobs, BlobsDumper)
 KINDS: Final[dict[str, type[Array]]] = {
     "bigint": Ints, "smallint": Ints, "integer": Ints, "text": Texts, "bytea": Blobs,
 }
-"""By what a statement casts an array to."""
+"""Array classes by the element type of a statement's cast."""
 
 
 @cache
 def kinds(statement: str) -> tuple[type[Array], ...]:
-    """What the statement casts its arrays to, in the order of its values."""
+    """Return the array classes for a statement's parameters, in order."""
     found = {int(number): KINDS[kind] for number, kind in _CAST.findall(statement)}
     return tuple(found[number] for number in sorted(found))
 
 
 def columns(statement: str, rows: Sequence[tuple[object, ...]]) -> list[Array]:
-    """Rows as one array for each column."""
+    """Transpose rows into one array per column."""
     return [kind(column) for kind, column in zip(kinds(statement), zip(*rows, strict=True), strict=True)]

@@ -1,4 +1,4 @@
-"""A caller's own connection to PostgreSQL that belongs to an event loop: of psycopg's AsyncConnection, or asyncpg's."""
+"""Transactional enqueue on a caller's async PostgreSQL connection, from psycopg or asyncpg."""
 
 from __future__ import annotations
 
@@ -24,22 +24,21 @@ if TYPE_CHECKING:
 
 
 class LoopCaller(Caller):
-    """It runs the dialect's statements; see the protocol."""
+    """A `Connection` on the caller's async connection."""
 
     def __init__(self, connection: LoopConnection) -> None:
-        """Run on this one."""
+        """Wrap an async connection."""
         self._connection = connection
         self._run = _by_asyncpg if connection.driver == "asyncpg" else _by_psycopg
 
     def run(self, statement: str, values: Sequence[object] = (), /) -> Rows:
-        """Run a statement."""
         found: Rows = self._connection.wait(lambda: self._run(self._connection.raw, statement, values))
         return found
 
 
 @contextmanager
 def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
-    """As `visit`, for the connection of a driver for asyncio. Raises as it does."""
+    """Join the transaction of an async connection. Behaves and raises like `visit`."""
     raw = connection.raw
     if connection.driver not in {"psycopg", "asyncpg"}:
         raise InvalidArgument(f"a connection of {connection.driver} is no connection to the job store's database")
@@ -54,7 +53,7 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
         caller.do("SAVEPOINT callboard_push")
         try:
             encoding = caller.run("SELECT current_setting('client_encoding')").fetchone()[0]
-            if encoding != "UTF8":  # else the same key is another one here
+            if encoding != "UTF8":  # keys would otherwise be encoded differently
                 caller.do("SET LOCAL client_encoding TO 'UTF8'")
             yield caller
             if encoding != "UTF8":
@@ -91,7 +90,7 @@ async def _by_asyncpg(raw: Any, statement: str, values: Sequence[object]) -> Row
 
 
 def _error_of(code: str) -> type[psycopg.Error]:
-    """Psycopg's class for a code of the server's."""
+    """Return psycopg's exception class for a SQLSTATE."""
     try:
         return psycopg.errors.lookup(code)
     except KeyError:

@@ -1,4 +1,4 @@
--- Run after a commit: whoever commits before the leader looks is seen by it, whoever commits later sees that it waits.
+-- Runs after a commit. The leader sees any commit before its own check, and any later committer sees that it waits.
 -- name: wake
 WITH woken AS (
     UPDATE callboard_bell SET waiting = 0
@@ -19,7 +19,7 @@ UPDATE callboard_queues q SET idle = 0
 WHERE q.idle = 1 AND q.paused = 0 AND (SELECT min(w.place) FROM callboard_waits w WHERE w.line = q.queue) IS NOT NULL
 RETURNING q.queue
 
--- What the bells tell of, for who can't listen: to each topic, what is another thing whenever it would be rung.
+-- For clients that can't LISTEN: a value per topic that changes whenever the topic would be notified.
 -- name: watch
 WITH held AS (
     SELECT session, hand, pack * 4096 + first AS ref, taken_ms,

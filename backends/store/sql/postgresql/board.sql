@@ -1,4 +1,4 @@
--- As board.front, of many lines: the number of each, from 1 on, and its runs.
+-- As board.front, for several wait lists. Each range comes with the 1-based number of its list.
 -- name: fronts
 SELECT t.n, p.id, p.jobs, w.first, w.till, p.queue, w.place, coalesce(l.due_ms, p.due_ms), p.gate
 FROM unnest(?1::text[], ?2::bigint[]) WITH ORDINALITY AS t (line, jobs, n)

@@ -1,4 +1,4 @@
-"""What both kinds of a caller's own connection share: everything is run at once, and nothing comes later."""
+"""The base of sync and async caller connections. Statements run immediately, and nothing runs after the commit."""
 
 from __future__ import annotations
 
@@ -13,23 +13,20 @@ if TYPE_CHECKING:
 
 
 class Caller:
-    """Runs the dialect's statements in the caller's transaction; see the protocol `Connection`."""
+    """A `Connection` that runs statements in the caller's transaction."""
 
     def run(self, statement: str, values: Sequence[object] = (), /) -> Rows:
         """Run a statement."""
         raise NotImplementedError
 
     def do(self, statement: str, values: Sequence[object] = (), /) -> None:
-        """The same, for what nobody needs an answer of."""
         self.run(statement, values)
 
     def ask(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """The same, and its rows go to `sink`."""
         sink(self.run(statement, values).fetchall())
 
     def many(self, statement: str, rows: Sequence[tuple[object, ...]], /) -> int:
-        """Run a statement over rows."""
         return self.run(statement, columns(statement, rows)).rowcount
 
     def later(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """Not here: nobody tells us of the caller's commit."""
+        """Do nothing, because the caller's commit can't be observed."""

@@ -1,4 +1,4 @@
-"""A job that a push gave to a pool, as a notification says it: so its node need not read it."""
+"""The notification payload of a directly dispatched job, which saves its node a read."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from callboard.core.records import TakenJob
 
 TEXT_MAX: Final = 7_500
-"""Bytes of what is said of a job: PostgreSQL takes less than 8,000 for all."""
+"""Maximum size of an encoded job in bytes. PostgreSQL limits the whole payload to under 8,000."""
 
 
 def pack_given(row: Alike) -> str:
-    """All that is known before the row is written; ASCII."""
+    """Encode, as ASCII, the fields that are known before the row is written."""
     common, ((job_id, _, body, _),) = row.common, row.own
     about = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
              common.pushed_ms, common.due_ms)
@@ -25,7 +25,7 @@ def pack_given(row: Alike) -> str:
 
 
 def unpack_given(text: str) -> TakenJob:
-    """The job; text: its pack, its epoch, its hand, and what was packed, to which a later version may add."""
+    """Decode a job from its batch, epoch, assignment number and encoded fields. Later versions may add fields."""
     pack, epoch, hand, about = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(about)
     return taken((int(pack), job_id, name, queue, b64decode(body), b64decode(options), pushed_ms, None, 0, 0, 0, 0,

@@ -1,4 +1,4 @@
-"""What PostgreSQL's errors mean for us."""
+"""Translation of PostgreSQL's errors."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 _CLASHES: Final = frozenset({"40P01", "40001", "23505"})  # deadlock, serialisation, unique key
 _FULL: Final = "53300"
 _REFUSED: Final = ("too many clients", "too many connections", "remaining connection slots")
-"""How a server that is full answers who connects: the driver gives no code then."""
+"""The messages of a server at its connection limit. The driver gives no code for connection errors."""
 _MEANS: Final = {
     "57014": "a statement took too long; look for one that waits for a lock, and at the server's load",
     "55P03": "a row stayed locked for too long; look for a transaction that is idle or slow",
@@ -36,39 +36,39 @@ _BAD_VALUES: Final = frozenset({"22021", "22P05", "22001", "22003"})
 
 
 def is_clash(error: psycopg.Error) -> bool:
-    """Another transaction was in the way, or was first to make a note; trying again may help."""
+    """Return True for a conflict that a retry may resolve, including a lost race to create a key-value entry."""
     return error.sqlstate in _CLASHES or (is_taken(error) and (error.diag.table_name or "").endswith("_notes"))
 
 
 def is_taken(error: psycopg.Error) -> bool:
-    """A key that must be new is there already."""
+    """Return True for a unique violation."""
     return error.sqlstate == "23505"
 
 
 def is_read_only(error: psycopg.Error) -> bool:
-    """This connection can't write. A new one may: the server's role has changed, or another one has the address."""
+    """Return True if the connection can't write. A new one may, after a role change or a failover."""
     return error.sqlstate == "25006"
 
 
 def is_shared(error: psycopg.Error) -> bool:
-    """What we had prepared is gone, or others had: the session is not ours alone."""
+    """Return True if a prepared statement is missing or duplicated, which means that the session is shared."""
     return error.sqlstate in {"26000", "42P05"}
 
 
 def is_lost(error: BaseException) -> bool:
-    """It may be that the connection is gone; within a pipeline the driver says that by a plain DatabaseError."""
+    """Return True if the connection may be lost. In a pipeline, the driver reports that as a plain DatabaseError."""
     import psycopg  # noqa: PLC0415 - as below
 
     return isinstance(error, psycopg.OperationalError) or type(error) is psycopg.DatabaseError
 
 
 def said(error: psycopg.Error) -> str:
-    """The first line of what the server or the driver says; no password is in it."""
+    """Return the first line of the error's message, which contains no password."""
     return (str(error).strip().splitlines() or [type(error).__name__])[0]
 
 
 def translate(error: psycopg.Error, name: str) -> QueueError:
-    """The error to raise instead; the message names the database and the remedy."""
+    """Convert a driver error to a callboard error that names the database and the remedy."""
     import psycopg  # noqa: PLC0415 - loaded when a database is used
 
     told = said(error)

@@ -1,4 +1,4 @@
--- `kind || ''` keeps a plan that was made while the table was empty from looking for ids in the index of lines.
+-- `kind || ''` keeps a plan made for an empty table from searching the wait-list index for ids.
 -- name: these
 SELECT id, version, line, place, data FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
 
@@ -31,7 +31,7 @@ WHERE g.id = t.id AND g.kind || '' = t.kind
 -- name: drop
 DELETE FROM callboard_notes WHERE kind || '' = ? AND id {texts ?}
 
--- See single_write.py. The page is there, so its job is flagged already. The lock keeps the job from moving until the commit.
+-- See single_write.py. The page exists, so its job is already flagged. The lock holds the job in place until commit.
 -- name: update_step
 WITH run AS MATERIALIZED (
     SELECT x.pack FROM {part by_ids} {within callboard_hands h j.pack} CROSS JOIN LATERAL (

@@ -1,4 +1,4 @@
-"""Bells through LISTEN and NOTIFY, on the line that all bells of a process have to one database."""
+"""Notifications through LISTEN and NOTIFY, on a process's shared connection to the database."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ if TYPE_CHECKING:
     from .notify_connection import NotifyConnection
 
     Watch = Callable[[PostgresqlConnection, Collection[str]], Mapping[str, str]]
-    """To topics, what is another thing whenever one would be rung."""
+    """A poll that returns, for each topic, a value that changes whenever the topic would be notified."""
 
 SAYS: Final = "\n"
-"""Between the topic of a given job and what is said of it."""
+"""The separator between a dispatched job's topic and its payload."""
 
 
 class PostgresqlNotifier:
-    """Who listens here is rung by every client of the same store; nobody but a slow poll makes up for a lost ring.
+    """Notifications between all clients of a store. Only slow polling makes up for a lost one.
 
-    Behind a pooler that gives our sessions to others nobody can listen. There we look, every few milliseconds, at what
-    the bells tell of.
+    LISTEN does not work behind a transaction pooler. There, the state behind each topic is polled every few
+    milliseconds.
     """
 
     def __init__(self, line: NotifyConnection, channel: str, wait_s: float, watch: Watch) -> None:
-        """Connect nothing yet: that is done with the first listener or ring.
+        """Set up the notifier, which connects at the first subscription or notification.
 
         Args:
-            line: to the server.
-            channel: of this installation.
-            wait_s: how long the first `listen` waits for the server; without an answer it listens as soon as there is.
-            watch: looks at what the bells tell of.
+            line: The shared connection.
+            channel: This installation's channel.
+            wait_s: The time the first `listen` waits for the server. After that, listening starts in the background.
+            watch: Polls the topics if LISTEN is unavailable.
         """
         self._line = line
         self.channel = channel
@@ -50,7 +50,7 @@ class PostgresqlNotifier:
         renew_in_children(self)
 
     def after_fork(self) -> None:
-        """In a child: the parent's thread is not here, and hears the child as somebody else."""
+        """Reset in a forked child, which lacks the parent's thread and needs its own sender id."""
         self._begin()
 
     def _begin(self) -> None:
@@ -64,7 +64,7 @@ class PostgresqlNotifier:
         self._said: dict[str, deque[str]] = {}
 
     def listen(self, topic: str, callback: Callable[[], None]) -> SubscriptionHandle:
-        """Call back at each ring of topic, until the handle is closed."""
+        """Call `callback` at each notification on `topic`, until the subscription is closed."""
         handle = self._here.listen(topic, callback)
         self._join()
         if self._polls:
@@ -73,7 +73,7 @@ class PostgresqlNotifier:
         return handle
 
     def ring(self, topic: str) -> None:
-        """Wake who listens, here at once and elsewhere soon. Never blocks, never raises."""
+        """Notify listeners in this process now, and others in the background. Never blocks or raises."""
         self.ring_here(topic)
         with self._lock:
             if self.closed:
@@ -83,11 +83,11 @@ class PostgresqlNotifier:
         self._line.nudge()
 
     def ring_here(self, topic: str) -> None:
-        """Wake who listens in this process."""
+        """Notify listeners in this process."""
         self._here.ring(topic)
 
     def listen_for(self, topic: str, callback: Callable[[str], None]) -> SubscriptionHandle:
-        """The same for a topic that begins with `GIVEN`; with what each ring says."""
+        """Subscribe to a topic that starts with `GIVEN`, passing each payload to `callback`."""
         said = self._said.setdefault(topic, deque())
 
         def tell() -> None:
@@ -97,21 +97,21 @@ class PostgresqlNotifier:
         return self.listen(topic, tell)
 
     def say_here(self, topic: str, text: str) -> None:
-        """Wake who listens in this process, and say this."""
+        """Notify listeners in this process, with a payload."""
         if (said := self._said.get(topic)) is not None:
             said.append(text)
             self.ring_here(topic)
 
     def payload(self, topic: str) -> str:
-        """What a notification says; our own are not heard twice."""
+        """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
         return f"{self._sender}:{topic}"
 
     def hears(self) -> bool:
-        """Whether the server tells of rings now. Where we look for them, none tells of a job that is soon due."""
+        """Return True while LISTEN is active. Polling does not count, because it does not report jobs due soon."""
         return self._hearing
 
     def close(self) -> None:
-        """Ring and listen no more."""
+        """Stop sending and receiving notifications."""
         with self._lock:
             self.closed = True
             left = self._left
@@ -127,7 +127,7 @@ class PostgresqlNotifier:
             self._left = threading.Event()
         self._line.join(self)
 
-    # For the line
+    # Called by `NotifyConnection`
 
     def take_rings(self) -> list[str]:
         """See `Subscriber`."""
@@ -151,7 +151,7 @@ class PostgresqlNotifier:
         self._polls = polls
         if not polls:
             missed, self._deaf = sorted(self._here.topics()) if self._deaf else [], True
-            for topic in missed:  # it may have been rung while nobody listened
+            for topic in missed:  # it may have been notified while disconnected
                 self.ring_here(topic)
             self._hearing = True
         self._listens.set()
@@ -168,7 +168,7 @@ class PostgresqlNotifier:
     def silent(self) -> None:
         """See `Subscriber`."""
         self._hearing = False
-        self._listens.set()  # whoever waits for it polls
+        self._listens.set()  # subscribers fall back to polling
 
     def left(self) -> None:
         """See `Subscriber`."""

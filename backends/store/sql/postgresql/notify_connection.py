@@ -1,6 +1,6 @@
-"""The connection on which a process hears and rings bells: one for each database, however many bells use it.
+"""The LISTEN/NOTIFY connection: one per process and database, shared by all notifiers.
 
-A node has bells of its store and of its cluster. Each idle connection counts against the server's limit.
+A node has a notifier for its store and one for its cluster, and each idle connection counts against the server's limit.
 """
 
 from __future__ import annotations
@@ -32,51 +32,51 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger(__name__)
 _PAUSE_MIN_S: Final = 0.1
 _PAUSE_MAX_S: Final = 5.0
-_LOOK_S: Final = 10.0  # a connection that was silent for so long is asked whether it lives
+_LOOK_S: Final = 10.0  # a connection that is idle for this long is pinged
 _RING: Final = "SELECT pg_notify($1::text, t.topic) FROM unnest($2::text[]) AS t (topic)"
 
 
 class Subscriber(Protocol):
-    """Bells on a line, which calls them from its thread.
+    """A notifier served by a `NotifyConnection`, which calls it from its thread.
 
     Attributes:
-        channel: on which their notifications come.
-        closed: they are to be let go.
+        channel: The channel to listen on.
+        closed: The subscriber is to be removed.
     """
 
     channel: str
     closed: bool
 
     def take_rings(self) -> list[str]:
-        """What notifications are to say now."""
+        """Remove and return the payloads to send."""
         ...
 
     def hear(self, payload: str) -> None:
-        """A notification came."""
+        """Handle a received notification."""
         ...
 
     def connected(self, *, polls: bool) -> None:
-        """From now on the server tells of rings; or, if it `polls`, `look` is called again and again."""
+        """Record that LISTEN is active or, if `polls`, that `look` will be called repeatedly."""
         ...
 
     def look(self, connection: PostgresqlConnection) -> bool | None:
-        """Look for rings; whether there were some, or None where nobody listens."""
+        """Poll once. Return whether any topic changed, or None if there are no listeners."""
         ...
 
     def silent(self) -> None:
-        """Nobody tells of rings now."""
+        """Record that notifications are no longer received."""
         ...
 
     def left(self) -> None:
-        """They are let go; what they had to ring is rung, if the server can be reached."""
+        """Record the subscriber's removal. Its pending notifications were sent if the server was reachable."""
         ...
 
 
 class NotifyConnection:
-    """Its thread starts with the first subscriber, and ends after the last."""
+    """The shared connection. Its thread starts with the first subscriber and ends after the last."""
 
     def __init__(self, connect: Callable[[], PostgresqlConnection]) -> None:
-        """Connect to nothing yet."""
+        """Set up without connecting."""
         self._connect = connect
         self._begin()
         renew_in_children(self)
@@ -87,13 +87,13 @@ class NotifyConnection:
         self._waker: Waker | None = None
 
     def after_fork(self) -> None:
-        """In a child: the parent's thread is not here."""
+        """Reset in a forked child, which lacks the parent's thread."""
         if self._waker is not None:
             self._waker.after_fork()
         self._begin()
 
     def join(self, subscriber: Subscriber) -> None:
-        """Serve it until it is closed. Harmless when repeated."""
+        """Serve a subscriber until it is closed. Idempotent."""
         with self._lock:
             if subscriber in self._subscribers:
                 return
@@ -103,17 +103,17 @@ class NotifyConnection:
         self.nudge()
 
     def _start(self) -> None:
-        """The thread first looks who has joined, for which it waits until that is done."""
+        """Start the thread. It first takes the lock, so it sees the subscriber that is joining."""
         waker = Waker()
         try:
             started(partial(self._run, waker), "callboard-listen")
-        except RuntimeError:  # the next one who joins tries again
+        except RuntimeError:  # the next `join` tries again
             waker.close()
             raise
         self._waker = waker
 
     def nudge(self) -> None:
-        """A subscriber has something to ring, or to listen to, or is closed."""
+        """Wake the thread, because a subscriber has something to send, has a new topic, or has closed."""
         with self._lock:
             if self._waker is not None:
                 self._waker.ring()
@@ -130,7 +130,7 @@ class NotifyConnection:
                 text = said(error) if isinstance(error, psycopg.Error) else str(error)
                 _LOG.warning("bells between nodes are silent until the store can be reached again, polling goes on: %s",
                              text)
-            except Exception:  # noqa: BLE001 - the thread lives as long as its bells; a bug is logged
+            except Exception:  # noqa: BLE001 - the thread must outlive its subscribers; a bug is logged
                 _LOG.exception("the thread that listens for bells had a bug; it begins anew")
             for one in self._subscribers:
                 one.silent()
@@ -151,7 +151,7 @@ class NotifyConnection:
         return [one for one in self._subscribers if one.closed]
 
     def _let_go(self, closed: list[Subscriber]) -> bool:
-        """Return True if others are left."""
+        """Remove closed subscribers. Return True if others remain."""
         if closed:
             with self._lock:
                 self._subscribers = tuple(one for one in self._subscribers if one not in closed)
@@ -187,7 +187,7 @@ class NotifyConnection:
             ready = _wait(_LOOK_S, waker, raw.pgconn.socket)
 
     def _look(self, connection: PostgresqlConnection, waker: Waker) -> None:
-        """In place of listening."""
+        """Poll instead of listening."""
         pace = PollInterval()
         while True:
             closed = self._closed()
@@ -214,7 +214,7 @@ class NotifyConnection:
 
 
 def _wait(within_s: float, waker: Waker, *others: int) -> set[int]:
-    """Which of these can be read; what woke us is read."""
+    """Wait for readable descriptors and return them, draining the waker."""
     ready = readable(within_s, waker.fileno(), *others)
     if waker.fileno() in ready:
         waker.hear()
@@ -225,7 +225,7 @@ _lines: Final[WeakValueDictionary[tuple[str, str], NotifyConnection]] = WeakValu
 
 
 def line_to(address: PostgresqlAddress, busy_s: float) -> NotifyConnection:
-    """The one of this process. `busy_s`: see `PostgresqlConnection`, for a new one."""
+    """Return this process's connection to the database. A new one passes `busy_s` to `PostgresqlConnection`."""
     key = address.conninfo, address.schema
     line = _lines.get(key)
     if line is None:

@@ -11,7 +11,7 @@ GROUP BY session, queue HAVING sum(jobs) <> 0
 -- name: drop_zeros
 DELETE FROM callboard_held h USING callboard_sessions s WHERE s.session = h.session AND s.ended_ms IS NOT NULL
 
--- What callers counted in transactions of their own goes to one row.
+-- Merges the counter rows of callers' own transactions into one row per queue.
 -- name: fold_counts
 WITH gone AS (
     DELETE FROM callboard_counts WHERE (queue, shard) IN (
@@ -29,7 +29,7 @@ ON CONFLICT (queue, shard) DO UPDATE SET
     completed = callboard_counts.completed + excluded.completed,
     cancelled = callboard_counts.cancelled + excluded.cancelled
 
--- Of other users' transactions a user sees only that they are there, unless it is a member of pg_read_all_stats.
+-- Details of other users' transactions are visible only to members of pg_read_all_stats.
 -- name: upkeep
 SELECT old.pid, old.what, old.open_s, coalesce(t.n_dead_tup, 0)::bigint, coalesce(t.n_live_tup, 0)::bigint
 FROM (SELECT 1) AS one

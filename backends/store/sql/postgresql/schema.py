@@ -1,4 +1,4 @@
-"""Opening a database: find its schema's version by a plain read, and make its tables where it has none."""
+"""Opening a database: read its schema version, and create the tables if they are missing."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from .address import PostgresqlAddress
 
 Connect: TypeAlias = "Callable[[], AbstractContextManager[psycopg.Connection[Any]]]"
-"""Gives a connection, in no transaction."""
+"""A source of connections that are not in a transaction."""
 LONG_TIMEOUTS: Final = (
     "SET LOCAL lock_timeout = '30s'; SET LOCAL statement_timeout = 0; SET LOCAL idle_in_transaction_session_timeout = 0"
 )
@@ -33,22 +33,22 @@ TAKE_TURN: Final = (
     f"SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {LONG_TIMEOUTS}; "
     "SELECT pg_advisory_xact_lock(7241990613255041)"  # any number that nobody else uses
 )
-"""What a transaction begins with that changes tables: who comes second waits, and sees what the first one did."""
+"""The start of a schema change. A second process waits, and then sees the changes of the first."""
 
 
 def prepare(address: PostgresqlAddress, prefix: str, connect: Connect | None = None) -> None:
-    """Make the database's tables, where it has none; another process may be doing the same.
+    """Create the tables if they are missing. Safe to call from several processes at once.
 
     Args:
-        address: the database.
-        prefix: what the tables' names begin with.
-        connect: for the look at the version; otherwise a connection is made for it alone.
+        address: The database.
+        prefix: The table name prefix.
+        connect: Provides the connection for the version check. By default a new one is opened.
 
     Raises:
-        StoreUnavailable: Raised when it can't be reached.
-        StoreError: Raised when this user may not make the tables; the message says what to do.
-        SchemaTooOld: Raised when `callboard migrate` has to carry it over.
-        SchemaTooNew: Raised when a newer callboard migrated it.
+        StoreUnavailable: The database can't be reached.
+        StoreError: This user may not create the tables.
+        SchemaTooOld: The tables need `callboard migrate`.
+        SchemaTooNew: A newer callboard migrated the tables.
     """
     if has_tables(address.name, version(address, prefix, connect)):
         return
@@ -62,7 +62,7 @@ def prepare(address: PostgresqlAddress, prefix: str, connect: Connect | None = N
 
 
 def version(address: PostgresqlAddress, prefix: str, connect: Connect | None = None) -> Versions:
-    """What the database says of itself. Arguments as for `prepare`."""
+    """Read the database's schema versions. Arguments as for `prepare`."""
     try:
         with (connect or partial(connect_plainly, address))() as connection:
             refuse_old(connection, address)
@@ -72,12 +72,12 @@ def version(address: PostgresqlAddress, prefix: str, connect: Connect | None = N
 
 
 def connect_plainly(address: PostgresqlAddress) -> psycopg.Connection[Any]:
-    """A connection that prepares nothing: that belongs to a session, which a pooler may give to others meanwhile."""
+    """Connect without prepared statements, which belong to a session that a pooler may reassign."""
     return address.connect(psycopg.Connection, autocommit=True, prepare_threshold=None)
 
 
 def versions_at(connection: psycopg.Connection[Any], address: PostgresqlAddress, prefix: str) -> Versions:
-    """As `version`, on this connection. Raises psycopg.Error."""
+    """Read the schema versions on this connection. Raises psycopg.Error."""
     names = named(prefix, address.schema)
     look = partial(connection.execute, prepare=False)
     if look(ours(f"SELECT to_regclass('{names}schema')")).fetchone() == (None,):
@@ -89,10 +89,10 @@ def versions_at(connection: psycopg.Connection[Any], address: PostgresqlAddress,
 
 def _create(connection: psycopg.Connection[Any], address: PostgresqlAddress, prefix: str) -> None:
     connection.execute(TAKE_TURN)
-    # A read of the catalogue also renews its caches, which do not know what was made while this waited.
+    # Reading the catalogue also refreshes its caches, which miss objects created during the lock wait.
     schemas = connection.execute("SELECT 1 FROM pg_namespace WHERE nspname = %s", (address.schema,)).fetchall()
     if address.schema:
-        if not schemas:  # one that is there needs no right to make schemas
+        if not schemas:  # an existing schema needs no privilege to create schemas
             connection.execute(ours(f"CREATE SCHEMA {address.schema}"))
         connection.execute(ours(f"SET LOCAL search_path TO {address.schema}"))
     if not has_tables(address.name, versions_at(connection, address, prefix)):

@@ -1,7 +1,7 @@
-"""Sequences that stand behind their rows.
+"""Repair of sequences that lag behind their tables.
 
-PostgreSQL's logical replication copies rows, and no sequence: after a switch-over to such a replica, or when only the
-tables were restored, numbers would be given again.
+Logical replication copies rows but not sequences. After a switchover to such a replica, or a restore of only the
+tables, numbers would be issued twice.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ if TYPE_CHECKING:
 _LOG: Final = logging.getLogger(__name__)
 WAIT_S: Final = 30.0
 HANDS_AHEAD: Final = 1_000_000
-"""A leader does not see each hand that is given; some more than it has seen are left out."""
+"""The safety margin of assignment numbers to skip, because a leader does not see every assignment."""
 
 
 def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], last_hand: int = 0) -> None:
-    """Set the sequences on, where they are behind.
+    """Advance the sequences that lag.
 
     Args:
-        connection: a connection in no transaction.
-        statements: the dialect's.
-        last_hand: the highest that this process has given as leader; its later ones must be higher.
+        connection: A connection that is not in a transaction.
+        statements: The dialect's statements.
+        last_hand: The highest assignment number that this process issued as leader. Later ones must be higher.
 
     Raises:
-        psycopg.Error: Raised when this user may not change a sequence that is behind.
+        psycopg.Error: This user may not change a lagging sequence.
     """
     look = statements["sequences.behind"], (last_hand, HANDS_AHEAD)
     if not connection.run(*look).fetchall():
@@ -50,7 +50,7 @@ def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], la
 
 
 def catch_up_at(address: PostgresqlAddress, prefix: str) -> None:
-    """The same on a connection for it alone; raises as `schema.prepare`."""
+    """Run `catch_up` on a new connection. Raises as `schema.prepare`."""
     try:
         with closing(PostgresqlConnection(address, WAIT_S)) as connection:
             catch_up(connection, postgresql_dialect(prefix, address.schema).statements)

@@ -1,4 +1,4 @@
--- What is given last: a number that is in the rows, or a hand that the leader knows of.
+-- The sequences below the last number issued, according to the rows or the leader's last known assignment.
 -- name: behind
 SELECT s.name::text, s.last + s.ahead FROM (
     SELECT 'callboard_packs_n'::regclass AS name, (SELECT max(pack) FROM callboard_packs) AS last, 0 AS ahead

@@ -1,7 +1,7 @@
-"""The settings of a session, also where a pooler gives it to another program after each transaction.
+"""Session settings, with support for transaction poolers.
 
-Behind PgBouncer's `pool_mode = transaction`, and poolers like it, a session's settings would reach whoever gets the
-session next. There they are set anew in each transaction, for it alone.
+Behind PgBouncer's `pool_mode = transaction` and similar poolers, session settings would leak to the next client. There,
+they are set locally in each transaction.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ _SYNCED: Final = (
 
 
 def refuse_old(raw: psycopg.Connection[Any], address: PostgresqlAddress) -> None:
-    """Refuse a server that lacks what our statements need.
+    """Reject a server that lacks features which the statements need.
 
     Raises:
-        StoreUnavailable: Raised when it is too old.
+        StoreUnavailable: The server is too old.
     """
     if raw.pgconn.server_version < VERSION_MIN * 10_000:
         raise StoreUnavailable(f"job store {address.name}: the server is PostgreSQL "
@@ -39,18 +39,18 @@ def refuse_old(raw: psycopg.Connection[Any], address: PostgresqlAddress) -> None
 
 
 def settle(raw: psycopg.Connection[Any], address: PostgresqlAddress, settings: Mapping[str, str]) -> str:
-    """Set a new connection up.
+    """Configure a new connection.
 
     Returns:
-        "" where the settings now hold for as long as it lasts; else what sets them within a transaction.
+        "" if the settings apply to the whole session, or else the SQL that sets them in each transaction.
 
     Raises:
-        psycopg.Error: Raised when the server can't be reached.
-        StoreUnavailable: Raised when it is too old.
+        psycopg.Error: The server can't be reached.
+        StoreUnavailable: The server is too old.
     """
     refuse_old(raw, address)
     if address.shares_sessions is not True:
-        # The pid that a client is told is the pooler's invention.
+        # A pooler reports a made-up pid, so this matches only on a direct connection.
         direct = f"{_set(settings, for_transaction=False)} WHERE pg_backend_pid() = {raw.pgconn.backend_pid}"
         if raw.execute(ours(direct), prepare=False).rowcount:
             return ""
@@ -59,7 +59,7 @@ def settle(raw: psycopg.Connection[Any], address: PostgresqlAddress, settings: M
     if not address.shares_sessions:
         raw.execute(ours(_set(settings, for_transaction=False)), prepare=False)
         return ""
-    raw.prepare_threshold = None  # a prepared statement is the session's, too
+    raw.prepare_threshold = None  # prepared statements also belong to the session
     return _set({name: value for name, value in settings.items() if not name.startswith("tcp_")}, for_transaction=True)
 
 
@@ -70,9 +70,9 @@ def _set(settings: Mapping[str, str], *, for_transaction: bool) -> str:
 
 
 def _shares(raw: psycopg.Connection[Any], address: PostgresqlAddress) -> bool:
-    """Whether one client gets the session that another one, which is still there, has just used.
+    """Return True if connected clients share server sessions.
 
-    An idle pooler gives away the session that was used last, a busy one gives us another one each time.
+    An idle pooler gives a second client the most recently used session. A busy one changes the session each time.
     """
     with address.connect(psycopg.Connection, autocommit=True, prepare_threshold=None) as other:
         own = None

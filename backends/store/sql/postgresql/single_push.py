@@ -1,7 +1,7 @@
 """The push of a single job as one statement, in a transaction of its own or in a caller's.
 
-The statement writes nothing where anything is out of the ordinary, and the general push decides: an id that is known,
-a queue that is new, limited or full, a standing order, another database, a snapshot that may be old.
+In any unusual case the statement writes nothing and the general path takes over: an existing id; a new, limited or full
+queue; direct dispatch; another database; a snapshot that may be stale.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ def topic_of(job: NewJob) -> str:
 
 def values_of(job: NewJob, store_id: str, aging_s: float, most: int | None, now_ms: int | None,
               channel: str | None) -> tuple[object, ...]:
-    """Return the values of `producer.push_lone`.
+    """Return the parameters of `producer.push_lone`.
 
     Args:
-        job: one that `is_plain`.
-        store_id: of the store that was opened.
-        aging_s: the store's own setting.
-        most: the queue's bound; None while it is far.
-        now_ms: None: the server's time.
-        channel: what a caller's commit notifies; None in a transaction of our own.
+        job: A job for which `is_plain` is true.
+        store_id: The id of the opened store.
+        aging_s: The store's default aging.
+        most: The queue's job limit, or None while the queue is far below it.
+        now_ms: The time, or None for the server's.
+        channel: The channel that a caller's commit notifies, or None in the store's own transaction.
     """
     row = lone_row(job, 0, aging_s)
     ready = row.state is JobState.READY

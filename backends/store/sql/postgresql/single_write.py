@@ -1,6 +1,6 @@
-"""The update of one note of a running job as one statement: what each step after a job's first one writes.
+"""A single-statement update of a running job's key-value entry, as written by each durable step after the first.
 
-The statement writes nothing unless all conditions hold, and then the general operation decides.
+If any condition fails, the statement writes nothing and the general path takes over.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def step_values(changes: Sequence[Change]) -> tuple[object, ...] | None:
-    """Return the first values of `notes.update_step`, if the changes update a page and test for one other note."""
+    """Return the first parameters of `notes.update_step`, if the changes update a page and test one other entry."""
     match changes:
         case [Change([Put(id=page, data=bytes(data))], [Expect(version=version)], run=(job_id, token)),
               Change(expects=[Expect(id=other)])] if version != ABSENT:

@@ -9,7 +9,7 @@ UPDATE callboard_queues q SET standing = t.standing
 FROM unnest(?1::text[], ?2::text[]) AS t (standing, queue)
 WHERE q.queue = t.queue AND q.standing IS DISTINCT FROM t.standing
 
--- In the order of an assign. What somebody holds is left out: so a push waits for nobody, and the leader does the rest.
+-- Uses the lock order of `assign`. Skips locked rows, so a push never waits. The leader then assigns the job.
 -- name: lock
 SELECT s.ttl_s, s.heard_ms
 FROM callboard_store t, callboard_sessions s, callboard_queues q
@@ -17,7 +17,7 @@ WHERE t.one = 1 AND t.epoch = ?1::bigint AND s.session = ?2::bigint AND s.ended_
     AND q.queue = ?3::text AND q.paused = 0
 FOR SHARE OF t SKIP LOCKED FOR NO KEY UPDATE OF s SKIP LOCKED FOR KEY SHARE OF q SKIP LOCKED
 
--- Nothing, where the leader does not wait, the node drains or runs a job alone, or some job would be overtaken.
+-- Returns no row if the leader is active, the node is draining or has an isolated job, or a job would be overtaken.
 -- name: room
 SELECT p.queues, p.capacity, (
     SELECT json_object_agg(h.queue, h.held)::text FROM (
@@ -38,7 +38,7 @@ WHERE p.session = ?1::bigint AND p.pool = ?2::text
 INSERT INTO callboard_hands (hand, session, queue, pool, epoch, assigned_ms, taken_ms, pack, plain, first, till, alone)
 VALUES (nextval('callboard_hands_n'), ?1, ?2, ?3, ?4, ?5, ?5, ?6, ?7, 0, 1, 0)
 
--- Run after the commit: what a node hears is there.
+-- Runs after the commit, so the job exists when its node is notified.
 -- name: tell
 SELECT pack, epoch, hand, pg_notify(?1::text, concat(?2::text, pack, ' ', epoch, ' ', hand, ' ', ?3::text))
 FROM callboard_hands WHERE pack = ?4 AND (session = ?5 AND taken_ms IS NOT NULL) IS TRUE

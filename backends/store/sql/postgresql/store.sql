@@ -24,7 +24,7 @@ SET epoch = ?, owner = ?, cluster_id = ?, backend = ?, term_number = ? WHERE one
 -- name: set_waiting
 UPDATE callboard_bell SET waiting = ?1::integer WHERE one = 1 AND waiting <> ?1::integer
 
--- Counters are in many rows, so that those who push into one queue do not wait for each other's commit.
+-- Counters are sharded, so that pushes to one queue do not wait for each other's commits.
 -- name: add_counts
 INSERT INTO callboard_counts (queue, shard, delayed, ready, assigned, running, failed, finished, completed, cancelled)
 SELECT t.queue, {part own_shard}, t.delayed, t.ready, t.assigned, t.running, t.failed, t.finished, t.completed,
@@ -39,8 +39,8 @@ ON CONFLICT (queue, shard) DO UPDATE SET
     completed = callboard_counts.completed + excluded.completed,
     cancelled = callboard_counts.cancelled + excluded.cancelled
 
--- A caller may take long to commit: nobody else writes to its rows. It has another one each tenth of a second, for
--- within its transaction each update of a row goes past all versions before. Pruning adds them to the others.
+-- A caller may be slow to commit, so it gets its own counter rows. It switches rows every 0.1 s, because each update in
+-- a transaction scans all earlier versions of the row. Pruning merges these rows.
 -- name: add_caller_counts
 INSERT INTO callboard_counts (queue, shard, delayed, ready, assigned, running, failed, finished, completed, cancelled)
 SELECT t.queue, {part caller_shard},
@@ -55,7 +55,7 @@ ON CONFLICT (queue, shard) DO UPDATE SET
     completed = callboard_counts.completed + excluded.completed,
     cancelled = callboard_counts.cancelled + excluded.cancelled
 
--- What a session got and what it gave back are counted apart: its leader and itself do not wait for each other.
+-- Increments and decrements use separate rows, so that the leader and the session do not block each other.
 -- name: add_held
 INSERT INTO callboard_held (session, queue, side, held)
 SELECT t.session, t.queue, (t.held < 0)::integer, t.held

@@ -1,4 +1,4 @@
-"""Texts on their way to and from the driver."""
+"""Text conversion to and from the driver."""
 
 from __future__ import annotations
 
@@ -18,12 +18,11 @@ _TEXTS: Final = ("text", "varchar", "bpchar")
 
 
 class _TextLoader(Loader):
-    """Reads a text, whatever its bytes are."""
+    """A text loader that accepts invalid UTF-8."""
 
     format = Format.TEXT
 
     def load(self, data: Any) -> str:
-        """The text."""
         return readable(bytes(data))
 
 
@@ -32,9 +31,10 @@ class _BinaryTextLoader(_TextLoader):
 
 
 def read_unchecked(raw: psycopg.Connection[Any]) -> None:
-    """A database in SQL_ASCII takes any bytes for text, and refuses whole answers for one that is not UTF-8.
+    """Turn off encoding validation for a SQL_ASCII database.
 
-    It checks nothing where the client speaks SQL_ASCII, too; in all other databases no such text can be.
+    Such a database stores any bytes as text, but rejects a whole result that contains invalid UTF-8, unless the client
+    uses SQL_ASCII too. Other databases can't contain such text.
     """
     if raw.pgconn.parameter_status(b"server_encoding") != b"SQL_ASCII":
         return
@@ -45,5 +45,5 @@ def read_unchecked(raw: psycopg.Connection[Any]) -> None:
 
 
 def ours(statement: str) -> LiteralString:
-    """A statement from our files, or of checked names, as a literal: nothing in it came from outside."""
-    return cast("LiteralString", statement)  # type: ignore[redundant-cast]  # mypy takes both for one, pyright does not
+    """Mark SQL as a trusted literal. It must come from the .sql files or from validated names."""
+    return cast("LiteralString", statement)  # type: ignore[redundant-cast]  # redundant for mypy, but not for pyright

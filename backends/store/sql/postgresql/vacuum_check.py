@@ -1,4 +1,4 @@
-"""A look, now and then, at what slows PostgreSQL down: rows that are dead and can't be cleaned away."""
+"""A periodic check for dead rows that can't be vacuumed, which slow PostgreSQL down."""
 
 from __future__ import annotations
 
@@ -15,27 +15,27 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 EVERY_S: Final = 60.0
-"""How often it looks at most."""
+"""Minimum interval between checks."""
 AGAIN_S: Final = 900.0
-"""How often it warns at most."""
+"""Minimum interval between warnings."""
 OLD_S: Final = 300.0
-"""A transaction that has been open for so long keeps what died since from being cleaned away."""
+"""The age at which an open transaction is reported. Rows deleted since it began can't be vacuumed."""
 DEAD_MAX: Final = 200_000
-"""Dead rows among the jobs that wait, and more of them than of the others: assigning has become slow."""
+"""The dead rows in `waits` above which assignment is slow, if they also outnumber the live rows."""
 
 
 class VacuumCheck:
-    """Looks after the upkeep that follows pruning, for one store object."""
+    """The vacuum check of one store object, run after pruning."""
 
     def __init__(self, database: Database, statements: Mapping[str, str]) -> None:
-        """Look at this database."""
+        """Set up the check for a database."""
         self._database = database
         self._statement = statements["prune.upkeep"]
         self._looked_s = -EVERY_S
         self._warned_s = -AGAIN_S
 
     def look(self) -> None:
-        """Warn where there is a reason. Never raises."""
+        """Log a warning if vacuuming is blocked or behind. Never raises."""
         now_s = time.monotonic()
         if now_s - self._looked_s < EVERY_S or now_s - self._warned_s < AGAIN_S:
             return

@@ -1,4 +1,4 @@
-"""A caller's own connection to the file of a SQLite store."""
+"""Transactional enqueue on a caller's sqlite3 or aiosqlite connection."""
 
 from __future__ import annotations
 
@@ -18,22 +18,21 @@ if TYPE_CHECKING:
 
 
 class LoopSqlite:
-    """What of `sqlite3.Connection` a push within a transaction needs; its own cursor, too."""
+    """An aiosqlite adapter with the parts of `sqlite3.Connection` and its cursor that a push needs."""
 
     row_factory: Any = None
 
     def __init__(self, connection: LoopConnection) -> None:
-        """Look at this one."""
+        """Wrap an async connection."""
         self._connection = connection
         self.isolation_level: str | None = connection.raw.isolation_level
 
     @property
     def in_transaction(self) -> bool:
-        """Whether one has begun."""
         return bool(self._connection.raw.in_transaction)
 
     def cursor(self) -> LoopSqlite:
-        """Itself: nothing is left in a cursor."""
+        """Return the adapter itself, since results are fully fetched."""
         return self
 
     def execute(self, statement: str, values: Sequence[Any] = ()) -> Rows:
@@ -56,46 +55,42 @@ class LoopSqlite:
 
 
 class CallerConnection:
-    """It runs the dialect's statements, whatever the caller made of its rows; see the protocol."""
+    """A `Connection` on the caller's connection, independent of its row factory."""
 
     def __init__(self, raw: sqlite3.Connection | LoopSqlite) -> None:
-        """Run on this one."""
+        """Wrap a connection."""
         self._cursor = raw.cursor()
         self._cursor.row_factory = None
 
     def run(self, statement: str, values: Sequence[Any] = (), /) -> sqlite3.Cursor | Rows:
-        """Run a statement."""
         return self._cursor.execute(statement, values)
 
     def do(self, statement: str, values: Sequence[Any] = (), /) -> None:
-        """Run a statement whose answer nobody needs."""
         self._cursor.execute(statement, values)
 
     def ask(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """The same, and its rows go to `sink`."""
         sink(self.run(statement, values).fetchall())
 
     def many(self, statement: str, rows: Sequence[tuple[Any, ...]], /) -> int:
-        """Run a statement for each row."""
         return self._cursor.executemany(statement, rows).rowcount
 
     def later(self, statement: str, values: Sequence[object], sink: Callable[[list[Any]], None], /) -> None:
-        """Not here, as for our own connections."""
+        """Raise NotImplementedError: only dialects with concurrent transactions use this."""
         raise NotImplementedError
 
 
 @contextmanager
 def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[CallerConnection]:
-    """The caller's transaction; what we did in it is undone where an error comes out.
+    """Join the caller's transaction within a savepoint, which is rolled back on any error.
 
     Args:
-        given: the caller's connection.
-        path: the store's file.
-        claim: a write to the store's tables that changes nothing.
-        busy_s: how long to wait for the transaction's turn to write.
+        given: The caller's connection.
+        path: The store's file.
+        claim: A no-op write to the store's tables.
+        busy_s: The maximum wait for the write lock.
 
     Raises:
-        InvalidArgument: Raised when it is no connection to SQLite, or is in no transaction and begins none by itself.
+        InvalidArgument: `given` is not a SQLite connection, or is in autocommit mode with no transaction.
     """
     raw = _raw_of(given)
     try:
@@ -118,12 +113,12 @@ def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[Call
 
 
 def _take_turn(caller: CallerConnection, path: str, claim: str, busy_s: float) -> None:
-    """Write before anything is read: a transaction that has read can't write any more once others have written."""
+    """Take the write lock before any read. A transaction that has read can't write after another one commits."""
     def write() -> None:
         try:
             caller.do(claim)
         except sqlite3.Error as error:
-            if not lacks_tables(error):  # another database: who looks next says so
+            if not lacks_tables(error):  # the wrong database, which the next read reports
                 raise
 
     patiently(write, path, busy_s)

@@ -1,4 +1,4 @@
-"""What SQLite's errors mean for us."""
+"""Translation of SQLite's errors, including finding the process that holds the write lock."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from callboard.core.errors import QueueError, StoreError, StoreReset, StoreUnava
 _WAL_WRITE: Final = 120
 """SQLite locks this byte of FILE-shm while a transaction writes (WAL mode)."""
 _RESERVED: Final = 0x4000_0001
-"""And this one of the file itself in its other modes; an exclusive lock begins one before."""
+"""In other modes it locks this byte of the file itself. An exclusive lock starts one byte earlier."""
 _BUSY: Final = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_PROTOCOL})
 _LOCKED: Final = "look for one that was stopped inside a transaction"
 _LOCKED_HERE: Final = (
@@ -46,9 +46,9 @@ _BROKEN: Final = {
 
 
 def writer_of(path: str) -> int | None:
-    """Its process id; None where nobody writes, or one that can't be seen from here (in another container).
+    """Return the pid of the file's writer, or None if there is none or it is hidden, as in another container.
 
-    The file is not opened: to close it would end all locks that this process has on it.
+    The file is not opened, because closing it would release all of this process's locks on it.
     """
     bytes_of: dict[str, tuple[int, ...]] = {}
     with suppress(OSError):
@@ -69,28 +69,28 @@ def writer_of(path: str) -> int | None:
 
 
 def primary_code(error: sqlite3.Error) -> int:
-    """SQLite's primary result code; 0 where the error came from the Python module itself."""
+    """Return SQLite's primary result code, or 0 if the Python module itself raised the error."""
     code: int = getattr(error, "sqlite_errorcode", 0) or 0
     return code & 0xFF
 
 
 def is_busy(error: sqlite3.Error) -> bool:
-    """Another connection is in the way; trying again may help."""
+    """Return True if another connection holds a lock and a retry may succeed."""
     return primary_code(error) in _BUSY and not _is_outdated(error)
 
 
 def lacks_tables(error: sqlite3.Error) -> bool:
-    """The database has no such table or column."""
+    """Return True if a table or column is missing."""
     return "no such table" in str(error) or "no such column" in str(error)
 
 
 def _is_outdated(error: sqlite3.Error) -> bool:
-    """The transaction has read what others have changed since: it can never write."""
+    """Return True if the transaction's snapshot is stale, so that it can never write."""
     return getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_BUSY_SNAPSHOT
 
 
 def translate(error: sqlite3.Error, path: str) -> QueueError:
-    """The error to raise instead: StoreUnavailable, StoreReset or StoreError; the message names file and remedy."""
+    """Convert an error to StoreUnavailable, StoreReset or StoreError, naming the file and the remedy."""
     code = primary_code(error)
     what = f"job store {path}"
     if getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_READONLY_DBMOVED:
@@ -108,7 +108,7 @@ def translate(error: sqlite3.Error, path: str) -> QueueError:
 
 
 def _locked(path: str) -> str:
-    """Who is in the way, where that can be seen."""
+    """Describe the lock holder, as far as it is known."""
     writer = writer_of(path)
     if writer == os.getpid():
         return _LOCKED_HERE

@@ -1,8 +1,8 @@
 -- name: draw_hands
 UPDATE callboard_store SET seq = seq + ? WHERE one = 1 RETURNING seq
 
--- The same places of many packs at once, for a statement for each takes half as long again. Their numbers follow ?8 in
--- the order of the list.
+-- Assigns the same range of many batches at once; one statement per batch takes 50% longer. Assignments are numbered
+-- from ?8 in list order.
 -- name: hold
 INSERT INTO callboard_hands (session, queue, pool, epoch, assigned_ms, taken_ms, alone, hand, pack, first, till, plain)
 SELECT ?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8 + chosen.key, chosen.value, ?11, ?12,

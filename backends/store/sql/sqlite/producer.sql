@@ -1,4 +1,4 @@
--- The same as `insert` for many rows, whose columns are common but for the last four.
+-- As `insert`, for many rows that share all columns but the last four.
 -- name: insert_rows
 INSERT INTO callboard_packs (at, queue, name, priority, due_ms, pushed_ms, expires_ms, gate, options, id, unique_key,
     bodies, jobs)
