@@ -68,7 +68,7 @@ class BoardPart(Part):
     def lines(self, fronts: Sequence[ListHead], *, lengths_of: str = "") -> WaitLists:
         """Return the first jobs of wait lists, and the lengths of all lists of one kind."""
         if len(fronts) > 1 and not lengths_of and "board.fronts" in self._dialect.statements:
-            return WaitLists(self._fronts_at_once(fronts), {})
+            return WaitLists(self._heads_at_once(fronts), {})
         calls: list[Call] = [("board.front", *front) for front in fronts]
         lengths: list[Call] = [("board.lengths", *span_of(lengths_of))] if lengths_of else []
         reads = list(dict.fromkeys([*calls, *lengths]))
@@ -77,7 +77,7 @@ class BoardPart(Part):
         return WaitLists(tuple(tuple(islice(_waiters(rows[call]), call[-1])) for call in calls),
                      {line: jobs for call in lengths for line, jobs in rows[call]})
 
-    def _fronts_at_once(self, fronts: Sequence[ListHead]) -> tuple[tuple[Waiter, ...], ...]:
+    def _heads_at_once(self, fronts: Sequence[ListHead]) -> tuple[tuple[Waiter, ...], ...]:
         """Read the heads of several wait lists in one statement, which only some dialects have."""
         array = self._dialect.array
         call = "board.fronts", array([line for line, _ in fronts]), array([jobs for _, jobs in fronts])

@@ -42,7 +42,7 @@ def ask_bodies(tx: Tx, packs: Collection[int]) -> list[tuple[int, bytes]]:
     return tx.ask("finding.bodies", tx.array(list(packs))) if packs else []
 
 
-def _hand(row: TakenColumns, shared: Mapping[int, bytes]) -> AssignedRange | None:
+def _assigned_range(row: TakenColumns, shared: Mapping[int, bytes]) -> AssignedRange | None:
     """Convert a range for its node. Return None if its ids, name, options or bodies are unreadable."""
     if type(row[1]) is Damaged or type(row[2]) is Damaged or unpack_options(row[OPTIONS]) is None:
         return None
@@ -67,7 +67,7 @@ class DamagedPart(Part):
         hands: list[AssignedRange] = []
         damaged: list[TakenColumns] = []
         for row in rows:
-            if (hand := _hand(row, shared)) is None:
+            if (hand := _assigned_range(row, shared)) is None:
                 damaged.append(row)
             else:
                 hands.append(hand)

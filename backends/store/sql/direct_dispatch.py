@@ -84,16 +84,16 @@ class DirectDispatchStore(SqlStore):
         """Return True if this process receives notifications while the server is reachable."""
         return True
 
-    def _note_hearing(self, session: SessionId) -> None:
+    def _enable_dispatch(self, session: SessionId) -> None:
         """Enable direct dispatch to the session. If the write fails, its next heartbeat repeats it."""
         self._hearing |= {session}
         try:
             with self._act() as tx:
-                self._has_beaten(tx, session)
+                self._on_heartbeat(tx, session)
         except QueueError:
             return
 
-    def _has_beaten(self, tx: Tx, session: SessionId) -> None:
+    def _on_heartbeat(self, tx: Tx, session: SessionId) -> None:
         if session in self._hearing and self._hears():
             tx.do("standing.heard", tx.now_ms, session)
 

@@ -59,7 +59,7 @@ def keep_heads(tx: Tx, packs: Iterable[int]) -> None:
     tx.many("changes.end", [(pack, 0, 0, int(JobState.FORGOTTEN), 0, tx.now_ms, *_NO_RUN) for pack in packs])
 
 
-def in_packs(tx: Tx, ids: Collection[str]) -> dict[str, bool]:
+def in_batches(tx: Tx, ids: Collection[str]) -> dict[str, bool]:
     """Map the ids that belong to multi-job batches to whether they are still taken: neither freed nor too old."""
     return {one.id: not one.free for one in states_of(tx, ids) if one.counted} if ids else {}
 

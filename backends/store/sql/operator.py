@@ -144,7 +144,7 @@ class OperatorPart(Part):
     def _purge_until(self, last: int, queue: str, tenant: str | None, told: Told | None) -> int:
         """Scan the queue once, and purge the jobs of the batches up to `last`."""
         purged = 0
-        for found in self._unbegun(queue):
+        for found in self._unstarted(queue):
             runs = [run for run in found if run[0] <= last]
             for part in _slices(runs if tenant is None else self._of_tenant(runs, tenant), told, _jobs_in):
                 left = part
@@ -181,7 +181,7 @@ class OperatorPart(Part):
             changes.flush()
             return jobs, left
 
-    def _unbegun(self, queue: str) -> Iterator[list[_Run]]:
+    def _unstarted(self, queue: str) -> Iterator[list[_Run]]:
         """Yield the queue's unstarted ranges in lifecycle order, so that jobs which advance meanwhile are found too."""
         for first, till in (SPANS[JobState.WAITING], SPANS[JobState.DELAYED], *ready_spans(queue)):
             place = first, *_BEFORE_ALL

@@ -33,14 +33,14 @@ class DispatchedJobs:
         self._lock = threading.Lock()
         self._last: int | None = None
         with suppress(QueueError):  # jobs up to the first notification are then recovered as if it were lost
-            self._last = self._last_hand()
+            self._last = self._last_assignment()
 
     def fetch(self) -> None:
         """Read and deliver the new jobs. Called at each notification, from any notifier thread."""
         with self._lock:
             try:
                 if self._last is None:
-                    self._last = self._last_hand()
+                    self._last = self._last_assignment()
                     return
                 given = self._read(("standing.given", self._session, self._pool, self._last))
             except QueueError as error:
@@ -50,6 +50,6 @@ class DispatchedJobs:
                 self._last = row[HAND]
                 self._callback(taken(row))
 
-    def _last_hand(self) -> int:
+    def _last_assignment(self) -> int:
         ((last,),) = self._read(("standing.last_hand",))
         return int(last)

@@ -23,7 +23,7 @@ _GONE: Final = frozenset({
     0, CR.CR_CONN_HOST_ERROR, CR.CR_CONNECTION_ERROR, CR.CR_SERVER_GONE_ERROR, CR.CR_SERVER_LOST,
     CR.CR_SERVER_LOST_EXTENDED, CR.CR_UNKNOWN_HOST, CR.CR_COMMANDS_OUT_OF_SYNC, _KILLED, _SHUTDOWN, _AFTER_GONE,
 })
-_IN_THE_WAY: Final = frozenset({
+_CONFLICTS: Final = frozenset({
     ER.LOCK_DEADLOCK, ER.LOCK_WAIT_TIMEOUT, ER.CHECKREAD, ER.DUP_ENTRY,  # the last: a lost race for a key
 })
 _MEANS: Final = {
@@ -90,7 +90,7 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
     """Convert a driver error to Clash, StoreUnavailable, StoreReset or StoreError, with a remedy in the message."""
     code = code_of(error)
     what, said = f"job store {name}", str(error.args[-1] if error.args else error)
-    if code in _IN_THE_WAY:
+    if code in _CONFLICTS:
         return Clash(f"{what}: other transactions were in the way ({said})", cause=error)
     if code in _MEANS:
         return StoreUnavailable(f"{what}: {_MEANS[code]} ({said})", cause=error)

@@ -38,7 +38,7 @@ _PAUSE_MIN_S: Final = 0.1
 _PAUSE_MAX_S: Final = 5.0
 _JOIN_S: Final = 2.0
 _TOPIC_CHARS: Final = 64  # as wide as the column
-_PATIENCE: Final = f"SET SESSION max_statement_time = {_ANSWER_S:g}, long_query_time = 31536000"
+_WAIT_SETTINGS: Final = f"SET SESSION max_statement_time = {_ANSWER_S:g}, long_query_time = 31536000"
 """Session settings that let the sleeping statement run long and keep it out of the slow query log."""
 
 
@@ -110,7 +110,7 @@ class Listener:
         with self._changed:
             self._changed.wait_for(lambda: topic in self._seen or self._deaf or self._closed, wait_s)
 
-    def stir(self) -> None:
+    def mark_active(self) -> None:
         """Record activity, which speeds up polling for a while."""
         self._lively_s = time.monotonic()
 
@@ -157,7 +157,7 @@ class Listener:
             if "bells.wait" not in self._statements:
                 self._poll(connection)
                 return
-            connection.send([_PATIENCE])
+            connection.send([_WAIT_SETTINGS])
             pace = PollInterval()
             self._look(connection)
             while not self._closed:
@@ -236,7 +236,7 @@ class Listener:
                     heard.append(topic)  # if missed: it may have been notified while disconnected
             self._changed.notify_all()
         if heard:
-            self.stir()
+            self.mark_active()
         for topic in heard:
             self._here.ring(topic)
 
@@ -244,7 +244,7 @@ class Listener:
         """Notify the leader if the count of jobs pushed in callers' transactions has changed. Pruning resets it."""
         before, self._callers = self._callers, callers
         if callers and callers != before:
-            self.stir()
+            self.mark_active()
             for topic in ("leader", DUE_TOPIC):
                 self._here.ring(topic)
 

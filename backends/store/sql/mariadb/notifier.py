@@ -108,7 +108,7 @@ class MariadbNotifier:
         """Notify listeners in this process and on this machine."""
         self._near.ring(topic)
         self._here.ring(topic)
-        self._ears.stir()
+        self._ears.mark_active()
 
     def ringing(self, *topics: str) -> str:
         """Return the SQL that notifies other machines, for callers that already have a connection."""

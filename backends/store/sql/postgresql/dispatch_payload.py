@@ -16,7 +16,7 @@ TEXT_MAX: Final = 7_500
 """Maximum size of an encoded job in bytes. PostgreSQL limits the whole payload to under 8,000."""
 
 
-def pack_given(row: Alike) -> str:
+def encode_dispatch(row: Alike) -> str:
     """Encode, as ASCII, the fields that are known before the row is written."""
     common, ((job_id, _, body, _),) = row.common, row.own
     about = (job_id, common.name, common.queue, b64encode(body).decode(), b64encode(common.options).decode(),
@@ -24,7 +24,7 @@ def pack_given(row: Alike) -> str:
     return json.dumps(about, separators=(",", ":"))
 
 
-def unpack_given(text: str) -> TakenJob:
+def decode_dispatch(text: str) -> TakenJob:
     """Decode a job from its batch, epoch, assignment number and encoded fields. Later versions may add fields."""
     pack, epoch, hand, about = text.split(" ", 3)
     job_id, name, queue, body, options, pushed_ms, due_ms, *_ = json.loads(about)

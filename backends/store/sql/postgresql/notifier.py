@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     Watch = Callable[[PostgresqlConnection, Collection[str]], Mapping[str, str]]
     """A poll that returns, for each topic, a value that changes whenever the topic would be notified."""
 
-SAYS: Final = "\n"
+SEPARATOR: Final = "\n"
 """The separator between a dispatched job's topic and its payload."""
 
 
@@ -74,7 +74,7 @@ class PostgresqlNotifier:
 
     def ring(self, topic: str) -> None:
         """Notify listeners in this process now, and others in the background. Never blocks or raises."""
-        self.ring_here(topic)
+        self.notify_local(topic)
         with self._lock:
             if self.closed:
                 return
@@ -82,7 +82,7 @@ class PostgresqlNotifier:
         self._join()
         self._line.nudge()
 
-    def ring_here(self, topic: str) -> None:
+    def notify_local(self, topic: str) -> None:
         """Notify listeners in this process."""
         self._here.ring(topic)
 
@@ -96,11 +96,11 @@ class PostgresqlNotifier:
 
         return self.listen(topic, tell)
 
-    def say_here(self, topic: str, text: str) -> None:
+    def deliver_local(self, topic: str, text: str) -> None:
         """Notify listeners in this process, with a payload."""
         if (said := self._said.get(topic)) is not None:
             said.append(text)
-            self.ring_here(topic)
+            self.notify_local(topic)
 
     def payload(self, topic: str) -> str:
         """Return the NOTIFY payload for a topic. The sender id in it prevents a second local delivery."""
@@ -129,7 +129,7 @@ class PostgresqlNotifier:
 
     # Called by `NotifyConnection`
 
-    def take_rings(self) -> list[str]:
+    def take_pending(self) -> list[str]:
         """See `Subscriber`."""
         with self._lock:
             topics, self._to_ring = sorted(self._to_ring), set()
@@ -141,10 +141,10 @@ class PostgresqlNotifier:
         if sender == self._sender:
             return
         if topic.startswith(GIVEN):
-            topic, _, text = topic.rpartition(SAYS)
-            self.say_here(topic, text)
+            topic, _, text = topic.rpartition(SEPARATOR)
+            self.deliver_local(topic, text)
         else:
-            self.ring_here(topic)
+            self.notify_local(topic)
 
     def connected(self, *, polls: bool) -> None:
         """See `Subscriber`."""
@@ -152,7 +152,7 @@ class PostgresqlNotifier:
         if not polls:
             missed, self._deaf = sorted(self._here.topics()) if self._deaf else [], True
             for topic in missed:  # it may have been notified while disconnected
-                self.ring_here(topic)
+                self.notify_local(topic)
             self._hearing = True
         self._listens.set()
 
@@ -162,7 +162,7 @@ class PostgresqlNotifier:
         before, self._seen = self._seen, self.watch(connection, topics) if topics else {}
         rung = [topic for topic in topics if topic in self._seen and self._seen[topic] != before.get(topic)]
         for topic in rung:
-            self.ring_here(topic)
+            self.notify_local(topic)
         return bool(rung) if topics else None
 
     def silent(self) -> None:

@@ -47,7 +47,7 @@ class Subscriber(Protocol):
     channel: str
     closed: bool
 
-    def take_rings(self) -> list[str]:
+    def take_pending(self) -> list[str]:
         """Remove and return the payloads to send."""
         ...
 
@@ -202,7 +202,7 @@ class NotifyConnection:
 
     def _send(self, connection: PostgresqlConnection, *, alive: bool) -> None:
         for one in self._subscribers:
-            rings = one.take_rings()
+            rings = one.take_pending()
             if rings or alive:
                 connection.run(_RING, (one.channel, rings))
                 alive = False
@@ -224,7 +224,7 @@ def _wait(within_s: float, waker: Waker, *others: int) -> set[int]:
 _lines: Final[WeakValueDictionary[tuple[str, str], NotifyConnection]] = WeakValueDictionary()
 
 
-def line_to(address: PostgresqlAddress, busy_s: float) -> NotifyConnection:
+def connection_to(address: PostgresqlAddress, busy_s: float) -> NotifyConnection:
     """Return this process's connection to the database. A new one passes `busy_s` to `PostgresqlConnection`."""
     key = address.conninfo, address.schema
     line = _lines.get(key)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 _LOG: Final = logging.getLogger(__name__)
 WAIT_S: Final = 30.0
-HANDS_AHEAD: Final = 1_000_000
+ASSIGNMENT_MARGIN: Final = 1_000_000
 """The safety margin of assignment numbers to skip, because a leader does not see every assignment."""
 
 
@@ -38,7 +38,7 @@ def catch_up(connection: PostgresqlConnection, statements: Mapping[str, str], la
     Raises:
         psycopg.Error: This user may not change a lagging sequence.
     """
-    look = statements["sequences.behind"], (last_hand, HANDS_AHEAD)
+    look = statements["sequences.behind"], (last_hand, ASSIGNMENT_MARGIN)
     if not connection.run(*look).fetchall():
         return
     with connection.raw.transaction():

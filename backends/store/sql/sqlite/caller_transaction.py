@@ -10,7 +10,7 @@ from callboard.backends.store.sql.caller_transaction import LoopConnection, driv
 from callboard.backends.store.sql.rows import Rows
 from callboard.core.errors import InvalidArgument
 
-from .database import patiently
+from .database import retry_busy
 from .errors import lacks_tables, translate
 
 if TYPE_CHECKING:
@@ -97,7 +97,7 @@ def visit(given: object, path: str, claim: str, busy_s: float) -> Generator[Call
         if not raw.in_transaction:
             if raw.isolation_level is None or getattr(raw, "autocommit", None) is True:  # from Python 3.12 on
                 raise InvalidArgument("the connection is in no transaction, and in autocommit mode: begin one first")
-            patiently(lambda: raw.execute("BEGIN IMMEDIATE"), path, busy_s)
+            retry_busy(lambda: raw.execute("BEGIN IMMEDIATE"), path, busy_s)
         caller = CallerConnection(raw)
         caller.run("SAVEPOINT callboard_push")
         try:
@@ -121,7 +121,7 @@ def _take_turn(caller: CallerConnection, path: str, claim: str, busy_s: float) -
             if not lacks_tables(error):  # the wrong database, which the next read reports
                 raise
 
-    patiently(write, path, busy_s)
+    retry_busy(write, path, busy_s)
 
 
 def _raw_of(given: object) -> sqlite3.Connection | LoopSqlite:
