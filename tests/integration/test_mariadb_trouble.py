@@ -173,7 +173,7 @@ def test_a_row_that_is_locked_for_too_long_is_told_in_time(url: str, store):
         cursor.execute("START TRANSACTION")
         cursor.execute("SELECT * FROM callboard_store FOR UPDATE")
         began_s = time.monotonic()
-        with pytest.raises(StoreUnavailable, match="in the way"):
+        with pytest.raises(StoreUnavailable, match="conflict with another transaction"):
             store.begin_term(claim())
         assert time.monotonic() - began_s < 5 * LOCK_WAIT_S + 5
         cursor.execute("ROLLBACK")

@@ -235,7 +235,7 @@ def test_a_connection_in_no_transaction_is_refused(url, store):
 
 def test_what_is_no_connection_to_this_database_is_refused(store):
     for other in (object(), "x", sqlite3.connect(":memory:")):
-        with pytest.raises(InvalidArgument, match="no connection"):
+        with pytest.raises(InvalidArgument, match="not a connection"):
             store.push([job("a")], connection=other)
     with database() as elsewhere:
         asked(elsewhere, "UPDATE callboard_store SET store_id = 'another'")

@@ -298,13 +298,13 @@ def test_a_connection_in_no_transaction_is_refused(place):
 
 @pytest.mark.parametrize("other", [object(), "a string", 5, ByDriver])
 def test_what_is_no_connection_is_refused(place, other):
-    with pytest.raises(InvalidArgument, match="no connection"):
+    with pytest.raises(InvalidArgument, match="not a connection"):
         place.store.push([job("a")], connection=other)
 
 
 def test_another_drivers_connection_is_refused(place):
     other = psycopg.connect(shared.url("postgresql")) if place.kind == "sqlite" else sqlite3.connect(":memory:")
-    with pytest.raises(InvalidArgument, match="no connection"):
+    with pytest.raises(InvalidArgument, match="not a connection"):
         place.store.push([job("a")], connection=other)
     other.close()
 

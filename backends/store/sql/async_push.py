@@ -37,8 +37,8 @@ async def within(given: object, act: Callable[[LoopConnection], T], threads: Sto
     raw = await _raw_of(given)
     if not (driver := loop_driver(raw)):
         raise InvalidArgument(
-            f"{type(given).__module__}.{type(given).__qualname__} is no connection of asyncio's: push(connection=) "
-            "goes on in the thread whose transaction it is, not from apush; apush takes SQLAlchemy's AsyncSession or "
+            f"{type(given).__module__}.{type(given).__qualname__} is not an async connection: push(connection=) "
+            "must be called in the thread of its transaction, not from apush; apush takes SQLAlchemy's AsyncSession or "
             "AsyncConnection, or an asyncio driver's connection")
     loop = _Loop()
     pushing = asyncio.ensure_future(threads.run(lambda: act(LoopConnection(raw, driver, loop.wait))))

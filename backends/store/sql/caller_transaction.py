@@ -84,10 +84,10 @@ def driver_connection(given: object, is_ours: Callable[[object], bool]) -> Any:
         inner = held
     if inner is not given or hasattr(inner, "cursor"):
         raise InvalidArgument(
-            f"{_class_of(inner)} is no connection to the job store's database that a push can join: use sqlite3 for "
+            f"{_class_of(inner)} is not a connection that a push to this job store can join: use sqlite3 for "
             "SQLite, psycopg 3 for PostgreSQL (in SQLAlchemy: postgresql+psycopg://), PyMySQL for MariaDB")
-    raise InvalidArgument(f"{_class_of(given)} is no connection to the job store's database: give SQLAlchemy's Session "
-                          "or Connection, Django's connection, or the driver's")
+    raise InvalidArgument(f"{_class_of(given)} is not a connection to the job store's database: pass SQLAlchemy's "
+                          "Session or Connection, Django's connection, or the driver's")
 
 
 def _class_of(value: object) -> str:

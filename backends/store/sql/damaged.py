@@ -94,6 +94,6 @@ def _without_hook(packed: bytes) -> bytes:
 def _error(row: TakenColumns) -> bytes:
     found = [f"its {what} in the store is not UTF-8 ({text})" for what, text in (("id", row[1]), ("name", row[2]))
              if type(text) is Damaged]
-    part = "options" if unpack_options(row[OPTIONS]) is None else "pack's id or arguments"
+    part = "options" if unpack_options(row[OPTIONS]) is None else "batch id or arguments"
     what = found[0] if found else f"its {part} in the store can't be read"
     return encode_error(ErrorRecord("DamagedRow", f"{what}: {_CAUSE}"))

@@ -106,7 +106,7 @@ def _caller_of(given: object) -> CallerConnection:
     if not isinstance(given, LoopConnection):
         return CallerConnection(driver_connection(given, lambda one: bool(_driver_of(one))))
     if given.driver not in CURSORS:
-        raise InvalidArgument(f"a connection of {given.driver} is no connection to the job store's database")
+        raise InvalidArgument(f"this {given.driver} connection is not a connection to the job store's database")
     return LoopCaller(given)
 
 

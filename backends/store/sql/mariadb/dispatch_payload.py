@@ -44,7 +44,7 @@ class DispatchedJobs:
                     return
                 given = self._read(("standing.given", self._session, self._pool, self._last))
             except QueueError as error:
-                _LOG.debug("jobs that pushes gave to session %d were not read: %s", self._session, error)
+                _LOG.debug("could not read the jobs dispatched to session %d: %s", self._session, error)
                 return
             for row in given:
                 self._last = row[HAND]

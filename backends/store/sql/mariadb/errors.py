@@ -36,9 +36,9 @@ _MEANS: Final = {
     ER.TOO_MANY_USER_CONNECTIONS: "this user has too many connections; raise the limit or start fewer programs",
     ER.USER_LIMIT_REACHED: "this user's limit is reached; raise it",
     ER.HOST_IS_BLOCKED: "the server blocks this host after failed attempts; an administrator runs FLUSH HOSTS",
-    ER.HOST_NOT_PRIVILEGED: "the server lets no user of this host in",
-    ER.DISK_FULL: "the server's disk is full, nothing was written; make room",
-    ER.RECORD_FILE_FULL: "a table or its tablespace is full, nothing was written; make room",
+    ER.HOST_NOT_PRIVILEGED: "the server accepts no logins from this host",
+    ER.DISK_FULL: "the server's disk is full, nothing was written; free some space",
+    ER.RECORD_FILE_FULL: "a table or its tablespace is full, nothing was written; free some space",
     ER.ERROR_ON_WRITE: "the server can't write to its disk",
     ER.GET_ERRNO: "the server's storage engine failed",
     **dict.fromkeys(_READ_ONLY, "the server is read-only (a replica?); name the one that takes writes"),
@@ -46,7 +46,7 @@ _MEANS: Final = {
     ER.OUT_OF_RESOURCES: "the server has no memory left",
     ER.UNKNOWN_COM_ERROR: "the server is a member of a Galera cluster, and cut off from most of the others; it serves "
                           "again once it is back",
-    ER.QUERY_INTERRUPTED: "the server stopped a statement that took too long, or somebody did",
+    ER.QUERY_INTERRUPTED: "a statement took too long, or was cancelled on the server",
     **dict.fromkeys((ER.UNKNOWN_COLLATION, ER.UNKNOWN_SYSTEM_VARIABLE),
                     "the server lacks a feature of MariaDB or MySQL; use one of these two"),
     **dict.fromkeys(_PASSWORD_EXPIRED, "this user's password has expired; set a new one"),
@@ -91,7 +91,7 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
     code = code_of(error)
     what, said = f"job store {name}", str(error.args[-1] if error.args else error)
     if code in _CONFLICTS:
-        return Clash(f"{what}: other transactions were in the way ({said})", cause=error)
+        return Clash(f"{what}: conflict with another transaction ({said})", cause=error)
     if code in _MEANS:
         return StoreUnavailable(f"{what}: {_MEANS[code]} ({said})", cause=error)
     if code in _TIMES_OUT:
@@ -99,7 +99,7 @@ def translate(error: BaseException, name: str) -> QueueError:  # noqa: PLR0911 -
     if is_gone(error):
         return StoreUnavailable(f"{what}: can't be reached, or the connection was lost ({said})", cause=error)
     if code in _NOT_OURS:
-        return StoreReset(f"{what}: its tables are gone or are others ({said})", cause=error)
+        return StoreReset(f"{what}: its tables are gone or have changed ({said})", cause=error)
     if code in _DENIED:
         return StoreError(f"{what}: the user's rights do not suffice ({said})", cause=error)
     if code == ER.NET_PACKET_TOO_LARGE:

@@ -139,10 +139,10 @@ class Listener:
                 self._attend()
             except (MySQLError, OSError, QueueError) as error:
                 if not self._closed:
-                    _LOG.warning("bells between nodes are silent until the store can be reached again, polling goes "
-                                 "on: %s", error)
+                    _LOG.warning("notifications between nodes are unavailable until the store is reachable again; "
+                                 "polling continues: %s", error)
             except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
-                _LOG.exception("the thread that listens for bells had a bug; it begins anew")
+                _LOG.exception("the notification listener had a bug; restarting it")
             self.hears = False
             pause_s = _PAUSE_MIN_S if time.monotonic() - begun_s > _PAUSE_MAX_S else min(pause_s * 2, _PAUSE_MAX_S)
             with self._changed:
@@ -214,7 +214,7 @@ class Listener:
             self._polls_until_s = time.monotonic() + _POLLS_S
             if is_gone(error):  # perhaps a proxy ends long statements
                 raise
-            _LOG.debug("the server can't wait for bells, they are looked for: %s", error)
+            _LOG.debug("the server can't wait for notifications; polling instead: %s", error)
             return False
         self._hear(topics, rows)
         self._heed(next(number for key, number, _ in rows if not key))

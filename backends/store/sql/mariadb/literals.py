@@ -87,7 +87,7 @@ def _text(value: Any) -> str:
     try:
         return f"_utf8mb4 x'{value.encode().hex()}'"
     except UnicodeEncodeError as error:
-        raise InvalidArgument(f"{value[:60]!r} is no text that can be stored", cause=error) from error
+        raise InvalidArgument(f"{value[:60]!r} is not valid Unicode and can't be stored", cause=error) from error
 
 
 _WRITERS: Final[dict[type, Any]] = {
@@ -114,7 +114,7 @@ class Statement:
     def filled(self, values: Sequence[object]) -> str:
         """Return the SQL with the values filled in."""
         if len(values) != len(self._order) and not self._numbered:
-            raise ValueError(f"{len(values)} values for {len(self._order)} places")
+            raise ValueError(f"{len(values)} values for {len(self._order)} placeholders")
         literals = [literal(value) for value in values]
         parts = self._parts
         return parts[0] + "".join([literals[place] + parts[at] for at, place in enumerate(self._order, 1)])

@@ -155,9 +155,9 @@ class MariadbNotifier:
                     pause_s = _PAUSE_MIN_S
                     continue
                 if not self._closed:
-                    _LOG.warning("other nodes can't be rung until the store can be reached again, they poll: %s", error)
+                    _LOG.warning("other nodes can't be notified while the store is unavailable; they poll: %s", error)
             except Exception:  # noqa: BLE001 - the thread lives as long as the store; a bug is logged
-                _LOG.exception("the thread that rings bells had a bug; it begins anew")
+                _LOG.exception("the notification sender had a bug; restarting it")
             else:
                 pause_s = _PAUSE_MIN_S
                 continue

@@ -94,6 +94,6 @@ def _refuse_unknown_options(url: str) -> None:
     for name in parse_qs(url.partition("?")[2], keep_blank_values=True):
         if name not in known:
             near = did_you_mean(name, known)
-            shown = f"has no option {name[:60]!r}{near}" if near else "names an option that there is not"  # or a secret
+            shown = f"has no option {name[:60]!r}{near}" if near else "has an unknown option"  # or a secret
             raise UnknownOption(f"the address of a PostgreSQL store {shown}; it has table, schema, "
                                 "and libpq's parameters") from None

@@ -41,7 +41,7 @@ def visit_loop(connection: LoopConnection, name: str) -> Generator[LoopCaller]:
     """Join the transaction of an async connection. Behaves and raises like `visit`."""
     raw = connection.raw
     if connection.driver not in {"psycopg", "asyncpg"}:
-        raise InvalidArgument(f"a connection of {connection.driver} is no connection to the job store's database")
+        raise InvalidArgument(f"this {connection.driver} connection is not a connection to the job store's database")
     caller = LoopCaller(connection)
     try:
         if connection.driver == "asyncpg":

@@ -17,10 +17,10 @@ _REFUSED: Final = ("too many clients", "too many connections", "remaining connec
 _MEANS: Final = {
     "57014": "a statement took too long; look for one that waits for a lock, and at the server's load",
     "55P03": "a row stayed locked for too long; look for a transaction that is idle or slow",
-    "25P03": "a transaction stood still for too long and was ended",
+    "25P03": "a transaction was idle for too long and was ended",
     "25006": "the server is read-only (a standby, or out of disk); name the primary",
-    **dict.fromkeys(("26000", "42P05"), "a pooler gives our sessions to others, taken into account from now on"),
-    "53100": "the server's disk is full, nothing was written; make room",
+    **dict.fromkeys(("26000", "42P05"), "a pooler shares server sessions; callboard allows for that from now on"),
+    "53100": "the server's disk is full, nothing was written; free some space",
     "53200": "the server is out of memory",
     _FULL: "the server has no connection left; raise max_connections (or the user's own limit), run fewer nodes and "
            "programs, or let a pooler share connections",
@@ -75,9 +75,9 @@ def translate(error: psycopg.Error, name: str) -> QueueError:
     code = error.sqlstate or (_FULL if any(words in str(error) for words in _REFUSED) else "")
     what = f"job store {name}"
     if is_clash(error):
-        return Clash(f"{what}: another transaction was in the way ({told})", cause=error)
+        return Clash(f"{what}: conflict with another transaction ({told})", cause=error)
     if code in _GONE:
-        return StoreReset(f"{what}: its tables are gone or are others ({told})", cause=error)
+        return StoreReset(f"{what}: its tables are gone or have changed ({told})", cause=error)
     if code in _BAD_VALUES or (not code and isinstance(error, psycopg.DataError)):
         return InvalidArgument(f"{what}: a value can't be stored ({told})", cause=error)
     away = code[:2] in {"08", "53", "57", "58"} or (not code and is_lost(error))

@@ -128,10 +128,10 @@ class NotifyConnection:
                 self._serve(waker)
             except (psycopg.Error, OSError) as error:
                 text = said(error) if isinstance(error, psycopg.Error) else str(error)
-                _LOG.warning("bells between nodes are silent until the store can be reached again, polling goes on: %s",
-                             text)
+                _LOG.warning("notifications between nodes are unavailable until the store is reachable again; "
+                             "polling continues: %s", text)
             except Exception:  # noqa: BLE001 - the thread must outlive its subscribers; a bug is logged
-                _LOG.exception("the thread that listens for bells had a bug; it begins anew")
+                _LOG.exception("the notification listener had a bug; restarting it")
             for one in self._subscribers:
                 one.silent()
             pause_s = _PAUSE_MIN_S if time.monotonic() - begun_s > _PAUSE_MAX_S else min(pause_s * 2, _PAUSE_MAX_S)

@@ -44,12 +44,12 @@ class VacuumCheck:
             with self._database.read([(self._statement, (OLD_S,))]) as (connection, _):
                 pid, what, open_s, dead, live = connection.opened[0].fetchone()
         except QueueError as error:
-            _LOG.info("could not look whether the job tables are cleaned: %s", error)
+            _LOG.info("could not check whether the job tables are vacuumed: %s", error)
             return
         if pid is not None:
             self._warned_s = now_s
             _LOG.warning("a transaction on the database server has been open for %d s (process %s, %s): until it ends, "
-                         "dead rows can't be cleaned away, and assigning gets slower and slower", open_s, pid, what)
+                         "dead rows can't be vacuumed, and assigning gets slower and slower", open_s, pid, what)
         elif dead > DEAD_MAX and dead > live:
             self._warned_s = now_s
             _LOG.warning("the table of waiting jobs has %d dead rows beside %d live ones: is autovacuum on? Is a "

@@ -128,5 +128,5 @@ def _raw_of(given: object) -> sqlite3.Connection | LoopSqlite:
     if not isinstance(given, LoopConnection):
         return cast("sqlite3.Connection", driver_connection(given, lambda one: isinstance(one, sqlite3.Connection)))
     if given.driver != "aiosqlite":
-        raise InvalidArgument(f"a connection of {given.driver} is no connection to the job store's database")
+        raise InvalidArgument(f"this {given.driver} connection is not a connection to the job store's database")
     return LoopSqlite(given)

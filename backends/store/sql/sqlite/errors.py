@@ -25,7 +25,7 @@ _OUTDATED: Final = (
     '"OPTIONS": {"transaction_mode": "IMMEDIATE"}), or push before it reads'
 )
 _MEANS: Final = {
-    sqlite3.SQLITE_FULL: "the disk (or the file's limit) is full, nothing was written; make room",
+    sqlite3.SQLITE_FULL: "the disk (or the file's limit) is full, nothing was written; free some space",
     sqlite3.SQLITE_READONLY: "the file or its directory is read-only for this user; "
     "give the user write access to both (SQLite writes two files beside it)",
     sqlite3.SQLITE_CANTOPEN: "the file can't be opened; check that its directory exists and that this user may write "
@@ -102,7 +102,7 @@ def translate(error: sqlite3.Error, path: str) -> QueueError:
     if code in _BROKEN:
         return StoreError(f"{what}: {_BROKEN[code]} ({error})", cause=error)
     if lacks_tables(error):
-        return StoreReset(f"{what}: its tables are gone or are others ({error})", cause=error)
+        return StoreReset(f"{what}: its tables are gone or have changed ({error})", cause=error)
     beyond = _BEYOND if "cannot store REAL value in INTEGER column" in str(error) else ""
     return StoreError(f"{what}: {beyond}{error}", cause=error)
 
