@@ -1,1 +1,1 @@
-"""The actors of a node, on pykka: bounded mailboxes and supervision are ours."""
+"""The actors of a node: built on pykka, with our own bounded mailboxes and supervision."""

@@ -1,4 +1,4 @@
-"""The leader's part in limits by key and fair shares: it lets jobs in; `core/limits/admission.py` decides whom."""
+"""The leader's store I/O for admission control. `core/limits/admission.py` makes the decisions."""
 
 from __future__ import annotations
 
@@ -27,61 +27,63 @@ if TYPE_CHECKING:
     from callboard.core.records import AdmissionReceipt, Epoch, JobChange, Plan, Survey
 
 LOOK_S: Final = 60.0
-"""Between two looks for jobs that hold keys and are over or gone: pruning is no news, and a migrated store may hold
-ends that were never told."""
+"""Interval between sweeps for key holders that have ended or vanished.
+
+Pruning does not appear in the change feed, and a migrated store may hold ends that never did.
+"""
 SLOTS_S: Final = 5.0
-"""For so long it goes by what was read of the nodes' slots; for a second while jobs wait for somebody to serve them."""
+"""Cache lifetime of the nodes' slot counts. It is one second while jobs wait for an inactive queue."""
 DELAYED_MAX: Final = 50
-"""Delayed holders that one look reads, each by a request."""
+"""Maximum delayed key holders read per sweep. Each takes a request."""
 READ_MAX: Final = 2_000
-"""Jobs that one request asks of the lines, about."""
+"""Approximate maximum of jobs read from wait lists per request."""
 GATHER_S: Final = 0.001
 GATHER_MAX_S: Final = 0.02
-"""While only batches of serial keys are under way, news gather for `GATHER_S` for each job left, up to this."""
+"""Cap on the time that changes accumulate, `GATHER_S` per remaining job, while only serial batches are running."""
 
 
 class AdmissionControl:
-    """Of one leader, by its own thread only."""
+    """The driver of admission rounds. Used only by the leader's own thread."""
 
     def __init__(self, store: JobStore, *, successors: bool = True) -> None:
-        """Nothing is known yet. `successors`: as for `Admission`."""
+        """Start with no state loaded. `successors` is passed to `Admission`."""
         self._store = store
         self._successors = successors
         self._gates: Admission | None = None
         self._unanswered: Callable[[], AdmissionReceipt] | None = None
         self._doubtful: set[str] = set()
-        """Jobs that hold keys and don't run, it seems."""
+        """Jobs that hold keys but appear not to be running."""
         self._delayed: dict[str, int] = {}
-        """Jobs that held keys and were delayed at the last look, and when each was due."""
+        """The due times of the key holders that were delayed at the last sweep."""
         self._unchecked: list[str] = []
-        """Jobs with tickets that this minute's look has yet to check."""
+        """Jobs with tickets that the current sweep has yet to check."""
         self.gather_s = 0.0
-        """For so long the next round may wait, whatever news come."""
+        """Seconds for which the next round may wait, whatever changes arrive."""
         self._slots: dict[str, int] = {}
         self._slots_ms = self._looked_ms = -math.inf
         self.next_s: float | None = None
-        """Seconds until it has something to do though there are no news; None: never."""
+        """Seconds until a round is due even without changes, or None."""
         self._let_in = False
         self._census = WaiterCounter(store)
 
     def begin(self) -> None:
-        """A new term: what is known is void, and the store refuses what is still on its way."""
+        """Discard all state for a new term. The store rejects operations still in flight."""
         self._gates = self._unanswered = None
         self._looked_ms = -math.inf
         self._census = WaiterCounter(self._store)
 
     @property
     def rests(self) -> bool:
-        """There are no jobs with keys or tenants."""
+        """True if there are no jobs with keys or tenants."""
         return self._gates is not None and self._gates.empty
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether it has something to do though there are no news."""
+        """Return whether a round is due even without changes."""
         gates = self._gates
         return gates is None or not gates.empty or gates.stops.any_over(now_ms) or self._census.is_due(now_ms)
 
     def has_let_in(self) -> bool:
-        """Whether jobs became ready since this was asked last: their keys stand idle until they are given away."""
+        """Return whether jobs were admitted since the last call. Their keys are idle until they are assigned."""
         let_in, self._let_in = self._let_in, False
         return let_in
 
@@ -91,12 +93,12 @@ class AdmissionControl:
 
     def advance(self, epoch: Epoch, news: Sequence[JobChange], *, more: bool = False,
                 read_ms: int | None = None) -> tuple[int, bool]:
-        """Deal with the news, and let in whom there is room for; more: there are others. Raises as the leader's acts.
+        """Process the changes read at store time `read_ms`, and admit jobs. Store errors propagate.
 
-        `read_ms` is the store's time when the news were read.
+        `more` means that further changes wait.
 
         Returns:
-            How many jobs became ready, and whether there may be more to do at once.
+            The number of jobs that became ready, and whether another round should follow at once.
         """
         if self._unanswered is not None:
             self._answered(self._unanswered)
@@ -107,13 +109,13 @@ class AdmissionControl:
         if unread := [job_id for job_id in gates.successors if job_id not in rows]:
             rows |= self._rows(unread)[0]
         gates.taken_over(rows.values())
-        # With what they were told of their keys: that is heard only of those who hold them.
+        # Include throttling reports, which count only while the job holds its keys.
         waiting = [one for one in news if one.state in {JobState.DELAYED, JobState.RUNNING} and one.job_id != GATE]
         steps = _heard(gates, rows, waiting, now_ms)
         stopped = gates.stopped(now_ms) if ordered else set[str]()
         steps += self._stop(gates, _throttled(gates, rows, waiting) | stopped, steps, now_ms)
         steps += [] if steps or more else self._still_delayed(gates, now_ms)
-        if steps:  # first by itself: who begins again just now keeps its keys
+        if steps:  # apply these alone first: a job that restarts just now keeps its keys
             return self._carry_out(gates, epoch, [*waiting, *ordered] if stopped else waiting, steps), True
         steps = _heard(gates, rows, self._current(news, rows), now_ms)
         steps += [] if more else self._look(gates, steps, now_ms)
@@ -129,29 +131,29 @@ class AdmissionControl:
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
         if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
-            self._gates = None  # lines that nobody looks into, as of a paused queue, may be empty by now
+            self._gates = None  # unread wait lists, such as a paused queue's, may be empty by now
             return ready, True
-        emptied = gates.lines < lines  # an empty line may have had others' turns
+        emptied = gates.lines < lines  # an empty list may have used up the turns of others
         if self._gates is None or self._doubtful or self._delayed or self._unchecked or gates.serial.has_more:
             return ready, True
         lined_up = any(step.line not in {LET_IN, GONE} for step in steps)
         return ready, lined_up or ((bool(steps) or emptied) and gates.has_room(now_ms))
 
     def _rows_of(self, news: Sequence[JobChange], read_ms: int | None) -> tuple[dict[str, LimitedRow], int]:
-        """Return the admitted jobs that the news are about, all successors, and the time. Most ends need no read."""
+        """Return the rows of changed admitted jobs and of all successors, and the time. Most ends need no read."""
         gates, known, ids = self._gates, dict[str, LimitedRow](), list[str]()
         for one in news:
             if gates is not None and one.state not in LIVE and (row := gates.plain.get(one.job_id.removeprefix(GATE))):
                 known[row.id] = row
             elif one.job_id != GATE:
                 ids.append(one.job_id)
-        # After the news: a node tells who has taken a key over before it tells of the end that freed it.
+        # Read after the changes: a node reports a handover before the end that freed the key.
         ids += () if gates is None else gates.successors
         rows, now_ms = self._rows(ids) if ids or read_ms is None else ({}, read_ms)
         return known | rows, now_ms
 
     def _current(self, news: Sequence[JobChange], rows: Mapping[str, LimitedRow]) -> Sequence[JobChange]:
-        """Return the news without those of purged jobs whose ids belong to admitted jobs again."""
+        """Filter out the changes of purged jobs whose ids now belong to admitted jobs."""
         purged = [job_id for one in news
                   if one.state is JobState.FORGOTTEN and (job_id := one.job_id.removeprefix(GATE)) in rows]
         anew = {GATE + job_id for job_id, state in states_of(self._store, purged).items()
@@ -159,25 +161,25 @@ class AdmissionControl:
         return [one for one in news if one.state is not JobState.FORGOTTEN or one.job_id not in anew]
 
     def _stand_back(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
-        """Take the keys from ready jobs whose queues give nothing away."""
+        """Release the keys of ready jobs in inactive queues."""
         idle = sorted(set(gates.idle()) - {step.row.id for step in decided})[:IDS_MAX]
         return [gates.stand_back(row, now_ms) for row, state in self._holders(idle) if state is JobState.READY]
 
     def _known(self, epoch: Epoch, now_ms: int, *, anew: bool) -> Admission:
-        """What is known; `anew`: an operator gave an order for a key. It is void until `_carry_out` has its answer."""
-        gates, self._gates = self._gates, None  # should the round fail, nobody knows what was done
+        """Take the state, which `_carry_out` restores on success. `anew` reloads it after an admin command."""
+        gates, self._gates = self._gates, None  # after a failed round, the state is unknown
         read = gates is None or anew
         if gates is None or anew:
             gates = Admission(self._store.gates(epoch), successors=self._successors)
             self._census.goes_by(gates)
         if gates.stops.all and (read or gates.stops.any_over(now_ms)):
-            tidy_stops(self._store)  # what that changes is news
+            tidy_stops(self._store)  # its changes arrive through the change feed
         self._census.turn(gates, epoch, now_ms)
         return gates
 
     def _carry_out(self, gates: Admission, epoch: Epoch, news: Sequence[JobChange],
                    steps: Sequence[AdmissionStep]) -> int:
-        """How many jobs became ready. If others were faster with one, all is read again."""
+        """Apply the steps, and return how many jobs became ready. A conflict forces a reload of the state."""
         spent, ready = gates.spent(), 0
         if news or steps or spent:
             receipt = self._answered(partial(
@@ -192,9 +194,9 @@ class AdmissionControl:
         return ready
 
     def _answered(self, act: Callable[[], AdmissionReceipt]) -> AdmissionReceipt:
-        """One act. If no answer comes it may be carried out at any time: so it is sent again as it is, until one comes.
+        """Run an operation, and keep it to be resent unchanged until the store answers.
 
-        Else the next one, which may let in others, would be added to it.
+        An unanswered operation may still take effect, so a different one could admit jobs on top of it.
         """
         self._unanswered = act
         receipt = act()
@@ -202,19 +204,19 @@ class AdmissionControl:
         return receipt
 
     def _admit(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
-        """Decide on the first jobs of the lines that have room. The store does not know yet what this round decided."""
+        """Decide on the heads of the wait lists with capacity. This round's steps are not stored yet."""
         steps: list[AdmissionStep] = []
         moved = {step.row.id for step in decided}
         joined = _lowest_places({}, decided)
         for part in _requests(gates.wants(now_ms, self._slots_of(now_ms, at_once=gates.resting))):
             for (line, jobs), rows in zip(part, fronts_of(self._store, part), strict=True):
-                if line not in joined:  # else some are on their way into it
+                if line not in joined:  # otherwise this round adds jobs that the read missed
                     gates.seen(line, jobs, len(rows))
                 if (key := serial_of_line(line)) is not None:
                     new = gates.give_turn(key, _settled(rows, moved, joined.get(line)), now_ms)
                     if rows and (rows[0].id in moved or line in joined):
                         gates.serial.reopen(key)
-                elif line == GATE_LATER:  # the first that is not due says when to look again, so none is left out
+                elif line == GATE_LATER:  # skip none: the first job that is not due sets the next check
                     begun = begun_among(self._store, [row.id for row in rows if row.place <= now_ms])
                     new = gates.admit(_settled(rows, moved, joined.get(line)), now_ms, begun)
                 else:
@@ -235,18 +237,18 @@ class AdmissionControl:
 
     def _stop(self, gates: Admission, job_ids: set[str], decided: Sequence[AdmissionStep],
               now_ms: int) -> list[AdmissionStep]:
-        """These hold keys that were told to wait. Who is ready stays so meanwhile: this thread alone assigns."""
+        """Stop the holders of blocked keys. Ready jobs stay ready meanwhile, because only this thread assigns."""
         return [gates.stop(row, now_ms, ready=state is JobState.READY)
                 for row, state in self._holders(job_ids - {step.row.id for step in decided})]
 
     def _holders(self, job_ids: Iterable[str]) -> Iterator[tuple[LimitedRow, JobState]]:
-        """Those of these jobs that hold their keys, each with its state."""
+        """Yield the key holders among these jobs, each with its state."""
         for part in in_parts(sorted(job_ids)):
             states = self._store.job_states(part)
             yield from ((row, states.get(row.id, JobState.FORGOTTEN)) for row in self._store.holders(part))
 
     def _rows(self, ids: Iterable[str]) -> tuple[dict[str, LimitedRow], int]:
-        """Those of these jobs that hold their keys, and the store's time; ids as news have them."""
+        """Return the key holders among these change feed ids, and the store's time."""
         names = list(dict.fromkeys(job_id.removeprefix(GATE) for job_id in ids if job_id != GATE))
         if not names:
             return {}, self._store.store_now_ms()
@@ -254,9 +256,9 @@ class AdmissionControl:
         return {row.id: row for rows, _ in parts for row in rows}, parts[-1][1]
 
     def _look(self, gates: Admission, decided: Sequence[AdmissionStep], now_ms: int) -> list[AdmissionStep]:
-        """Now and then: who holds keys and does not run, or is gone without a word.
+        """Sweep periodically for key holders that have stopped running or vanished unreported.
 
-        It may be that this is only not heard yet. So they are looked at once more after all news that there were.
+        The report may only be late, so each suspect is checked again after all pending changes are processed.
         """
         moved = {step.row.id for step in decided}
         steps = [step for row in _not_running(self._holders(self._doubtful - moved))
@@ -272,14 +274,14 @@ class AdmissionControl:
         return steps + self._check_tickets(gates)
 
     def _check_tickets(self, gates: Admission) -> list[AdmissionStep]:
-        """Pass on the turns of jobs that have ended without news. They may be many, so a round checks only some."""
+        """Pass on the turns of jobs that ended unreported. There may be many, so a round checks only some."""
         ids = self._unchecked[-IDS_MAX:]
         states = states_of(self._store, ids)
         del self._unchecked[-IDS_MAX:]
         return [step for job_id in ids if states.get(job_id) not in LIVE and (step := gates.pass_turn(job_id))]
 
     def _check_claims(self, gates: Admission) -> None:
-        """Nothing is kept for one who is gone without a word."""
+        """Drop the reservations of jobs that are no longer waiting."""
         ids = gates.claimants
         states = states_of(self._store, ids)
         for job_id in ids:
@@ -287,20 +289,20 @@ class AdmissionControl:
                 gates.ended_in_line(job_id)
 
     def _still_delayed(self, gates: Admission, now_ms: int) -> list[AdmissionStep]:
-        """Take the keys from jobs that are in the same pause as at the last look: its news may be lost."""
+        """Release the keys of jobs still in the same delay as at the last sweep: its report may be lost."""
         before, self._delayed = self._delayed, {}
         return [step for row, due_ms in self._due_times(self._holders(before))
                 if due_ms == before[row.id] and (step := gates.heard(row, JobState.DELAYED, due_ms, now_ms))]
 
     def _due_times(self, holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[tuple[LimitedRow, int]]:
-        """Yield those that wait for a time, each with it. Jobs that no node defines keep their keys."""
+        """Yield the delayed holders with their due times. Unroutable jobs have none, and keep their keys."""
         for row in islice((row for row, state in holders if state is JobState.DELAYED), DELAYED_MAX):
             job = self._store.job(row.id)
             if job is not None and job.state is JobState.DELAYED and job.due_ms:
                 yield row, job.due_ms
 
     def _slots_of(self, now_ms: int, *, at_once: bool) -> Mapping[str, int]:
-        """Slots by queue, of all nodes; 0 of a paused or closed one."""
+        """Return the cluster's slots by queue; 0 for a paused or closed queue."""
         if now_ms - self._slots_ms >= (1.0 if at_once else SLOTS_S) * 1000:
             self._slots_ms = now_ms
             slots: Counter[str] = Counter()
@@ -314,12 +316,12 @@ class AdmissionControl:
 
 
 def _not_running(holders: Iterable[tuple[LimitedRow, JobState]]) -> Iterator[LimitedRow]:
-    """Of jobs that were let in, those that are over, or wait to be let in once more."""
+    """Return the admitted jobs that have ended, or await admission again."""
     return (row for row, state in holders if state is JobState.WAITING or state not in LIVE)
 
 
 def _lowest_places(places: dict[str, int], steps: Iterable[AdmissionStep]) -> dict[str, int]:
-    """Add to `places` the lowest position at which these steps join each line, and return it."""
+    """Add to `places` the lowest position at which these steps join each wait list, and return it."""
     for step in steps:
         places[step.line] = min(step.place, places.get(step.line, step.place))
     return places
@@ -331,13 +333,13 @@ def _settled(rows: Iterable[LimitedRow], moved: Container[str], joins_at: int | 
 
 
 def _gather_s(gates: Admission, steps: Iterable[AdmissionStep]) -> float:
-    """Return how long news may gather. A round for each end of a batch would cost more than its jobs do."""
+    """Return how long changes may accumulate. A round per job of a batch would cost more than the jobs do."""
     left = (gates.serial.left_in_batch(step.ticket.key) - 1 if step.ticket else 0 for step in steps)
     return max(0.0, min(GATHER_S * min(left, default=0), GATHER_MAX_S))
 
 
 def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int]]]:
-    """Split what is wanted of the lines into requests of about `READ_MAX` jobs."""
+    """Split wait list reads into requests of about `READ_MAX` jobs."""
     part: list[tuple[str, int]] = []
     total = 0
     for line, jobs in wanted:
@@ -355,14 +357,14 @@ def _ended_in_line(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
 
 
 def _throttled(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobChange]) -> set[str]:
-    """Note which keys were told to wait; who holds these."""
+    """Record the throttled keys, and return the jobs admitted for them."""
     told = [(rows.get(one.job_id.removeprefix(GATE)), one.data) for one in news if one.state is JobState.RUNNING]
     return {job_id for row, data in told if row is not None for job_id in gates.throttled(row, int(data or b"0"))}
 
 
 def _heard(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobChange],
            now_ms: int) -> list[AdmissionStep]:
-    """One step for each job that holds its keys: what the first news that take them away make of it, else its start."""
+    """Return one step per key holder: for the first change that releases its keys, else for its start."""
     steps: dict[str, AdmissionStep] = {}
     started: dict[str, AdmissionStep] = {}
     for one in news:

@@ -1,4 +1,4 @@
-"""The leader's assigns, in sizes that its store can do in time; see `core/leader/batch_size.py`."""
+"""The leader's assign calls, in batches that the store can finish in time; see `core/leader/batch_size.py`."""
 
 from __future__ import annotations
 
@@ -15,27 +15,28 @@ if TYPE_CHECKING:
     from callboard.core.records import AssignReceipt, DirectDispatch, Epoch, Plan, SessionId
 
 HEAVY_S: Final = 1.0
-"""Arguments count as large for so long after a full handful of them."""
+"""Time for which arguments count as large after a fetch reaches its byte limit."""
 
 
 class Assigner:
-    """Of one Dispatcher, by its own thread only.
+    """The sender of plans to the store. Used only by its Dispatcher's thread.
 
     Attributes:
-        most: jobs of the next plan, at most.
-        standing: the orders that each plan leaves which gives nothing: a ring for nothing ends them, too. Many are left
-            only by a plan that is to give nothing; another one that does so ends them, until the leader looks again.
+        most: The maximum number of jobs in the next plan.
+        standing: The direct dispatch rules. Any plan that assigns nothing stores them again, as even a spurious
+            notification clears them. More than `ORDERS_MAX` are sent only with an empty plan; another plan that assigns
+            nothing then clears them until the leader's next poll.
     """
 
     def __init__(self, parts: Parts) -> None:
-        """Begin small: the leader before may have lost its lead over a large one."""
+        """Start with a small batch: a large one may have cost the previous leader its term."""
         self._parts = parts
         self.most = min(batch_size.FIRST, parts.config.assign_batch_max)
         self.standing: tuple[DirectDispatch, ...] = ()
         self._heavy_until_s = -math.inf
 
     def assign(self, epoch: Epoch, plan: Plan, take_for: SessionId | None = None) -> AssignReceipt:
-        """As `LeaderStore.assign`. While arguments are large, this node's Workers take them when they have room."""
+        """Call `LeaderStore.assign`. While arguments are large, local Workers fetch jobs when they have capacity."""
         config, started_s = self._parts.config, self._parts.clock.boot_s()
         if plan.empty or len(self.standing) <= ORDERS_MAX:
             plan = plan._replace(standing=self.standing)

@@ -1,4 +1,4 @@
-"""An order as a change that is kept: what it replaces, and its note."""
+"""The audit log of admin commands: each command, and the setting that it replaced."""
 
 from __future__ import annotations
 
@@ -41,14 +41,14 @@ if TYPE_CHECKING:
     from callboard.core.records import ScheduleRow
 
 _COUNTING: Final = (PurgeQueue, PurgeTenant, ForgetFailed, RetryAllFailed, PruneFinished, RetryJobs, RemoveSchedule)
-"""Where their answer counts none, nothing has changed."""
+"""Commands that changed nothing if their reply's count is 0."""
 _NOT_KEPT: Final = frozenset(("job_id", "job_ids", "token", "tokens", "tenant", "replace"))
-"""They may name people, and would outlast their jobs; the last one says how an order was given, not what it set."""
+"""Omitted fields. They may identify people and would outlive their jobs; `replace` is a mode, not a setting."""
 _ABOUT: Final = ("queue", "key", "name", "node")
 
 
 def in_force(store: JobStore, order: Message) -> Message | None:
-    """The order that would set what this one sets as it is now; None: there is no such one. Raises as the store."""
+    """Return the command that would restore the setting which this one changes, or None. Store errors propagate."""
     match order:
         case SetPaused() | SetLimits() | Scale() | SetHours():
             return _of_queue(store, order)
@@ -71,7 +71,7 @@ def _of_queue(store: JobStore, order: SetPaused | SetLimits | Scale | SetHours) 
     if isinstance(order, Scale):
         slots = {one.node: one.slots for one in store.desired() if one.queue == queue}
         name = order.node or EVERY_NODE
-        whole = name != EVERY_NODE or slots.keys() <= {EVERY_NODE}  # else it replaces those for single nodes, too
+        whole = name != EVERY_NODE or slots.keys() <= {EVERY_NODE}  # otherwise it also replaces per-node values
         return Scale(queue, slots.get(name), order.node) if whole else None
     if isinstance(order, SetHours):
         found = opening_hours.openings(store, [queue]).get(queue)
@@ -85,7 +85,7 @@ def _of_queue(store: JobStore, order: SetPaused | SetLimits | Scale | SetHours) 
 
 
 def _as_stored(order: Message) -> Message:
-    """An order that was carried out, as `in_force` tells it afterwards."""
+    """Normalise an executed command to the form that `in_force` returns afterwards."""
     match order:
         case SetHours(queue, None):
             return SetHours(queue)
@@ -103,7 +103,7 @@ def _as_stored(order: Message) -> Message:
 
 
 def note_order(store: JobStore, order: Message, before: Message | None, by: str, done: Done) -> None:
-    """Keep an order that was carried out, unless it changed nothing. Raises as the store does."""
+    """Record an executed command, unless it changed nothing. Store errors propagate."""
     order = _as_stored(order)
     late = isinstance(order, CancelJob) and done.count == CancelResult.TOO_LATE
     if order == before or late or (isinstance(order, (*_COUNTING, StopKey)) and not done.count):
@@ -116,7 +116,7 @@ def note_order(store: JobStore, order: Message, before: Message | None, by: str,
 
 
 def note_entry(store: JobStore, row: ScheduleRow, was: ScheduleRow | None, by: str) -> None:
-    """Keep that a cron entry was saved, and whether that paused or resumed it. Raises as the store does."""
+    """Record that a cron entry was saved, and whether that paused or resumed it. Store errors propagate."""
     def fields(one: ScheduleRow) -> dict[str, str]:
         return {"name": one.name, "cron": one.cron, "zone": one.timezone}
 

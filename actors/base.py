@@ -1,4 +1,4 @@
-"""What all our actors share: a mailbox of ours, handlers by message class, events, and a death that is reported."""
+"""The actor base class: mailbox, handlers by message class, events and crash reports."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, TypeVar, cast
 
 import pykka
-from pykka._envelope import Envelope  # pykka's own tell() makes the same; it has no name for it outside
+from pykka._envelope import Envelope  # pykka's tell() builds the same, but does not export the class
 
 from callboard.actors.io_thread import IoThread
 from callboard.actors.mailbox import Mailbox
@@ -64,34 +64,34 @@ def _untold(_what: object) -> None:
 
 @dataclass(frozen=True)
 class Parts:
-    """What an actor is given: the node's values and its ports to the outside.
+    """An actor's dependencies: the node's shared state and its ports.
 
     Attributes:
-        emit: writes an event: `emit(actor, event, **fields)`; the fields node and epoch are added below it.
-        wants_jobs: someone follows single jobs' ends (callbacks, events at debug).
-        exit_node: ends the process's node with an exit code.
-        keys: what broadcasts are signed and verified with.
-        replays: which broadcasts came: outlives the actor that hears them.
-        answer: the answer to what the node knows without an actor (its jobs, its events); None to anything else.
-        has_ended: whether the node of a boot id is proven to be dead (`callboard.core.cluster.process_identity`).
-        counted: hears the store's counts each minute while this node leads, and does not wait.
-        leads: hears the epoch of each term that this node begins, and does not wait.
-        draw: a random number in [0, 1), for jitter; a simulation has seeded ones.
-        epoch: one cell: the epoch this node leads in, for events.
-        deposed: one cell: the boot id of the node that led before this one; "" if that was this one itself.
-        led: the epochs that this node has led in: its Dispatcher speaks of jobs of these only.
-        pools: each Worker's view of its pool, for status.
-        restarts: each actor's restarts so far.
-        left: what a Worker that died in good order left to its successor: what else that finds running and unknown has
-            never started.
-        adjusted: the pools that the node's owner changed while they ran: what their next Worker begins with.
-        metered: numbers for monitoring are kept.
-        meters: each Worker's; they outlive it.
-        ahead_ms: one cell: how far the store's clock is ahead of CLOCK_BOOTTIME, for those.
-        scraped_s: one cell: when monitoring read the node's numbers last, by CLOCK_BOOTTIME.
-        serving: one cell: the node has a session, and the store answers.
-        known_jobs: names of the jobs that the node's app defines, and marks of the payload keys that it has
-            (`core/storage/key_fingerprints.py`); there before any actor starts.
+        emit: Logs an event: `emit(actor, event, **fields)`. It adds the fields node and epoch.
+        wants_jobs: Returns whether per-job events have a consumer (callbacks, or the debug level).
+        exit_node: Stops the node with an exit code.
+        keys: The keys that sign and verify broadcasts.
+        replays: The broadcasts already received; survives actor restarts.
+        answer: Answers requests that need no actor (the node's jobs and events); returns None for others.
+        has_ended: Returns whether a boot id's node is provably dead (`callboard.core.cluster.process_identity`).
+        counted: Receives the store's counts each minute while this node leads. Must not block.
+        leads: Receives the epoch of each term that this node begins. Must not block.
+        draw: Returns a random number in [0, 1) for jitter; seeded in simulations.
+        epoch: A one-item list with the epoch in which this node leads, for events.
+        deposed: A one-item list with the previous leader's boot id; "" if that was this node.
+        led: The epochs in which this node has led. Its Dispatcher delivers only jobs of these.
+        pools: Each Worker's view of its pool, for status.
+        restarts: Each actor's restart count.
+        left: The state that a crashed Worker saved during cleanup. If it is present, any other job that the store shows
+            as running in that pool never started.
+        adjusted: Pool settings changed at runtime by the node's owner, which a restarted Worker uses.
+        metered: Metrics are collected.
+        meters: Each Worker's metrics; they survive its restarts.
+        ahead_ms: A one-item list with the store clock's lead over CLOCK_BOOTTIME, for metrics.
+        scraped_s: A one-item list with the time of the last metrics scrape, by CLOCK_BOOTTIME.
+        serving: A one-item list, true while the node has a session and the store is available.
+        known_jobs: The app's job names and the node's payload key fingerprints (`core/storage/key_fingerprints.py`).
+            Filled before any actor starts.
     """
 
     config: NodeConfig
@@ -137,7 +137,7 @@ def handles(*kinds: type[Message]) -> Callable[[Callable[..., Any]], Callable[..
 
 
 class Actor(pykka.ThreadingActor):
-    """Base of our actors."""
+    """The base class of a node's actors."""
 
     _handlers: ClassVar[Mapping[type[Message], str]] = {}
 
@@ -161,23 +161,23 @@ class Actor(pykka.ThreadingActor):
         self._released = parts.directory.begin(name)
         self._bound = {kind: getattr(self, method) for kind, method in self._handlers.items()}
 
-    use_daemon_thread = True  # a node that gives up must be able to end, whatever an actor waits for
+    use_daemon_thread = True  # a failing node must be able to exit even if an actor is blocked
 
     @staticmethod
     def _create_actor_inbox() -> Mailbox:
         return Mailbox()
 
     def io_thread(self, name: str) -> IoThread:
-        """A thread of this actor's own for blocking I/O; if it dies, the actor dies with it and is restarted whole."""
+        """Start a thread for blocking I/O. If it dies, the whole actor crashes and is restarted."""
         return IoThread(name, lambda error: self.tell_self(ActorFailed(self.name, in_words(error))))
 
     @handles(ActorFailed)
     def io_thread_died(self, message: ActorFailed) -> None:
-        """A thread of this actor died."""
+        """Crash the actor, because one of its threads died."""
         raise QueueError(f"a thread of {self.name} died: {message.error}")
 
     def tell_self(self, message: Message) -> None:
-        """From a thread of this actor: answer it, if it still lives."""
+        """Send this actor a message from one of its threads, if it is still alive."""
         with suppress(pykka.ActorDeadError):
             self.actor_ref.tell(message)
 
@@ -199,7 +199,7 @@ class Actor(pykka.ThreadingActor):
 
     def on_failure(self, exception_type: type[BaseException] | None, exception_value: BaseException | None,
                    traceback: TracebackType | None) -> None:
-        """Close what the actor held and report the death to the Supervisor."""
+        """Release the actor's resources, and report the crash to the Supervisor."""
         del exception_type, traceback
         text = in_words(exception_value or RuntimeError())[:500]
         try:
@@ -209,25 +209,25 @@ class Actor(pykka.ThreadingActor):
             self.parts.directory.tell(SUPERVISOR, ActorFailed(self.name, text))
 
     def on_stop(self) -> None:
-        """Close what the actor held."""
+        """Release the actor's resources."""
         try:
             self.release()
         finally:
             self._released.set()
 
     def release(self) -> None:
-        """Close what the actor holds: threads, bells, children. Called once, at its stop or death."""
+        """Close the actor's threads, subscriptions and worker processes. Called once, when it stops or crashes."""
 
     def emit(self, event: str, **fields: Any) -> None:
-        """Write an event."""
+        """Log an event."""
         self.parts.emit(self.name, event, **fields)
 
     def tell(self, name: str, message: Message) -> bool:
-        """Hand a message to another actor by name."""
+        """Send a message to another actor by name."""
         return self.parts.directory.tell(name, message)
 
     def teller(self, name: str, message: Message) -> Callable[[], None]:
-        """A function for bells and watches: tells `name` the message, from whatever thread calls it."""
+        """Return a callback for subscriptions that sends the message to `name`, from any thread."""
         directory = self.parts.directory
 
         def call() -> None:
@@ -236,19 +236,19 @@ class Actor(pykka.ThreadingActor):
         return call
 
     def later(self, delay_s: float, message: Message) -> None:
-        """Tell oneself a message after delay_s; an earlier one of the same class that still waits is replaced."""
+        """Send this actor a message after `delay_s`, replacing any scheduled one of the same class."""
         self._mailbox.put_later(delay_s, Envelope(message))
 
     def now(self) -> float:
-        """Seconds of CLOCK_BOOTTIME."""
+        """Return CLOCK_BOOTTIME in seconds."""
         return self.parts.clock.boot_s()
 
 
 def start_actor(kind: type[A], name: str, parts: Parts, *args: Any, restarted: bool = False) -> pykka.ActorRef[A]:
-    """Start an actor, make its name known and tell it to begin."""
+    """Start an actor, register its name and send it `Begin`."""
     try:
         ref = kind.start(name, parts, *args)
-    except RuntimeError:  # it has no thread, so it will never say that it has ended
+    except RuntimeError:  # without a thread, it would never signal its end
         parts.directory.begin(name).set()
         raise
     parts.directory.add(name, ref)

@@ -1,4 +1,4 @@
-"""The Cluster actor's broadcasts: what comes is judged before it is believed, and answered within a deadline."""
+"""The Cluster actor's broadcasts: verification of incoming messages, and replies within a deadline."""
 
 from __future__ import annotations
 
@@ -40,24 +40,24 @@ if TYPE_CHECKING:
     from callboard.core.ports import Subscription
 
 WAITING_MAX: Final = 256
-"""Broadcasts for this node that wait to be judged: 16 MiB at most. What comes then is refused."""
+"""Maximum broadcasts awaiting verification (at most 16 MiB). Further ones are refused."""
 ASKED_MAX: Final = 64
-"""Requests that are with an actor."""
+"""Maximum requests awaiting an actor's reply."""
 MEMBERS_EVERY_S: Final = 1.0
-"""How often the backend is asked who is a member, at most, because an unknown sender spoke."""
+"""Minimum interval between member lookups caused by unknown senders."""
 SUBSCRIBE_AGAIN_S: Final = 1.0
 REQUESTS: Final = (*CLIENT_MESSAGES, AskJobs, AskEvents)
-"""What may be asked by broadcast, of one node by its boot id."""
+"""Requests that may be broadcast to one node, addressed by its boot id."""
 FOR_ALL: Final = (Nudge, AskStatus, AskJobs)
-"""What may be said to every node: it changes nothing, so a node that was restarted may hear it again."""
+"""Messages that may go to all nodes. They change nothing, so a replay to a restarted node is harmless."""
 
 
 class Broadcasts:
-    """All of it happens on a thread of its own, but for the first look: that is the backend's thread."""
+    """The broadcast handler. It has its own thread; only the first filtering runs on the backend's thread."""
 
     def __init__(self, parts: Parts, io: IoThread, emit: Callable[..., None],
                  later: Callable[[float, Message], None]) -> None:
-        """Nothing is open yet. `later` tells the actor a message in so many seconds."""
+        """Start unsubscribed. `later` sends the actor a message after a delay in seconds."""
         self._parts = parts
         self._io = io
         self._emit = emit
@@ -74,10 +74,10 @@ class Broadcasts:
         self._members: frozenset[str] = frozenset()
         self._members_s = -MEMBERS_EVERY_S
 
-    # From the actor
+    # Called by the actor
 
     def due(self) -> None:
-        """Subscribe, where that has not been done; write the refusals that wait."""
+        """Subscribe if necessary, and log pending refusals."""
         with self._lock:
             self._refusals.flush(self._now())
             if self._refusals.due_s is not None:
@@ -85,16 +85,16 @@ class Broadcasts:
         self._io.run(self._subscribe)
 
     def nudge(self) -> None:
-        """Have the other nodes look at the store."""
+        """Prompt the other nodes to read the store."""
         self._io.run(lambda: self._send(Kind.TELL, encode_message(Nudge())))
 
     def close(self) -> None:
-        """Hear no more."""
+        """Unsubscribe."""
         self._closed = True
         if self._bell is not None:
             self._bell.close()
 
-    # On the I/O thread, and what the backend's thread calls
+    # Called on the I/O thread or the backend's thread
 
     def _now(self) -> float:
         return self._parts.clock.boot_s()
@@ -118,12 +118,12 @@ class Broadcasts:
         self._close_late()
 
     def _close_late(self) -> None:
-        """The actor may have ended while the backend was asked."""
+        """Close the subscription if the actor stopped while it was being opened."""
         if self._closed and self._bell is not None:
             self._bell.close()
 
     def _heard(self, data: bytes) -> None:
-        """A broadcast, from the backend's thread: keep it if it is for this node and there is room. Never waits."""
+        """Queue a broadcast for this node, unless the buffer is full. Runs on the backend's thread; never blocks."""
         if data.startswith(PROGRAM_MARK):
             return
         try:
@@ -166,7 +166,7 @@ class Broadcasts:
         self._serve(envelope, message)
 
     def _known(self, sender: str) -> bool:
-        """A client, or a member. Asks the backend when that is not known, at most once a second."""
+        """Return whether the sender is a client or a member. Query the backend at most once a second."""
         if sender.startswith(CLIENT):
             return True
         age_s = self._now() - self._members_s
@@ -175,7 +175,7 @@ class Broadcasts:
         self._members_s = self._now()
         try:
             self._members = frozenset(info.boot_id for info in self._parts.cluster.nodes())
-        except QueueError as error:  # as before; whoever registers or campaigns tells of the outage
+        except QueueError as error:  # keep the old list; registration and election log the outage
             self._refuse(f"members unknown: {type(error).__name__}")
         return sender in self._members
 
@@ -204,7 +204,7 @@ class Broadcasts:
     def _request(self, envelope: Envelope, message: Message) -> None:
         now_s = self._now()
         for key in [key for key, until_s in self._asked.items() if now_s >= until_s]:
-            del self._asked[key]  # its asker waits no longer
+            del self._asked[key]  # its sender has timed out
         if len(self._asked) >= ASKED_MAX:
             self._reply(envelope, Refused("QueueFull", f"{ASKED_MAX} requests are being answered; try again later"))
             return
@@ -228,7 +228,7 @@ class Broadcasts:
             self._answered(envelope, error)
 
     def _answered(self, envelope: Envelope, found: object) -> None:
-        """An actor answered; nobody waits for what comes after the deadline."""
+        """Forward an actor's reply, unless the deadline has passed."""
         if self._now() < self._asked.pop((envelope.sender, envelope.correlation), 0.0):
             self._reply(envelope, message_of(found))
 

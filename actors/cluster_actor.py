@@ -34,16 +34,16 @@ if TYPE_CHECKING:
     from callboard.core.ports import Subscription
 
 NUDGE_S: Final = 0.05
-"""Between two nudges, at least: one speaks for all orders before it."""
+"""Minimum interval between nudges. One covers all earlier admin commands."""
 LOOK_EVERY: Final = 3
-"""Between two looks at the members for this node's standing, in ttls of a session."""
+"""Interval between checks of whether this node is an election candidate, in session TTLs."""
 
 
 class ClusterActor(Actor):
-    """Carries out what others ask of the backend; renewals have a thread of their own, so that nothing delays them."""
+    """The actor that calls the cluster backend. Renewals have their own thread, so that nothing delays them."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Nothing is open yet; Begin opens it."""
+        """Initialise the state; `Begin` opens the resources."""
         super().__init__(name, parts)
         self._renewals: IoThread | None = None
         self._calls: IoThread | None = None
@@ -70,11 +70,11 @@ class ClusterActor(Actor):
 
     @handles(Campaign)
     def campaign(self, message: Campaign) -> None:
-        """Try to become leader, if this node stands."""
+        """Try to become leader, if this node is a candidate."""
         def call() -> None:
             term = self._answer(message, lambda: self.parts.cluster.campaign(
                 self.parts.info.boot_id, message.ttl_s) if self._may_campaign() else None)
-            if not isinstance(term, Term):  # behind the answer: no campaign of one who stands waits for a list
+            if not isinstance(term, Term):  # after the reply, so that no campaign waits for the member list
                 self._look()
             elif self._rivals is not None:
                 self._rivals.won()
@@ -82,7 +82,7 @@ class ClusterActor(Actor):
         self._run(self._calls, call)
 
     def _answer(self, message: Campaign | Renew | Resign, act: Callable[[], Term | bool | None]) -> object:
-        """Tell the Elector what the backend made of its request, and return that."""
+        """Run the Elector's request, send it the result, and return that result."""
         try:
             result: Term | bool | QueueError | None = act()
         except QueueError as error:
@@ -91,7 +91,7 @@ class ClusterActor(Actor):
         return result
 
     def _may_campaign(self) -> bool:
-        """On the thread for calls. To read who leads is cheaper than to campaign in vain, and shows a dead leader."""
+        """Check for a leader, on the call thread. That is cheaper than a failed campaign, and reveals a dead one."""
         term = self._leader()
         led = term is not None
         if self._rivals is not None and not self._rivals.stands(term):
@@ -102,7 +102,7 @@ class ClusterActor(Actor):
         return may
 
     def _leader(self) -> Term | None:
-        """The term in force; that of a leader that is proven to be dead is ended, as it would have itself."""
+        """Return the current term. If its leader is provably dead, resign on its behalf."""
         term = self.parts.cluster.leader()
         if term is None or not self.parts.has_ended(term.owner):
             return term
@@ -111,24 +111,24 @@ class ClusterActor(Actor):
         return None
 
     def _look(self) -> None:
-        """Now and then: whether this node stands. A backend that does not answer leaves it as it was."""
+        """Recheck this node's candidacy, if due. It stays unchanged if the backend is unavailable."""
         config, now_s = self.parts.config, self.now()
         if now_s < self._standing.look_at_s:
             return
-        with suppress(QueueError):  # campaigns and registrations tell of the outage
+        with suppress(QueueError):  # election and registration log the outage
             members = self.parts.cluster.nodes()
             again_s = now_s + LOOK_EVERY * config.session_ttl_s
             self._standing = candidates.looked(self._standing, self.parts.info, members, config.candidates_max, again_s)
 
     @handles(Renew)
     def renew(self, message: Renew) -> None:
-        """Keep exactly this term."""
+        """Renew exactly this term."""
         self._run(self._renewals, lambda: self._answer(
             message, lambda: self.parts.cluster.renew(message.term, message.ttl_s)))
 
     @handles(Resign)
     def resign(self, message: Resign) -> None:
-        """End exactly this term; behind renewals, so that none of it comes after."""
+        """End exactly this term. Use the renewal thread, so that no renewal follows."""
         self._run(self._renewals, lambda: self._answer(message, lambda: self.parts.cluster.resign(message.term)))
 
     @handles(JoinCluster)
@@ -155,11 +155,11 @@ class ClusterActor(Actor):
 
     @handles(AskMembers)
     def members(self, message: AskMembers) -> None:
-        """The members now; a backend that does not answer says nothing of them."""
+        """Send the Dispatcher the current members, or None if the backend is unavailable."""
         def call() -> None:
             try:
                 boot_ids = tuple(info.boot_id for info in self.parts.cluster.nodes())
-            except QueueError:  # campaigns and registrations tell of the outage
+            except QueueError:  # election and registration log the outage
                 boot_ids = None
             self.tell(DISPATCHER, MembersSeen(message.number, boot_ids))
 
@@ -167,13 +167,13 @@ class ClusterActor(Actor):
 
     @handles(BroadcastDue)
     def post_due(self, _message: BroadcastDue) -> None:
-        """Subscribe again, or tell of what was refused."""
+        """Retry the subscription, or log refused messages."""
         if self._post is not None:
             self._post.due()
 
     @handles(SendNudge)
     def nudge(self, message: SendNudge) -> None:
-        """Have the other nodes look at what was ordered: the store's bell may not reach them, and a beat is far off."""
+        """Prompt other nodes to read new commands before their next heartbeat. Store notifications may miss them."""
         wait_s = self._nudged_s + NUDGE_S - self.now()
         if wait_s > 0.0:
             self.later(wait_s, message)
@@ -196,4 +196,4 @@ class ClusterActor(Actor):
             self._rivals.close()
         for io in (self._renewals, self._calls, self._letters):
             if io is not None:
-                io.close(timeout_s=2.0)  # what was asked last, to resign and to leave, is carried out
+                io.close(timeout_s=2.0)  # let the final resign and leave calls finish

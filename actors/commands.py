@@ -1,4 +1,4 @@
-"""What clients may ask of a Dispatcher, carried out on the store."""
+"""Execution of client commands on the store."""
 
 from __future__ import annotations
 
@@ -57,9 +57,9 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob, PushReceipt, ScheduleRow, SessionId
 
 SCRAPED_S = 300.0
-"""Monitoring that has not read a node's numbers for so long reads them no more."""
+"""Time without a metrics scrape after which a node counts as unmonitored."""
 RUNNING_MAX = 1_000
-"""Running jobs in one NodeStatus."""
+"""Maximum running jobs in one NodeStatus."""
 _CANCEL_TEXT = {
     CancelResult.CANCELLED: "cancelled: it will not run from now on",
     CancelResult.REQUESTED: "it runs: its node has been told to stop it",
@@ -68,16 +68,16 @@ _CANCEL_TEXT = {
 
 
 def act_on(store: JobStore, message: Message, told: Told | None = None, sleep: Sleep | None = None) -> Message:
-    """Carry out a command, wherever this process is: orders become rows, where late joiners find them.
+    """Execute a command, in any process. Admin commands are stored, so nodes that join later find them.
 
     Args:
-        store: where.
-        message: the command.
-        told: hears how far a long order is; see `Told`.
-        sleep: pauses while nodes give up the jobs that a purge or a stop recalls. None: they are not waited for.
+        store: The job store.
+        message: The command.
+        told: Receives the progress of a bulk command; see `Told`.
+        sleep: Waits while nodes release the jobs that a purge or stop recalls. With None, they are not awaited.
 
     Raises:
-        QueueError: Raised when the command is out of its limits, or the store refuses it or can't be reached.
+        QueueError: The command is out of range, or the store rejects it or is unavailable.
     """
     check_command(message)
     match message:
@@ -103,18 +103,18 @@ def act_on(store: JobStore, message: Message, told: Told | None = None, sleep: S
 
 def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], None],
          told: Told | None = None, *, sleep: Sleep | None = None) -> Message:
-    """As `act_on` for an order, which is kept among the changes then, with who gave it and what was before.
+    """Execute an admin command like `act_on`, and record it in the audit log with its author and the old setting.
 
-    `lost` hears why it could not be kept. That raises nothing, for the order holds.
+    An error in recording it goes to `lost` and is not raised, because the command has taken effect.
     """
-    from callboard.actors.audit import in_force, note_order  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.actors.audit import in_force, note_order  # noqa: PLC0415 - producers don't need it
 
     check_command(order)
     try:
         before = in_force(store, order)
     except Unavailable:
         raise
-    except QueueError:  # what can't be read is what the order may have to replace
+    except QueueError:  # the command may be meant to replace the unreadable value
         before = None
     answer = act_on(store, order, told, sleep)
     if isinstance(answer, Done):
@@ -136,13 +136,13 @@ def push_jobs(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
 def _push(store: JobStore, jobs: Sequence[NewJob]) -> PushReceipt:
     if not any(may_have_tags(job.body) for job in jobs):
         return store.push(jobs)
-    from callboard.core.kv import tags  # noqa: PLC0415 - for such jobs alone
+    from callboard.core.kv import tags  # noqa: PLC0415 - only tagged jobs need it
 
     return tags.push(store, jobs)
 
 
 def _cancel(store: JobStore, job_id: str) -> CancelResult:
-    from callboard.core.kv.sagas import check_now  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.kv.sagas import check_now  # noqa: PLC0415 - producers don't need it
 
     try:
         result = store.cancel(job_id)
@@ -164,7 +164,7 @@ def _retry_these(store: JobStore, order: RetryJobs) -> Done:
 
 
 def _stop_key(store: JobStore, order: StopKey, sleep: Sleep | None) -> Done:
-    from callboard.core.kv.recalls import recall_stopped  # noqa: PLC0415 - who only pushes needs none of it
+    from callboard.core.kv.recalls import recall_stopped  # noqa: PLC0415 - producers don't need it
     from callboard.core.kv.stops import order_stop  # noqa: PLC0415 - as above
 
     done = order_stop(store, order)
@@ -184,7 +184,7 @@ def _purge(store: JobStore, order: PurgeQueue | PurgeTenant, told: Told | None, 
 
 
 def _act_long(store: JobStore, message: Message, told: Told | None, sleep: Sleep | None) -> Done:
-    """Orders that may concern any number of jobs."""
+    """Execute a bulk command, which may affect any number of jobs."""
     match message:
         case PurgeQueue() | PurgeTenant():
             return _purge(store, message, told, sleep)
@@ -203,7 +203,7 @@ def _act_long(store: JobStore, message: Message, told: Told | None, sleep: Sleep
 
 
 def _set(store: JobStore, message: Message) -> Done:
-    """Orders that set what holds from now on, or change a list."""
+    """Execute a command that changes a setting or a single item."""
     match message:
         case DrainNode(node, draining):
             store.set_draining(node, draining=draining)
@@ -214,7 +214,7 @@ def _set(store: JobStore, message: Message) -> Done:
         case SetHours(queue, windows, zone):
             opening_hours.set_hours(store, queue, None if windows is None else opening_hours.parse(windows, zone))
         case RetryFailed(job_id, token):
-            from callboard.core.leader.retry_now import retry  # noqa: PLC0415 - who only pushes needs none of it
+            from callboard.core.leader.retry_now import retry  # noqa: PLC0415 - producers don't need it
 
             retry(store, job_id, token)
             return Done(1)
@@ -226,7 +226,7 @@ def _set(store: JobStore, message: Message) -> Done:
 
 
 def _act_on_entry(store: JobStore, message: Message) -> Done:
-    """Orders about a cron entry."""
+    """Execute a command on a cron entry."""
     match message:
         case RemoveSchedule(name):
             return Done(int(store.remove_schedule(name)))
@@ -248,7 +248,7 @@ def _entry(store: JobStore, name: str) -> ScheduleRow:
 
 
 class Commands:
-    """A node's answers to commands."""
+    """A node's command handler."""
 
     def __init__(self, parts: Parts) -> None:
         """Keep the parts."""
@@ -259,9 +259,9 @@ class Commands:
     def carry_out(
         self, message: Message, *, leading: bool, session: SessionId | None
     ) -> Message | Future[Message]:
-        """The answer to one command; an error of ours becomes Refused.
+        """Execute a command and return its reply. A QueueError becomes `Refused`.
 
-        A long order is carried out on another thread, one after the other: the Dispatcher goes on leading.
+        Bulk commands run one at a time on another thread, so that the Dispatcher keeps leading.
         """
         if isinstance(message, AskStatus):
             return self._status(leading=leading, session=session)
@@ -274,14 +274,14 @@ class Commands:
         def call() -> None:
             try:
                 answer.set_result(self._answer(message, self._closed.wait))
-            except Exception as error:  # noqa: BLE001 - whoever asked hears of it
+            except Exception as error:  # noqa: BLE001 - passed on to the requester
                 answer.set_exception(error)
 
         self._aside.run(call)
         return answer
 
     def close(self) -> None:
-        """End the thread of long orders, once it is done."""
+        """Stop the bulk command thread once its work is done."""
         self._closed.set()
         if self._aside is not None:
             self._aside.close()

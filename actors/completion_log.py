@@ -1,4 +1,4 @@
-"""What the log hears of a pool's jobs that have ended: a summary a second, and single ones if somebody wants them."""
+"""Events for a pool's finished jobs: one summary per second, and per-job events if they have a consumer."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ _NO_JOB: Final = "", ""
 
 
 class CompletionLog:
-    """Tells of ends that the store has taken."""
+    """The logger of outcomes that the store has confirmed."""
 
     def __init__(self, emit: Callable[..., None], wants_jobs: Callable[[], bool], minutes: WorkTally,
                  meter: Meter | None = None) -> None:
-        """Begin with nothing.
+        """Start with empty counts.
 
         Args:
-            emit: writes an event.
-            wants_jobs: returns True if somebody hears of single jobs.
-            minutes: counts all, for the history.
-            meter: the same for monitoring, if there is any.
+            emit: Logs an event.
+            wants_jobs: Returns whether per-job events have a consumer.
+            minutes: Counts all outcomes for the history.
+            meter: Counts them for metrics, if enabled.
         """
         self._emit = emit
         self._minutes = minutes
@@ -45,7 +45,7 @@ class CompletionLog:
 
     def ended(self, completed: Sequence[Outcome | Completed], others: Sequence[RunEnd],
               started_s: Mapping[Token, float], now_s: float) -> None:
-        """Note how long these runs took, for when the store has them; what was too short to be seen took 0."""
+        """Keep the durations of these runs until the store confirms them. Runs too short to observe get 0."""
         if self._meter is None and not self._wants_jobs():
             return
         ran_s = self._ran_s
@@ -57,7 +57,7 @@ class CompletionLog:
         ran_s |= {end.token: (now_s - end.duration_s, now_s) for end in others}
 
     def settled(self, batch: Sequence[Outcome | Completed], held: HeldJobs, receipt: FinishReceipt) -> None:
-        """The store has taken a batch: its jobs are held no more."""
+        """Log a batch that the store has confirmed, and remove its jobs from `held`."""
         stale = {one.token for one in receipt.stale}
         ran_s, detail = self._ran_s, self._wants_jobs()
         completed: dict[JobKey, int] = {}
@@ -83,7 +83,7 @@ class CompletionLog:
 
     def _but_runs(self, batch: Sequence[Outcome | Completed], held: HeldJobs, singly: Collection[Token] | None,
                   completed: dict[JobKey, int]) -> list[Outcome]:
-        """Count whole runs, which is the hot path; returns the rest. `singly`: jobs to tell of; None: all."""
+        """Count whole ranges (the hot path), and return the rest. `singly` lists jobs to log one by one; None: all."""
         rest: list[Outcome] = []
         for end in batch:
             if not isinstance(end, Completed):
@@ -96,14 +96,14 @@ class CompletionLog:
         return rest
 
     def _each(self, run: Completed) -> list[Outcome]:
-        """Its outcomes, each with its own time."""
+        """Split a range into outcomes, each with its own duration."""
         if (first := self._ran_s.get(run.held.token)) is not None:
             for token in run.tokens.each():
                 self._ran_s.setdefault(token, (first[1], first[1]))
         return run.each()
 
     def _release(self, run: Completed, held: HeldJobs) -> JobKey:
-        """Count a run for monitoring; returns its queue and name."""
+        """Release a range, count it for metrics, and return its queue and job name."""
         job = held.release(run.tokens)
         seen = [self._ran_s.pop(token) for token in run.tokens.among(self._ran_s)]
         if job is None:
@@ -113,7 +113,7 @@ class CompletionLog:
         return job.queue, job.name
 
     def _tell(self, outcome: Outcome, job: TakenJob | None, ran: Span | None, *, detail: bool) -> None:
-        """Of one that is more than a completed job."""
+        """Count and log an outcome that needs more than the count of completed jobs."""
         end = job_end(job, outcome)
         error = error_fields(end.error)
         if end.counts is not None:
@@ -136,34 +136,34 @@ class CompletionLog:
 
 
 class Tally:
-    """Counts outcomes by kind since the last summary event, and keeps the newest that is tried again."""
+    """Outcome counts by kind since the last summary event, and the latest retry."""
 
     def __init__(self) -> None:
-        """Begin with nothing."""
+        """Start with empty counts."""
         self._counts: dict[OutcomeKind, int] = {}
         self._retried: Outcome | None = None
 
     def add(self, kind: OutcomeKind, outcome: Outcome) -> None:
-        """Count one as this kind."""
+        """Count an outcome as the given kind."""
         self._counts[kind] = self._counts.get(kind, 0) + 1
         if kind is OutcomeKind.RETRY:
             self._retried = outcome
 
     def add_completed(self, jobs: int) -> None:
-        """Count so many as completed."""
+        """Count completed jobs."""
         self._counts[_COMPLETED] = self._counts.get(_COMPLETED, 0) + jobs
 
     def add_all(self, outcomes: Iterable[Outcome]) -> None:
-        """Count several, each as its own kind."""
+        """Count outcomes, each as its own kind."""
         for outcome in outcomes:
             self.add(outcome.kind, outcome)
 
     def any(self) -> bool:
-        """Something was counted."""
+        """Return whether anything was counted."""
         return bool(self._counts)
 
     def take(self) -> dict[str, Any]:
-        """The counts by name, and why a job is tried again; beginning anew."""
+        """Return the counts by name and the latest retry's error, and reset them."""
         counts, self._counts = self._counts, {}
         retried, self._retried = self._retried, None
         return {kind.name.lower(): number for kind, number in counts.items()} | _retry_fields(retried)
@@ -179,10 +179,10 @@ def _retry_fields(retried: Outcome | None) -> dict[str, str]:
 
 
 class JobEnd(NamedTuple):
-    """What the end of a run means for its job, in the words of events.
+    """The event that describes the end of a run.
 
     Attributes:
-        counts: as what the job counts in the pool's summary; None: it goes on with its failed().
+        counts: The kind under which the pool's summary counts the job; None if its failed() hook is still to run.
     """
 
     event: str
@@ -208,11 +208,11 @@ _COUNTED_AS_OTHERS: Final = {
 
 
 _ALWAYS_TOLD: Final = frozenset({"job.failed", "job.interrupted"})
-"""Also where nobody follows single jobs."""
+"""Events logged even if per-job events have no consumer."""
 
 
 def job_end(job: TakenJob | None, outcome: Outcome) -> JobEnd:
-    """A job has failed when its failed() has run: then it is on the failed list, and not before."""
+    """Return the event for an outcome. A job counts as failed only after its failed() hook has run."""
     kind = outcome.kind
     if kind is OutcomeKind.HANDED_BACK and outcome.error is not None:
         return JobEnd("job.interrupted", kind, outcome.error)
@@ -228,7 +228,7 @@ def job_end(job: TakenJob | None, outcome: Outcome) -> JobEnd:
 
 
 def error_fields(error: bytes | None) -> dict[str, str]:
-    """What an event says of an outcome's error."""
+    """Return the event fields for an outcome's error."""
     if error is None:
         return {}
     try:

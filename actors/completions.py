@@ -1,4 +1,4 @@
-"""What stands between an executor's thread and its Worker: a buffer of ends."""
+"""The buffer of finished runs between an executor's thread and its Worker."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 
 
 class CompletionBuffer:
-    """Gathers ends until the Worker fetches them; wakes it once, not once an end. So with progress."""
+    """A buffer of finished runs and progress reports, which wakes the Worker once per batch."""
 
     def __init__(
         self, wake: Callable[[], object], wake_progress: Callable[[], object],
         note: Callable[[str, int, Token | None, dict[str, Any]], None],
     ) -> None:
-        """`wake` and `wake_progress` tell the Worker; `note` writes an event."""
+        """Start empty. `wake` and `wake_progress` notify the Worker; `note` logs an event."""
         self._wake = wake
         self._wake_progress = wake_progress
         self._note = note
@@ -31,10 +31,10 @@ class CompletionBuffer:
         self._others: list[RunEnd] = []
         self._poised: list[Token] = []
         self._progress: dict[Token, tuple[float | None, str]] = {}
-        self._telling: dict[Token, tuple[float | None, str]] = {}  # on its way to the store
+        self._telling: dict[Token, tuple[float | None, str]] = {}  # being written to the store
 
     def on_ends(self, completed: Sequence[TokenRange], others: Sequence[RunEnd]) -> None:
-        """From the executor's thread."""
+        """Buffer finished runs. Called on the executor's thread."""
         with self._lock:
             first = not (self._completed or self._others or self._poised)
             self._completed += completed
@@ -43,7 +43,7 @@ class CompletionBuffer:
             self._wake()
 
     def on_poised(self, tokens: Sequence[Token]) -> None:
-        """From the executor's thread."""
+        """Buffer jobs that wait for their start marks. Called on the executor's thread."""
         with self._lock:
             first = not (self._completed or self._others or self._poised)
             self._poised += tokens
@@ -51,7 +51,7 @@ class CompletionBuffer:
             self._wake()
 
     def on_notes(self, notes: Sequence[ChildEvent]) -> None:
-        """From the executor's thread: each becomes an event; of progress the newest is kept, too."""
+        """Log worker process events, and keep each job's latest progress. Called on the executor's thread."""
         for note in notes:
             self._note(note.event, note.pid, note.token, dict(note.fields))
         said = {note.token: progress_of(note.fields) for note in notes
@@ -65,19 +65,19 @@ class CompletionBuffer:
             self._wake_progress()
 
     def progress(self) -> dict[Token, tuple[float | None, str]]:
-        """The newest that each job said since the last call: a fraction where it is known, and words."""
+        """Return each job's latest progress since the last call: a fraction, if known, and a message."""
         with self._lock:
             self._telling, self._progress = self._progress, {}
             return self._telling
 
     def progress_told(self) -> None:
-        """The store has what the last call of `progress` gave."""
+        """Record that the last result of `progress` has been stored."""
         with self._lock:
             self._telling = {}
 
     def with_progress(self, outcomes: list[Outcome | Completed]) -> list[Outcome | Completed]:
-        """Outcomes, each with what its job said last, unless the store has that: by itself it would come too late."""
-        if not (self._progress or self._telling):  # the hot path; what these jobs said was noted before their ends
+        """Attach each job's unstored progress to its outcome. Sent separately, it would arrive too late."""
+        if not (self._progress or self._telling):  # the hot path; a job's progress is buffered before its end
             return outcomes
         with self._lock:
             return [told for outcome in outcomes for told in self._with_progress(outcome)]
@@ -91,14 +91,14 @@ class CompletionBuffer:
         return [end]
 
     def say_again(self, said: Mapping[Token, tuple[float | None, str]]) -> None:
-        """This could not be told: keep it, but for what was said anew meanwhile."""
+        """Put back progress that could not be stored, unless newer progress has arrived."""
         with self._lock:
             self._progress = {**said, **self._progress}
 
     def drain(self) -> tuple[list[TokenRange], list[RunEnd], list[Token]]:
-        """What has gathered: completed runs, others that ended, careful jobs that a slot is kept for.
+        """Remove and return the completed ranges, the other ends, and the jobs that wait for start marks.
 
-        All in one act: what stayed behind would keep the Worker from being woken ever again.
+        This is atomic, because anything left behind would suppress all further wake-ups of the Worker.
         """
         with self._lock:
             gathered = self._completed, self._others, self._poised
@@ -107,23 +107,23 @@ class CompletionBuffer:
 
 
 def progress_of(fields: Mapping[str, object]) -> tuple[float | None, str]:
-    """What a child said of its progress, within bounds whatever it was."""
+    """Sanitise a worker process's progress report."""
     fraction, message = fields.get("fraction"), fields.get("message")
     text = progress_message(message) if isinstance(message, str) else ""
     return (fraction if isinstance(fraction, float) and 0.0 <= fraction <= 1.0 else None), text
 
 
 class PoolState:
-    """What status shows of a pool; read from other threads."""
+    """A pool's state for status requests. Read from other threads."""
 
     def __init__(self, report: PoolReport, running: Callable[[], tuple[RunningJob, ...]], queue: str) -> None:
-        """Keep the last report, and how to see what runs."""
+        """Keep the last report, and a function that lists the running jobs."""
         self.report = report
         self._running = running
         self._queue = queue
 
     def running(self) -> list[tuple[str, str, str, int, float]]:
-        """(job id, name, queue, child's pid, started on CLOCK_BOOTTIME) of what runs now."""
+        """Return (job id, name, queue, worker pid, start time by CLOCK_BOOTTIME) for each running job."""
         return [(job.job_id, job.name, self._queue, job.child_pid, job.started_boot_s) for job in self._running()]
 
 

@@ -1,4 +1,4 @@
-"""Names to the living actors of a node."""
+"""The registry of a node's actors."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class Directory:
-    """Names to living actors. Telling a name whose actor is dead or restarting does nothing: state is read again."""
+    """Live actors by name. Messages to a dead or restarting actor are dropped: it rereads its state."""
 
     def __init__(self, *, roundtrip: bool = False) -> None:
         """Begin empty; with `roundtrip` every message is encoded and decoded on its way (tests)."""
@@ -23,33 +23,33 @@ class Directory:
         self._roundtrip = roundtrip
 
     def begin(self, name: str) -> threading.Event:
-        """An actor of that name begins; the event is to be set when it has ended and closed what it held."""
+        """Return the event that a starting actor sets once it has stopped and released its resources."""
         released = threading.Event()
         self._released = {**self._released, name: released}
         return released
 
     def wait_released(self, name: str, timeout_s: float) -> bool:
-        """Wait until the actor has ended and closed what it held: pykka's `actor_stopped` is set before that."""
+        """Wait until the actor has stopped and released its resources. pykka sets `actor_stopped` before that."""
         released = self._released.get(name)
         return released is None or released.wait(timeout_s)
 
     def add(self, name: str, ref: pykka.ActorRef[Any]) -> None:
-        """Make a name known, or point it to the actor that replaces a dead one."""
+        """Register an actor under a name, replacing any dead one."""
         self._refs = {**self._refs, name: ref}  # copied, so that readers in other threads need no lock
 
     def ref(self, name: str) -> pykka.ActorRef[Any] | None:
-        """The actor of that name, or None."""
+        """Return the named actor, or None."""
         return self._refs.get(name)
 
     def names(self, prefix: str = "") -> tuple[str, ...]:
-        """Known names."""
+        """Return the registered names with this prefix."""
         return tuple(name for name in self._refs if name.startswith(prefix))
 
     def tell(self, name: str, message: Message) -> bool:
-        """Hand a message over. Returns True if a living actor took it.
+        """Send a message, and return whether a live actor accepted it.
 
         Raises:
-            QueueFull: Raised when its mailbox is full of work.
+            QueueFull: The actor's mailbox is full.
         """
         ref = self._refs.get(name)
         if ref is None:
@@ -61,6 +61,6 @@ class Directory:
         return True
 
     def tell_all(self, prefix: str, message: Message) -> None:
-        """Hand a message to every actor whose name begins so."""
+        """Send a message to every actor whose name has this prefix."""
         for name in self.names(prefix):
             self.tell(name, message)

@@ -1,4 +1,4 @@
-"""The Elector actor: performs what `core/cluster/election.py` decides."""
+"""The Elector actor, which runs the state machine of `core/cluster/election.py`."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ from callboard.core.messages import (
 )
 
 FOLLOWERS_OF_TERMS = (DISPATCHER, SCHEDULER)
-"""Who acts in a term."""
+"""The actors that do the leader's work."""
 
 
 class Elector(Actor):
-    """Hands what it is told to the core, and what the core decides to whom it concerns."""
+    """The actor that feeds events to the election state machine and routes its actions."""
 
     def __init__(self, name: str, parts: Parts) -> None:
         """Begin as a follower."""
@@ -47,12 +47,12 @@ class Elector(Actor):
 
     @handles(ElectionTick, ClusterChanged, Progress, ResignAnswer, TermLost)
     def hear(self, message: election.Event) -> None:
-        """Decide what follows from it."""
+        """Pass an event to the state machine."""
         self._step(message)
 
     @handles(CampaignAnswer, RenewAnswer)
     def answered(self, message: CampaignAnswer | RenewAnswer) -> None:
-        """Decide, too; and tell of an outage of the backend once, however often it is tried."""
+        """Pass a backend reply to the state machine, and log each outage once."""
         if message.error and message.error != self._backend_error:
             self.emit("elector.backend_failed", error=message.error)
         self._backend_error = message.error
@@ -60,7 +60,7 @@ class Elector(Actor):
 
     @handles(Hold)
     def hold(self, _message: Hold) -> None:
-        """The node is stopping."""
+        """Resign, because the node is stopping."""
         if self.parts.config.lead:
             self._step(election.StopRequested())
         else:
@@ -68,12 +68,12 @@ class Elector(Actor):
 
     @handles(Hello)
     def hello(self, message: Hello) -> None:
-        """An actor that began wants to know the term in force."""
+        """Send the current term to an actor that has just started."""
         if self._state.term is not None:
             self.tell(message.actor, Lead(self._state.term, self._state.trusted_until_s))
 
     def _step(self, event: election.Event) -> None:
-        if not self.parts.config.lead:  # whatever the watch or the Dispatcher says
+        if not self.parts.config.lead:  # this node never leads, whatever the event
             return
         self._state, actions = election.step(self._state, event, self.now(), self.parts.draw())
         for action in actions:
@@ -103,7 +103,7 @@ class Elector(Actor):
             self.tell(name, message)
 
     def release(self) -> None:
-        """A dead Elector leads nothing: whoever acts in its term stops, and the term is given back."""
+        """Step down and resign any current term, since a node can't lead without its Elector."""
         if self._state.term is not None:
             self._tell_followers(StepDown("the elector ended"))
             self.tell(CLUSTER, Resign(self._state.attempt + 1, self._state.term))

@@ -1,4 +1,4 @@
-"""The leader's doubts about nodes: asks who is a member, and keeps suspected sessions out of what is decided."""
+"""The leader's failure detector: requests the member list, and excludes suspected sessions from assignment."""
 
 from __future__ import annotations
 
@@ -16,18 +16,18 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId, SessionView, Survey
 
 WAIT_S: Final = 0.1
-"""How long a new leader's first round waits for the members; a backend that is slower than this is not waited for."""
+"""Maximum time that a new leader's first round waits for the member list."""
 
 
 class FailureDetector:
-    """Of one Dispatcher, by its own thread only.
+    """The tracker of suspected sessions. Used only by its Dispatcher's thread.
 
     Attributes:
-        doubts: a node may be suspected, so its next beat counts: the sessions' counters are to be read anew.
+        doubts: A node may be suspected, so surveys must read fresh heartbeat counters.
     """
 
     def __init__(self, parts: Parts) -> None:
-        """Doubt nobody."""
+        """Start with no suspects."""
         self._parts = parts
         self._number = 0
         self._asked_s: float | None = None
@@ -37,15 +37,15 @@ class FailureDetector:
         self.doubts = False
 
     def begin(self) -> None:
-        """A new term: what was seen before counts no more."""
+        """Discard all observations for a new term."""
         self._asked_s = self._absent = None
         self._suspected = frozenset()
         self.doubts = True
 
     def ask(self, sessions: tuple[SessionView, ...], now_s: float) -> bool:
-        """Ask who is a member, after the sessions were read; whether an answer may come."""
+        """Request the member list, after the sessions were read. Return whether a reply may come."""
         if self._asked_s is not None and now_s - self._asked_s < self._parts.config.session_ttl_s:
-            return True  # the backend is slow: one question waits there, not more
+            return True  # the backend is slow: keep only one request in flight
         self._absences(sessions)
         self._number += 1
         self._asked_s, self._sessions = now_s, sessions
@@ -54,7 +54,7 @@ class FailureDetector:
         return self._asked_s is not None
 
     def heard(self, message: MembersSeen) -> bool:
-        """An answer came; whether it was the one that is waited for."""
+        """Process a member list, and return whether it was the awaited reply."""
         if self._asked_s is None or message.number != self._number:
             return False
         self._asked_s = None
@@ -63,7 +63,7 @@ class FailureDetector:
         return True
 
     def _absences(self, sessions: tuple[SessionView, ...]) -> Mapping[SessionId, int]:
-        """From the first look of a term on, whether or not the members were heard: who led before is in doubt."""
+        """Return the absent sessions. The previous leader counts as absent even before a member list arrives."""
         if self._absent is None:
             self._absent = self._seen(sessions, None)
         return self._absent
@@ -73,7 +73,7 @@ class FailureDetector:
                                   self._parts.deposed[0])
 
     def trusted(self, survey: Survey, watch: Watch) -> Survey:
-        """The survey without suspected sessions; tells of those that became so or are so no longer."""
+        """Return the survey without suspected sessions, and log changes of suspicion."""
         suspected = failure_detector.suspects(survey.sessions, watch, self._absences(survey.sessions))
         if suspected != self._suspected:
             for view in survey.sessions:

@@ -1,6 +1,6 @@
-"""What a Worker gets from the store: its rows, one take at a time, so that outcomes never wait behind a heap of them.
+"""A Worker's job fetching: one fetch at a time, so that outcomes never queue behind many of them.
 
-And what pushes give it: these jobs come with a ring, and run at once.
+Directly dispatched jobs arrive in a notification instead, and run at once.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
 
 
 class Fetcher:
-    """Takes of one Worker. Besides the one under way at most one waits: it will see whatever rings until it begins."""
+    """One Worker's fetches. At most one waits behind the running one, and covers all notifications until it starts."""
 
     def __init__(
         self, store: JobStore, queues: Sequence[str], answer: Callable[[TakeAnswered], None],
         start: Callable[[TakenJob], None],
     ) -> None:
-        """`answer` tells the Worker, from the I/O thread; `start` has a job run, from the bells' thread."""
+        """Keep the callbacks: `answer` replies from the I/O thread; `start` runs a job from the listener thread."""
         self._store = store
         self._queues = queues
         self._answer = answer
@@ -42,17 +42,17 @@ class Fetcher:
         self._telling = threading.Lock()
 
     def hear(self, session: SessionId, pool: str) -> None:
-        """Hear of what pushes give to this pool in a new session."""
+        """Subscribe to the jobs dispatched directly to this pool in a new session."""
         self.close()
         self._healed.clear()
         self._hearing = session
 
         def given(job: TakenJob) -> None:
-            """From the bells' thread. Healing may have been quicker than this ring, and the job have ended since."""
+            """Start a job, on the listener thread, unless reconciliation found it first: it may have ended since."""
             with self._telling:
                 if session != self._hearing or job.token in self._healed:
                     return
-                if job.body.startswith(SEALED):  # this node can't open it
+                if job.body.startswith(SEALED):  # this node can't decrypt it
                     self._answer(TakeAnswered(session, (AssignedRange.of(job),), healing=False))
                 else:
                     self._start(job)
@@ -60,27 +60,27 @@ class Fetcher:
         self._given = self._store.hear(session, pool, given)
 
     def close(self) -> None:
-        """Hear no more: once this returns, nothing is started any more."""
+        """Unsubscribe. No job is started after this returns."""
         with self._telling:
             self._hearing = None
         if self._given is not None:
             self._given.close()
 
     def ask(self, session: SessionId, io: IoThread, *, poll: bool = False) -> None:
-        """Take what is assigned to the session; a poll only where no take is under way."""
-        self._session = session  # for the one that waits, too
+        """Fetch the session's assigned jobs. A poll is skipped while a fetch is running."""
+        self._session = session  # also applies to a queued fetch
         if self._waits or (poll and self._runs):
             return
         self._waits = True
         io.run(self._next)
 
     def heal(self, session: SessionId, io: IoThread, holding: Sequence[Held]) -> None:
-        """Take what is assigned, and what the session runs by the store and `holding` does not name."""
+        """Reconcile: fetch the assigned jobs, and those that the store shows as running but `holding` lacks."""
         io.run(lambda: self._call(session, holding))
 
     def _next(self) -> None:
-        """On the I/O thread, as the rest."""
-        self._waits, self._runs = False, True  # who rings from now on may come too late for this one
+        """Run the queued fetch, on the I/O thread."""
+        self._waits, self._runs = False, True  # later notifications need another fetch
         try:
             if self._session is not None:
                 self._call(self._session, None)
@@ -95,7 +95,8 @@ class Fetcher:
             answer = TakeAnswered(session, (), healing, str(error))
         if healing:
             with self._telling:
-                self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)  # as a ring
+                # direct dispatch sends only single jobs
+                self._healed.update(hand.job.token for hand in answer.hands if len(hand.bodies) == 1)
                 self._answer(answer)
         elif answer.hands or answer.error:
             self._answer(answer)

@@ -1,4 +1,4 @@
-"""The Cluster actor's look at whom the cluster backend is led for: another store may have the same address."""
+"""The Cluster actor's check for a leader of another store that uses the same cluster backend."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 
 class ForeignLeaderWatch:
-    """Reads the store on a thread of its own, so that no campaign waits for it, until the leader is known as ours."""
+    """A check that reads the store until the leader is known to be ours, on its own thread so no campaign waits."""
 
     def __init__(self, parts: Parts, thread: Callable[[], IoThread], emit: Callable[..., None]) -> None:
-        """Nothing has been seen. `thread` starts one."""
+        """Start without observations. `thread` starts an I/O thread."""
         self._parts = parts
         self._thread = thread
         self._io: IoThread | None = None
@@ -29,7 +29,7 @@ class ForeignLeaderWatch:
         self._looking = False
 
     def stands(self, term: Term | None) -> bool:
-        """Whether this node may campaign once nobody leads; told of each look at who does."""
+        """Observe the current term, and return whether this node may campaign once there is no leader."""
         if term is not None and not self._looking and not (self._state.ours and self._state.number == term.number):
             self._looking = True
             self._io = self._io or self._thread()
@@ -37,7 +37,7 @@ class ForeignLeaderWatch:
         return self._parts.clock.boot_s() >= self._state.stands_from_s
 
     def won(self) -> None:
-        """This node leads."""
+        """Record that this node leads."""
         self._state = ForeignLeader(home=True)
 
     def close(self) -> None:
@@ -55,7 +55,7 @@ class ForeignLeaderWatch:
                                  self._parts.config.lease_ttl_s)
             if self._state.rival and self._state.rival != before.rival:
                 self._tell(term.owner)
-        except QueueError:  # the Heartbeat tells of a store that is away, the Elector of a backend
+        except QueueError:  # the Heartbeat logs store outages, the Elector backend outages
             self._state = unread(before)
         finally:
             if self._state.ours:

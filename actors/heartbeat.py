@@ -1,4 +1,4 @@
-"""The Heartbeat actor: keeps the node a member and its session alive, and tells the Workers how long to start jobs."""
+"""The Heartbeat actor: keeps the node's membership and session alive, and extends the Workers' lease."""
 
 from __future__ import annotations
 
@@ -42,15 +42,15 @@ if TYPE_CHECKING:
 
 
 class Heartbeat(Actor):
-    """Beats from a thread of its own; a beat that fails is tried again, a session that ended is replaced."""
+    """The actor that sends heartbeats from its own thread, retries failed ones, and replaces an ended session."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """No session yet."""
+        """Start without a session."""
         super().__init__(name, parts)
         self._io: IoThread | None = None
         self._bell: Subscription | None = None
         self._session: SessionId | None = None
-        self._opened: SessionId | None = None  # the store gave it, whether or not this actor has heard of it
+        self._opened: SessionId | None = None  # opened in the store, even if the reply is not processed yet
         self._deadline_s = 0.0
         self._reports = {pool.name: PoolReport(pool.name, pool.queues, pool.slots, 0) for pool in parts.config.pools}
         self._desired: tuple[Desired, ...] = ()
@@ -93,7 +93,7 @@ class Heartbeat(Actor):
         self._run(call)
 
     def _bury(self) -> None:
-        """End the sessions of this machine's nodes that are proven to be dead: this one may follow one of them."""
+        """End the sessions of provably dead nodes on this machine. This node may be replacing one of them."""
         store = self.parts.store
         for view in store.sessions():
             if self.parts.has_ended(view.info.boot_id):
@@ -103,7 +103,7 @@ class Heartbeat(Actor):
                           quarantined=list(released.quarantined[:20]))
 
     def _taken(self, started_s: float, error: str) -> OpenAnswered:
-        """What the store says of the session that has this node's name."""
+        """Read the session that has this node's name."""
         name = self.parts.info.node
         try:
             other = next((view for view in self.parts.store.sessions() if view.info.node == name), None)
@@ -115,7 +115,7 @@ class Heartbeat(Actor):
 
     @handles(BeatDue)
     def beat(self, _message: BeatDue) -> None:
-        """Move the counter; open a session where there is none."""
+        """Send a heartbeat, or open a session if there is none."""
         if self._waiting_for or self._closing:
             return
         if self._session is None:
@@ -126,7 +126,7 @@ class Heartbeat(Actor):
 
     @handles(AskStatus)
     def beat_for(self, _message: AskStatus) -> Future[Message]:
-        """Beat for a client that looks whether it sees that in its own store."""
+        """Send a heartbeat for a client that checks whether it shares this node's store."""
         answer: Future[Message] = Future()
         session = self._session
         if session is None or self._closing:
@@ -143,7 +143,7 @@ class Heartbeat(Actor):
         return answer
 
     def _beaten_in(self, session: SessionId) -> BeatAnswered:
-        """On the I/O thread: move the session's counter."""
+        """Advance the session's heartbeat counter, on the I/O thread."""
         started_s, reports = self.now(), tuple(self._reports.values())
         try:
             reply = self.parts.store.beat(session, reports)
@@ -156,7 +156,7 @@ class Heartbeat(Actor):
 
     @handles(BeatAnswered)
     def answered(self, message: BeatAnswered) -> None:
-        """A beat came back."""
+        """Process the result of a heartbeat."""
         if self._closing:
             return
         self.later(self.parts.config.session_ttl_s / 4, BeatDue())
@@ -169,7 +169,7 @@ class Heartbeat(Actor):
 
     @handles(OpenAnswered)
     def opened(self, message: OpenAnswered) -> None:
-        """The store gave a session, or did not."""
+        """Process the result of opening a session."""
         if self._closing or self._session is not None:
             return
         self.later(self.parts.config.session_ttl_s / 4, BeatDue())
@@ -189,7 +189,7 @@ class Heartbeat(Actor):
         self.emit("heartbeat.session_opened", session=self._session)
         self._extend(message.started_boot_s)
         self.tell(DISPATCHER, SessionOpened(self._session))
-        self.parts.store.ring("leader")  # one at rest looks seldom while there is nobody to watch
+        self.parts.store.ring("leader")  # an idle leader without other nodes polls rarely
         self.parts.directory.tell_all(WORKER, SessionOpened(self._session))
         self._join()
         self.later(0.0, BeatDue())
@@ -225,7 +225,7 @@ class Heartbeat(Actor):
         self.parts.directory.tell_all(WORKER, LeaseExtended(self._deadline_s, held))
 
     def _failed(self, message: BeatAnswered | OpenAnswered) -> None:
-        """An outage is waited for. A store that is another, corrupt or too new ends the node, unless it comes back."""
+        """Wait out an outage. Exit if the store stays replaced, corrupt or too new for a session TTL."""
         self.parts.serving[0] = False
         if not self._failing:
             self._failing = True
@@ -238,7 +238,7 @@ class Heartbeat(Actor):
             self.parts.exit_node(1, message.error)
 
     def _over(self) -> None:
-        """The leader ended this session: nothing of it may go on, then a new one begins."""
+        """Abandon all work of a session that the leader has ended, then open a new one."""
         session = self._session
         if session is None:
             return
@@ -254,13 +254,13 @@ class Heartbeat(Actor):
 
     @handles(Abandoned)
     def abandoned(self, message: Abandoned) -> None:
-        """No child of the old session is left in this pool."""
+        """Record that a pool has no worker process of the old session left."""
         self._waiting_for.discard(f"{WORKER}{message.pool}")
         if not self._waiting_for and self._session is None and not self._closing:
             self._open()
 
     def _name_taken(self, message: OpenAnswered) -> None:
-        """Wait for a dead namesake's session to end; a living one means that this node was started wrongly."""
+        """Wait for a dead same-name session to end. Exit if it is alive, as this node is then a duplicate."""
         if self._namesake is None:
             self.emit("heartbeat.name_taken", error=message.error)
         patience_s = 2 * self.parts.config.session_ttl_s + 2 * self.parts.config.lease_ttl_s
@@ -271,11 +271,11 @@ class Heartbeat(Actor):
                 self.parts.exit_node(1, message.error)
         self.later(0.5, BeatDue())
 
-    # What others tell
+    # Messages from other actors
 
     @handles(Hello)
     def hello(self, message: Hello) -> None:
-        """An actor that began wants to know the session in force."""
+        """Send the current session to an actor that has just started."""
         worker = message.actor.startswith(WORKER)
         if worker:
             self.tell(message.actor, DesiredChanged(self._desired))
@@ -288,10 +288,10 @@ class Heartbeat(Actor):
 
     @handles(PoolChanged)
     def pool_changed(self, message: PoolChanged) -> None:
-        """Tell the leader about a pool's slots and capacity."""
+        """Report a pool's slots and capacity to the leader."""
         self._reports[message.report.name] = message.report
         session = self._session
-        if session is None or self._reporting:  # one that waits for the store tells the newest, too
+        if session is None or self._reporting:  # a queued report will send the latest values
             return
         self._reporting = True
 
@@ -299,26 +299,26 @@ class Heartbeat(Actor):
             self._reporting = False
             try:
                 self.parts.store.report(session, tuple(self._reports.values()))
-            except QueueError as error:  # the next beat says it again, and finds an ended session
+            except QueueError as error:  # the next heartbeat resends it, and detects an ended session
                 self.emit("heartbeat.report_failed", error=str(error))
 
         self._run(call)
 
     @handles(CloseSession)
     def close_session(self, _message: CloseSession) -> None:
-        """The children are dead: end the session, leave the cluster."""
+        """End the session and leave the cluster, once the worker processes have exited."""
         self._closing = True
         self.parts.serving[0] = False
         self.tell(CLUSTER, LeaveCluster(self.parts.info.boot_id))
 
         def call() -> None:
-            session = self._opened  # read behind a call that may still be opening it
+            session = self._opened  # read here, after any queued call that opens it
             if session is not None:
                 try:
                     released = self.parts.store.close_session(session)
                     self.emit("heartbeat.session_closed", session=session, handed_back=released.handed_back,
                               lost=released.lost)
-                except QueueError as error:  # the leader will end it when its counter stands still
+                except QueueError as error:  # the leader will expire it
                     self.emit("heartbeat.close_failed", error=str(error))
             self.tell(SUPERVISOR, Drained(self.name))
 
@@ -329,7 +329,7 @@ class Heartbeat(Actor):
             self._io.run(call)  # type: ignore[arg-type]  # a local function without arguments
 
     def release(self) -> None:
-        """Close the thread and the bell; the session lives on until its ttl, and is taken up again."""
+        """Close the thread and the subscription. The session lasts until its TTL, and a restart resumes it."""
         if self._bell is not None:
             self._bell.close()
         if self._io is not None:

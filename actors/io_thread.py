@@ -1,4 +1,4 @@
-"""A thread of an actor's own for blocking I/O: calls in order, answers as messages to the actor."""
+"""An actor's thread for blocking I/O. Calls run in order, and reply by message."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 class IoThread:
-    """Runs calls one after another; a call answers by telling its actor itself.
+    """A thread that runs calls one at a time. Each call sends its own reply to the actor.
 
-    A call must not raise: it turns its errors into an answer. One that raises all the same ends the thread, and
-    `on_death` is called with the error, so that the actor dies with it and is restarted.
+    A call must turn its errors into a reply. If it raises, the thread ends and passes the error to `on_death`, so that
+    the actor crashes and is restarted.
     """
 
     def __init__(self, name: str, on_death: Callable[[BaseException], None]) -> None:
@@ -25,11 +25,11 @@ class IoThread:
         self._thread.start()
 
     def run(self, call: Callable[[], None]) -> None:
-        """Run a call behind those that wait. Never blocks."""
+        """Queue a call. Never blocks."""
         self._calls.put(call)
 
     def close(self, timeout_s: float | None = 0.0) -> None:
-        """End the thread behind what waits; wait for it at most timeout_s (None: as long as it takes)."""
+        """Stop the thread after the queued calls, waiting up to `timeout_s` (None: without limit)."""
         self._calls.put(None)
         if timeout_s != 0.0 and self._thread is not threading.current_thread():
             self._thread.join(timeout_s)
@@ -38,6 +38,6 @@ class IoThread:
         while (call := self._calls.get()) is not None:
             try:
                 call()
-            except BaseException as error:  # noqa: BLE001 - whatever it is, the actor has to know
+            except BaseException as error:  # noqa: BLE001 - the actor must learn of any error
                 self._on_death(error)
                 return

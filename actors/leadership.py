@@ -1,4 +1,4 @@
-"""What the actors that act in their node's term share: the term, its epoch, and how long it may be trusted."""
+"""State shared by the actors that do the leader's work: the term, its epoch and its trust deadline."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from callboard.core.records import Epoch, Term, TermClaim
 
 
 class Leadership(Actor):
-    """Acts as leader only while `_trusted`."""
+    """An actor that acts as leader only while `_trusted` holds."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Follower."""
+        """Start as a follower."""
         super().__init__(name, parts)
         self._term: Term | None = None
         self._epoch: Epoch | None = None
@@ -21,7 +21,7 @@ class Leadership(Actor):
 
     @handles(Trust)
     def trust(self, message: Trust) -> None:
-        """The term was renewed."""
+        """Extend the trust deadline after a renewal."""
         if message.term == self._term:
             self._trusted_until_s = message.trusted_until_s
 
@@ -34,7 +34,7 @@ class Leadership(Actor):
         self._term, self._epoch, self._trusted_until_s = None, None, -math.inf
 
     def _store_epoch(self, term: Term) -> Epoch:
-        """The store's epoch of this term, the same for whoever asks for the same term. Raises as `begin_term`."""
+        """Begin the term in the store and return its epoch. Idempotent; raises like `begin_term`."""
         cluster = self.parts.cluster
         claim = TermClaim(cluster.cluster_id, cluster.characteristics.name, term.number, term.owner)
         before = self.parts.store.fence()

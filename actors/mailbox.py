@@ -1,11 +1,10 @@
-"""A bounded mailbox with a control lane; nobody ever blocks on putting into it.
+"""A bounded mailbox with a control lane. Senders never block.
 
-pykka's own inbox is unbounded and first in, first out. Here control messages (stop, election, sessions) overtake all;
-messages that say `coalesced` (bells, ticks, wake-ups) wait once however often they are sent, in a lane that takes turns
-with work, so that neither holds the other up. Work beyond the bound is refused to its sender.
+pykka's own inbox is an unbounded FIFO. Here, control messages (stop, election, sessions) overtake all others.
+`coalesced` messages (notifications, ticks, wake-ups) are queued once however often they are sent, in a lane that
+alternates with work so that neither starves. Work beyond the bound is rejected.
 
-A message may also come at a given time. The actor's own thread waits for it, as for any other: a thread for the time
-would have to be woken for each, and to wake the actor.
+Messages can also be scheduled. The actor's own thread waits for them, since a timer thread would add a wake-up each.
 """
 
 from __future__ import annotations
@@ -27,14 +26,14 @@ if TYPE_CHECKING:
     from pykka._envelope import Envelope
 
 MAILBOX_MAX = 10_000
-"""Work messages that wait at most. Control messages are few, coalesced ones as many as their kinds: always taken."""
+"""Maximum queued work messages. Control and coalesced messages are few, and always accepted."""
 
 
 class Mailbox:
-    """Three lanes behind one condition; the ActorInbox that pykka asks for.
+    """A pykka ActorInbox with three lanes behind one condition variable.
 
     Attributes:
-        now: the clock of `put_later`, in seconds.
+        now: The clock of `put_later`, in seconds.
     """
 
     def __init__(self, limit: int = MAILBOX_MAX) -> None:
@@ -52,9 +51,9 @@ class Mailbox:
         self._numbers = itertools.count()
 
     def put_later(self, delay_s: float, envelope: Envelope[Any]) -> None:
-        """Queue an envelope in delay_s seconds; one of the same class that still waits for its time is replaced.
+        """Queue an envelope after `delay_s`, replacing any scheduled one of the same class.
 
-        The bound does not hold for these: they are as many as their kinds.
+        The bound does not apply, as there is at most one per class.
         """
         kind = type(envelope.message)
         with self._ready:
@@ -62,13 +61,13 @@ class Mailbox:
             self._later[kind] = (number, envelope)
             heapq.heappush(self._times, (self.now() + delay_s, number, kind))
             if self._times[0][1] == number:
-                self._ready.notify()  # from another thread; the actor's own does not wait now
+                self._ready.notify()  # matters only when another thread calls
 
     def put(self, envelope: Envelope[Any], /) -> None:
         """Queue an envelope.
 
         Raises:
-            QueueFull: Raised when it is work and the bound is reached; nothing was queued.
+            QueueFull: It is a work message and the bound is reached. Nothing was queued.
         """
         with self._ready:
             self._sort(envelope, self._limit)
@@ -92,7 +91,7 @@ class Mailbox:
             raise QueueFull(f"the mailbox is full ({limit:,} messages wait); try again later")
 
     def get(self) -> Envelope[Any]:
-        """The next envelope, control first; waits for one."""
+        """Wait for the next envelope and return it, control messages first."""
         with self._ready:
             wait_s = self._fall_due() if self._times else None
             while not (self._control or self._hints or self._work):
@@ -105,7 +104,7 @@ class Mailbox:
             return envelope
 
     def _fall_due(self) -> float | None:
-        """Sort in what is due; seconds until the next is."""
+        """Queue the scheduled messages that are due, and return the seconds until the next one."""
         times, now_s = self._times, self.now()
         while times:
             at_s, number, kind = times[0]
@@ -130,11 +129,11 @@ class Mailbox:
         return self._work
 
     def empty(self) -> bool:
-        """Nothing waits."""
+        """Return whether no message is queued."""
         with self._ready:
             return not (self._control or self._hints or self._work)
 
     def __len__(self) -> int:
-        """How many wait."""
+        """Return the number of queued messages."""
         with self._ready:
             return len(self._control) + len(self._hints) + len(self._work)

@@ -1,4 +1,4 @@
-"""Notes for the history by minutes: each pool's of what it did, and the leader's of what waits."""
+"""Per-minute history: each pool records its work, and the leader records the backlog."""
 
 from __future__ import annotations
 
@@ -30,17 +30,17 @@ _EARLY_S: Final = 0.5
 
 
 def into_minute_s(clock: Clock) -> float:
-    """Seconds since the wall clock's minute began. A timer may be early: just before a minute it is that minute's."""
+    """Return the seconds into the wall clock's minute. Timers may fire early, so it is negative just before one."""
     return (clock.wall_s() + _EARLY_S) % MINUTE_S - _EARLY_S
 
 
 def to_next_minute_s(clock: Clock) -> float:
-    """Seconds until the next minute begins."""
+    """Return the seconds until the next minute begins."""
     return MINUTE_S - into_minute_s(clock)
 
 
 def note_waiting(store: JobStore) -> Sequence[QueueCounts]:
-    """As leader: keep what waited at the last minute's end, and fold older ones; the counts. Raises as the store."""
+    """Store the last minute's backlog, roll up older minutes, and return the counts. Store errors propagate."""
     counts, folded = store.counts(), read_folded(store)
     waits = read_waits(store, counts, folded.now_ms)
     waits = within_hours(waits, openings(store)) if waits else waits
@@ -52,15 +52,15 @@ def note_waiting(store: JobStore) -> Sequence[QueueCounts]:
 
 
 class PoolMinutes(WorkTally):
-    """Of one Worker, by its own thread only: what its pool does, kept by the minute.
+    """A pool's per-minute statistics. Used only by its Worker's thread.
 
     Attributes:
-        stopwatch: is told what runs and ends.
+        stopwatch: The timer of running and finished jobs.
     """
 
     def __init__(self, parts: Parts, actor: str, pool: str, held: Mapping[Token, TakenJob]) -> None:
-        """A minute begins; `held`: the pool's jobs, at any time."""
-        super().__init__(names_errors=sealing_of(parts.store) is None)  # a key hides errors, and no minute is sealed
+        """Start the first minute. `held` is a live view of the pool's jobs."""
+        super().__init__(names_errors=sealing_of(parts.store) is None)  # minutes are unencrypted, errors secret
         self.stopwatch = Stopwatch(self, held)
         self._parts = parts
         self._actor = actor
@@ -69,7 +69,7 @@ class PoolMinutes(WorkTally):
         self.begin(parts.clock.boot_s())
 
     def end(self, slots: int, io: IoThread | None) -> None:
-        """Have the store keep the minute, if something was done in it, by this thread if there is one; begin anew."""
+        """Store the minute unless it was idle, on `io` if given, and start the next one."""
         parts, now_s = self._parts, self._parts.clock.boot_s()
         self.stopwatch.lap(now_s)
         if not self.idle:

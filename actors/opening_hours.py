@@ -1,4 +1,4 @@
-"""What the leader knows of opening hours, and for how long; see `core/kv/opening_hours.py`."""
+"""The leader's cache of queues' opening hours; see `core/kv/opening_hours.py`."""
 
 from __future__ import annotations
 
@@ -14,21 +14,21 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch
 
 LOOK_S: Final = 10.0
-"""Between two reads that no bell asked for, where bells can be trusted."""
+"""Fallback poll interval if notifications are reliable."""
 _LEAST_S: Final = 0.01
 
 
 class KnownHours:
-    """Of one Dispatcher, by its own thread only.
+    """The cached opening hours. Used only by its Dispatcher's thread.
 
     Attributes:
-        queues: those that have hours.
-        until_s: from then on a queue may have opened or closed: nothing is given out before they are read again.
-        changed: other queues have hours, or are closed, than before; until the Dispatcher has dealt with that.
+        queues: The queues that have opening hours.
+        until_s: The earliest time at which a queue may open or close. From then on, assignment needs a new read.
+        changed: The set of queues with hours, or of closed ones, has changed. The Dispatcher resets this.
     """
 
     def __init__(self, parts: Parts) -> None:
-        """Nothing is known yet."""
+        """Start with an expired cache."""
         self._parts = parts
         self.queues: dict[str, Opening] = {}
         self.closed: frozenset[str] = frozenset()
@@ -36,7 +36,7 @@ class KnownHours:
         self.changed = False
 
     def read(self, epoch: Epoch) -> None:
-        """Read them. Raises as the leader's acts."""
+        """Read the opening hours. Store errors propagate."""
         self.until_s, began_s = -math.inf, self._parts.clock.boot_s()
         found = openings(self._parts.store, None, epoch)
         self.until_s = began_s + next_change_s(found.values())  # from before the read: too early, never too late
@@ -46,7 +46,7 @@ class KnownHours:
         self.queues, self.closed = found, closed
 
     def again_s(self) -> float:
-        """Seconds until they are to be read again."""
+        """Return the seconds until the next read."""
         parts = self._parts
         poll_s = LOOK_S if parts.store.rings_surely() else parts.config.poll_s
         return min(max(self.until_s - parts.clock.boot_s(), _LEAST_S), poll_s)

@@ -1,4 +1,4 @@
-"""Outcomes on their way to the store: one batch is sent at a time, the next one gathers meanwhile."""
+"""Outcomes waiting to be stored. One batch is sent at a time while the next accumulates."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ if TYPE_CHECKING:
     from callboard.core.records import FinishReceipt, Outcome, SessionId, TakenJob, Token
 
 BATCH_MAX = 2_000
-"""Outcomes in one call of the store; a run that has completed is one."""
+"""Maximum outcomes per store call. A completed range counts as one."""
 BATCH_MAX_BYTES = 4 << 20
-"""Errors and results in one call, in bytes; a single outcome has less."""
+"""Maximum bytes of errors and results per store call. A single outcome is always smaller."""
 GATHER_S = 0.02
-"""Ends that free nothing wait so long for others at most, while the pool has enough to do."""
+"""Maximum batching delay of outcomes that unblock nothing, while the pool has enough work."""
 RETRY_S = (0.05, 2.0)
-"""First and longest pause before a batch that the store could not take is sent again."""
+"""Initial and maximum backoff before a failed batch is resent."""
 
 
 class Outbox:
-    """A Worker's outcomes. A batch stays here until the store has answered: what is sent twice counts once there."""
+    """A Worker's outcomes. A batch stays here until the store confirms it; resending is idempotent."""
 
     def __init__(self, store: JobStore, answer: Callable[[Finished], None],
                  draw: Callable[[], float] = random.random, first: Callable[[], None] | None = None) -> None:
-        """`answer` tells the Worker, from the I/O thread; `draw` is for jitter.
+        """Start empty. `answer` replies to the Worker from the I/O thread; `draw` provides jitter.
 
-        `first` is called there before each batch, which is not sent if that raises as the store does.
+        `first` runs on that thread before each batch. If it raises a store error, the batch is not sent.
         """
         self._first = first
         self._draw = draw
@@ -52,7 +52,7 @@ class Outbox:
         self.retry_s = 0.0
 
     def __len__(self) -> int:
-        """Of how many jobs the store has not confirmed the ends."""
+        """Return the number of jobs whose outcomes are unconfirmed."""
         return self._jobs
 
     def add(self, outcomes: Sequence[Outcome | Completed]) -> None:
@@ -62,11 +62,11 @@ class Outbox:
         self._may_wait = self._may_wait and all(map(frees_nothing, outcomes))
 
     def recount(self, job: TakenJob, judge: Callable[[TakenJob], Outcome]) -> None:
-        """Have a failed attempt judged again before it is sent: only the store knows which earlier ones count."""
+        """Mark a failed attempt for re-evaluation before sending: only the store knows which earlier ones count."""
         self._recounts[job.token] = job, judge
 
     def finish(self, session: SessionId, batch: list[Any]) -> FinishReceipt:
-        """Send outcomes in this thread. Those that are judged again are changed in place."""
+        """Send outcomes on the calling thread. Re-evaluated ones are replaced in `batch`."""
         if self._recounts:
             found = {at: recount for at, one in enumerate(batch)
                      if not isinstance(one, Completed) and (recount := self._recounts.get(one.held.token))}
@@ -77,11 +77,11 @@ class Outbox:
 
     @property
     def may_wait(self) -> bool:
-        """Return True if outcomes are to be sent, and none of them is urgent."""
+        """True if outcomes are queued and none is urgent."""
         return self._may_wait and bool(self._waiting)
 
     def flush(self, session: SessionId | None, io: IoThread | None) -> None:
-        """Send the next batch, unless one is on its way."""
+        """Send the next batch, unless one is in flight."""
         if not self._sending and self._waiting and session is not None and io is not None:
             size = batch_size(self._waiting)
             self._sending, self._waiting = self._waiting[:size], self._waiting[size:]
@@ -89,7 +89,7 @@ class Outbox:
             self._send(session, io)
 
     def resend(self, session: SessionId | None, io: IoThread | None) -> None:
-        """Send the batch again that the store could not take."""
+        """Resend the batch that failed."""
         if self._sending and not self._under_way and session is not None and io is not None:
             self._send(session, io)
 
@@ -111,7 +111,7 @@ class Outbox:
         io.run(call)
 
     def failed(self) -> float:
-        """The store could not take the batch: seconds until it is to be sent again, with jitter; 0: it never is."""
+        """Record a failed send, and return the jittered seconds until the retry; 0 if the batch is dropped."""
         first_s, longest_s = RETRY_S
         self.retry_s = min(longest_s, max(first_s, self.retry_s * 2)) * (0.7 + 0.3 * self._draw())
         self._under_way = False
@@ -122,7 +122,7 @@ class Outbox:
         return self.retry_s
 
     def settled(self) -> list[Outcome | Completed]:
-        """The store has the batch."""
+        """Remove and return the batch that the store has confirmed."""
         self.retry_s = 0.0
         self._under_way = self._over = False
         return self._forget_batch()
@@ -133,9 +133,9 @@ class Outbox:
         return batch
 
     def drop(self) -> None:
-        """The session is over: nothing that waits counts any more. A batch on its way is answered all the same.
+        """Discard the outcomes of an ended session. A batch in flight still gets its reply.
 
-        One that waits to be sent again would keep the next session's waiting for ever: it may become due between two.
+        A batch awaiting a retry is dropped too. Its retry could fall between two sessions, blocking the next for ever.
         """
         self._waiting.clear()
         self._recounts.clear()
@@ -145,19 +145,19 @@ class Outbox:
             self._forget_batch()
 
     def rest(self) -> list[Outcome]:
-        """Everything that the store has not confirmed, job by job."""
+        """Return all unconfirmed outcomes, one per job."""
         return outcomes_in(self._sending + self._waiting)
 
 
 def frees_nothing(end: Outcome | Completed) -> bool:
-    """Whether it is of a pack's job that returned nothing: these have no key, no limit and no workflow."""
+    """Return whether this is a batched job's completion without a result. Such jobs have no key, limit or workflow."""
     if isinstance(end, Completed):
         return True
     return end.kind is OutcomeKind.COMPLETED and end.result is None and split_id(end.held.id) is not None
 
 
 def batch_size(outcomes: Sequence[Outcome | Completed]) -> int:
-    """How many of the first go in one call."""
+    """Return how many of the first outcomes fit in one store call."""
     room = BATCH_MAX_BYTES
     for number, outcome in enumerate(outcomes[:BATCH_MAX]):
         if not isinstance(outcome, Completed) and (outcome.error is not None or outcome.result is not None):

@@ -1,4 +1,4 @@
-"""What a pool's jobs print, on its way to the store: gathered, and written by a thread that is there while they do."""
+"""Storage of job output: buffered per pool, and written by a thread that exists only while jobs print."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
     from callboard.core.ports import Clock
 
 PAUSE_S: Final = 0.5
-"""Least seconds between two writes; the first one goes at once."""
+"""Minimum interval between writes. The first write is immediate."""
 JOBS_MAX: Final = 200
-"""In one write. So a pool keeps the lines of 400 jobs a second at most, and takes little of the store."""
+"""Maximum jobs per write. A pool thus stores output for at most 400 jobs a second, which bounds the store's load."""
 WAITING_MAX: Final = 2_000
 WAITING_MAX_BYTES: Final = 16 << 20
-"""Jobs whose lines wait for a write, and those lines. Further ones are lost."""
+"""Buffer limits, in jobs (`WAITING_MAX`) and in bytes. Further output is dropped."""
 CLOSE_S: Final = 2.0
-"""So long a node that stops goes on writing."""
+"""Time for which a stopping node keeps writing."""
 _TRIES: Final = 3
 _TELL_S: Final = 60.0
-"""Between two events of lost lines."""
+"""Minimum interval between events about dropped lines."""
 
 
 @dataclass(slots=True)
@@ -47,10 +47,10 @@ class _Waiting:
 
 
 class OutputWriter:
-    """No job waits for it, and none fails by it. While nothing is printed it has no thread, and asks no store."""
+    """A writer that never blocks or fails a job. Without output it has no thread and makes no store calls."""
 
     def __init__(self, store: KvStore, clock: Clock, tell_lost: Callable[[int, str], None]) -> None:
-        """`tell_lost` hears how many lines were not kept, and why."""
+        """Start empty. `tell_lost` receives the number of dropped lines and the reason."""
         self._store = store
         self._clock = clock
         self._tell_lost = tell_lost
@@ -64,12 +64,12 @@ class OutputWriter:
         self._lost, self._why, self._told_s = 0, "", -_TELL_S
 
     def add(self, job_id: str, attempt: int, event: str, fields: Mapping[str, object]) -> None:
-        """A child said this of a job; from the executor's thread."""
+        """Buffer a job's output from a worker process. Called on the executor's thread."""
         with self._lock:
-            # Later than all that a write has taken, so that an equal line is not taken for one that is kept already.
+            # Stamp it later than all written lines, so that an equal line is not mistaken for a stored one.
             self._last_ms = max(round(self._clock.wall_s() * 1000), self._last_ms, self._written_ms + 1)
             line = output.line_of(self._last_ms, attempt, event, fields)
-            if line is None or len(job_id) > LINE_MAX or not job_id.isprintable():  # a child may say anything
+            if line is None or len(job_id) > LINE_MAX or not job_id.isprintable():  # untrusted input
                 return
             if self._size_bytes >= WAITING_MAX_BYTES or (
                     job_id not in self._waiting and len(self._waiting) >= WAITING_MAX):
@@ -79,7 +79,7 @@ class OutputWriter:
             self._start()
 
     def close(self) -> None:
-        """Write what waits, for a short while."""
+        """Flush the buffer, for up to `CLOSE_S`."""
         self._closing.set()
         if (thread := self._thread) is not None:
             thread.join(CLOSE_S)
@@ -87,7 +87,7 @@ class OutputWriter:
             self._give_up(self._take(len(self._waiting)), "the node stopped before they were written")
         self._tell(at_once=True)
 
-    # With the lock
+    # Called with the lock held
 
     def _hold(self, job_id: str, more: _Waiting) -> None:
         one = self._waiting.setdefault(job_id, _Waiting())
@@ -114,20 +114,20 @@ class OutputWriter:
             thread = threading.Thread(target=self._run, name="callboard-printed", daemon=True)
             try:
                 thread.start()
-            except RuntimeError as error:  # no thread is to be had: the next line tries again
+            except RuntimeError as error:  # out of threads: the next line retries
                 self._why = in_words(error)
             else:
                 self._thread = thread
 
     def _put_back(self, job_id: str, one: _Waiting) -> None:
-        """Before what the job has printed since."""
+        """Return lines to the buffer, ahead of the job's newer output."""
         if (later := self._waiting.pop(job_id, None)) is not None:
             self._size_bytes -= later.size_bytes
         self._hold(job_id, one)
         if later is not None:
             self._hold(job_id, later)
 
-    # In its thread
+    # Called on the writer thread
 
     def _run(self) -> None:
         try:
@@ -138,7 +138,7 @@ class OutputWriter:
                 self._closing.wait(max(PAUSE_S, 2 * (self._clock.boot_s() - began_s)))
         except BaseException:
             with self._lock:
-                self._thread = None  # the next line begins another one
+                self._thread = None  # the next line starts a new thread
             raise
 
     def _next(self) -> dict[str, _Waiting]:
@@ -162,7 +162,7 @@ class OutputWriter:
         with self._lock:
             for job_id in left:
                 taken[job_id].tries += 1
-                if taken[job_id].tries < _TRIES:  # after that its job is gone, and its lines would be
+                if taken[job_id].tries < _TRIES:  # beyond that the job is gone, and its output would be too
                     self._put_back(job_id, taken[job_id])
 
     def _tell(self, *, at_once: bool = False) -> None:

@@ -1,4 +1,4 @@
-"""The runs of a pool while they go on: what the store hears of them (start marks, progress), and what stops them."""
+"""A pool's running jobs: start marks, progress, output and cancellation."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId, TakenJob, Token
 
 PROGRESS_S: Final = 0.5
-"""Least seconds between two reports of progress to the store; the first one goes at once."""
+"""Minimum interval between progress writes. The first write is immediate."""
 
 
 class Running(Actor):
-    """The part of a Worker that sees to what runs.
+    """The part of a Worker that tracks running jobs.
 
-    Its calls of the store have a thread of their own: a mark must hold up neither a take nor an outcome.
+    Its store calls have their own thread, so that start marks delay neither fetches nor outcomes.
     """
 
     def __init__(self, name: str, parts: Parts, pool: PoolConfig) -> None:
-        """Nothing runs yet."""
+        """Start without jobs."""
         super().__init__(name, parts)
         self._executor = parts.host.executor(pool.name, pool.slots)
         self._ends = CompletionBuffer(self.teller(name, EndsReady()), self.teller(name, ProgressDue()), self._note)
         self._session: SessionId | None = None
         self._held = HeldJobs()
-        self._begun: dict[Token, TakenJob] = {}  # by the bells' thread; this actor moves them into `_held`
+        self._begun: dict[Token, TakenJob] = {}  # started by the listener thread; this actor moves them to `_held`
         self._life_io: IoThread | None = None
         self._marks = StartMarks(parts.store, self._executor, self.tell_self, parts.draw)
         self._look_at_s = math.inf
@@ -46,39 +46,39 @@ class Running(Actor):
         self._cancelling: set[Token] = set()
         self._printed = OutputWriter(parts.store, parts.clock, self._output_lost)
 
-    # Jobs that come with a ring
+    # Direct dispatch
 
     def _start(self, job: TakenJob) -> None:
-        """From the bells' thread: the child has it before this actor wakes."""
+        """Submit a job from the listener thread, so that the worker process has it before this actor wakes."""
         self._begun[job.token] = job
         self._executor.submit((AssignedRange.of(job),))
         self.tell_self(EndsReady())
 
     def _meet(self) -> bool:
-        """Hold what runs already, before its end is dealt with. Returns True if there was any."""
+        """Move directly dispatched jobs to `_held` before their ends are processed. Return whether there were any."""
         begun = list(self._begun)
         for token in begun:
             self._held.add(AssignedRange.of(self._begun[token]))
-            del self._begun[token]  # last: `_note` finds it in one of both
+            del self._begun[token]  # last, so that `_note` always finds it in one of the two
         return bool(begun)
 
     # Start marks
 
     def _look_soon(self, delay_s: float = LOOK_S) -> None:
-        """Look what goes on a little later; from any cause, one look."""
+        """Schedule a check of the running jobs, unless an earlier one is scheduled."""
         at_s = self.now() + delay_s
         if at_s < self._look_at_s:
             self._look_at_s = at_s
             self.later(delay_s, MarkDue())
 
     def _stirred(self) -> None:
-        """Jobs were handed out, or ended: something may begin now."""
+        """Check again soon, because jobs were submitted or ended and others may start."""
         self._marks.pause_s = LOOK_S
         self._look_soon()
 
     @handles(MarkDue)
     def mark_due(self, _message: MarkDue) -> None:
-        """Something began, or went on behind another's end."""
+        """Check for jobs that have started."""
         self._look_at_s = math.inf
         self._look()
 
@@ -91,17 +91,17 @@ class Running(Actor):
 
     @handles(Marked)
     def marked(self, message: Marked) -> None:
-        """The store took marks, refused some, or could not be reached."""
+        """Process the result of writing start marks."""
         again = self._marks.answered(message)
         if message.error:
-            if message.error != self._mark_error:  # one event for an outage, however often it is tried
+            if message.error != self._mark_error:  # log each outage once
                 self._mark_error = message.error
                 self.emit("worker.mark_failed", error=message.error)
             self._look_soon(self._marks.retry_s)
             return
         self._mark_error = ""
         for token in message.refused:
-            if token in self._held:  # the job is another's now, or its session is over: its end will be stale
+            if token in self._held:  # reassigned, or its session ended: its outcome will be stale
                 self._executor.cancel(token)
         if again:
             self._look()
@@ -110,10 +110,10 @@ class Running(Actor):
 
     @handles(ProgressDue)
     def progress_due(self, _message: ProgressDue) -> None:
-        """Jobs said how far they are: tell the store the newest of each, twice a second at most."""
+        """Store each job's latest progress, at most twice a second."""
         session, io = self._session, self._life_io
         if session is None or io is None:
-            self._ends.progress()  # of a session that is over; left there, it would keep the next one's untold
+            self._ends.progress()  # discard an ended session's progress, or it would suppress later wake-ups
             return
         wait_s = PROGRESS_S if self._reporting else self._reported_s + PROGRESS_S - self.now()
         if wait_s > 0:
@@ -142,7 +142,7 @@ class Running(Actor):
         io.run(call)
 
     def _note(self, event: str, pid: int, token: Token | None, fields: dict[str, Any]) -> None:
-        """From the executor's thread: a child said something."""
+        """Log a worker process's event, and buffer any output. Called on the executor's thread."""
         job = None if token is None else self._begun.get(token) or self._held.get(token)
         about = {} if job is None else {
             "name": job.name, "job": job.id, "queue": job.queue, "token": list(job.token)}
@@ -157,7 +157,7 @@ class Running(Actor):
         self.emit("worker.output_lost", lines=lines, error=why)
 
     def on_stop(self) -> None:
-        """Write what jobs have printed last: the store is closed once this actor has ended."""
+        """Flush job output, because the store is closed once this actor has stopped."""
         try:
             self._printed.close()
         finally:

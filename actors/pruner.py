@@ -1,4 +1,4 @@
-"""The leader's removal of what is over, in batches that follow each other until the store is within its bounds."""
+"""The leader's pruning of finished jobs, large results and the tag index, in batches until within bounds."""
 
 from __future__ import annotations
 
@@ -19,36 +19,36 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch
 
 _FIRST: Final = 4
-"""Batches in the first look: each may have 500 jobs."""
+"""Job batches in the first tag sweep. Each has up to 500 jobs."""
 _RESTS: Final = 4
-"""After a look the leader does other things for so many times as long."""
+"""The pause after a tag sweep, as a multiple of its duration."""
 _REST_MIN_S: Final = 0.05
 LOOK_S: Final = 60.0
-"""Between two looks that found little."""
+"""Interval between checks for expired large results while there are few."""
 _MORE_S: Final = 0.2
 
 
 class TagSweep:
-    """Of one Dispatcher, by its own thread only. It asks the store nothing until it hears that something is due."""
+    """The tag index cleaner, which makes no store call until `due`. Used only by its Dispatcher's thread."""
 
     def __init__(self, parts: Parts) -> None:
-        """Nothing is due yet."""
+        """Start with nothing due."""
         self._parts = parts
         self._batches = 0
         self._at_s = 0.0
 
     def due(self) -> None:
-        """`tags.ANY_DUE` has found something."""
+        """Request a sweep, because `tags.ANY_DUE` has found entries."""
         self._batches = self._batches or _FIRST
 
     def remove(self, epoch: Epoch) -> float:
-        """One look, if it is time; in how many seconds to go on where there are more. Raises as a leader's act."""
+        """Sweep once if due, and return the seconds until the next sweep, or infinity. Store errors propagate."""
         if not self._batches:
             return math.inf
         began_s = self._parts.clock.boot_s()
         if began_s < self._at_s:
             return self._at_s - began_s
-        batches, self._batches = self._batches, 0  # should it fail, it waits until it hears again
+        batches, self._batches = self._batches, 0  # after a failure, wait for the next `due`
         self._batches = tags.sweep(self._parts.store, epoch, batches)
         now_s = self._parts.clock.boot_s()
         self._at_s = now_s + max(_REST_MIN_S, _RESTS * (now_s - began_s))
@@ -56,23 +56,26 @@ class TagSweep:
 
 
 class LargeResults:
-    """Of one Dispatcher, by its own thread only. Files are removed by another one: no job waits for a slow bucket."""
+    """The cleaner of expired large results. Used only by its Dispatcher's thread.
+
+    Another thread deletes the files, so that no job waits for a slow bucket.
+    """
 
     def __init__(self, parts: Parts, tags_due: Callable[[], None] = lambda: None) -> None:
-        """Nothing is asked yet. `tags_due` hears when a look finds that the index of tags is to be swept."""
+        """Schedule the first check. `tags_due` is called when a check finds that the tag index needs a sweep."""
         self._tags_due = tags_due
         self._parts = parts
         self._look_at_s = parts.clock.boot_s() + LOOK_S
         self._removing: threading.Thread | None = None
 
     def remove(self, epoch: Epoch) -> float:
-        """One batch, if it is time; in how many seconds to go on where there are more. Raises as a leader's act."""
+        """Remove a batch if due. Return the seconds until the next, or infinity if done. Store errors propagate."""
         now_s = self._parts.clock.boot_s()
         if now_s < self._look_at_s:
             return math.inf
         if self._removing is not None and self._removing.is_alive():
             return 5 * _MORE_S
-        self._look_at_s = now_s + LOOK_S  # should it fail, too
+        self._look_at_s = now_s + LOOK_S  # also applies after a failure
         over, more, tags_due = large_results.look(self._parts.store, epoch)
         if tags_due:
             self._tags_due()
@@ -97,10 +100,10 @@ class LargeResults:
 
 
 class Pruner:
-    """Of one Dispatcher, by its own thread only."""
+    """The pruner of finished jobs. Used only by its Dispatcher's thread."""
 
     def __init__(self, parts: Parts) -> None:
-        """Begin small, as with assigns."""
+        """Start with a small batch, like the `Assigner`."""
         self._parts = parts
         self._most = batch_size.FIRST
         self._pruned = 0
@@ -109,10 +112,10 @@ class Pruner:
         self._large = LargeResults(parts, self._tags.due)
 
     def prune(self, epoch: Epoch) -> float:
-        """Remove one batch; in how many seconds to go on. Raises as `LeaderStore.prune`."""
+        """Prune one batch, and return the seconds until the next. Raises like `LeaderStore.prune`."""
         config, clock, most = self._parts.config, self._parts.clock, self._most
         started_s = clock.boot_s()
-        self._most = max(batch_size.LEAST, most // 2)  # should this one fail: it may have taken the store too long
+        self._most = max(batch_size.LEAST, most // 2)  # in case this batch fails, perhaps by taking too long
         went = self._parts.store.prune(epoch, most)
         now_s = clock.boot_s()
         self._most = batch_size.next_size(most, went, now_s - started_s, config.lease_ttl_s, config.assign_batch_max)

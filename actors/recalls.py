@@ -21,7 +21,7 @@ class Recalls:
     """The recalls of one Worker. At most one read waits for the I/O thread."""
 
     def __init__(self, store: KvStore, node: str, answer: Callable[[RecallsRead], None]) -> None:
-        """`answer` is called from the I/O thread."""
+        """Start without recalls. `answer` is called from the I/O thread."""
         self._store = store
         self._node = node
         self._answer = answer
@@ -29,7 +29,7 @@ class Recalls:
         self._purged: set[Token] = set()
 
     def read(self, io: IoThread) -> None:
-        """Read the node's recalls, after the takes that were asked for so far."""
+        """Read the node's recalls, after the fetches queued so far."""
         if not self._waits:
             self._waits = True
             io.run(self._call)
@@ -50,7 +50,7 @@ class Recalls:
         return frozenset(token for token in message.tokens if token in held)
 
     def applied_to(self, outcome: Outcome) -> Outcome:
-        """Return the outcome to report: a purged job that never started is deleted, not handed back."""
+        """Return the outcome to report: a purged job that never started is deleted, not released."""
         if outcome.kind is OutcomeKind.HANDED_BACK and outcome.error is None and outcome.held.token in self._purged:
             return outcome._replace(kind=OutcomeKind.PURGED)
         return outcome

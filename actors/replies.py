@@ -1,4 +1,4 @@
-"""Asking an actor from a thread that must not wait: the answer calls back."""
+"""Non-blocking requests to actors, with the reply delivered to a callback."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from concurrent.futures import Future
 from typing import TYPE_CHECKING, Any
 
 import pykka
-from pykka._envelope import Envelope  # pykka's own ask() makes the same; it has no name for it outside
+from pykka._envelope import Envelope  # pykka's ask() builds the same, but does not export the class
 
 from callboard.core.errors import QueueError
 from callboard.core.messages import Message, Refused
@@ -16,15 +16,15 @@ if TYPE_CHECKING:
 
 
 class Answer(pykka.ThreadingFuture[Any]):
-    """A reply that is handed on as soon as it is there, from the actor's thread."""
+    """A future that passes its reply to a callback at once, on the actor's thread."""
 
     def __init__(self, callback: Callable[[Any], None]) -> None:
-        """`callback` takes the answer, or the exception that came instead; it must not block."""
+        """Keep `callback`, which receives the reply or an exception, and must not block."""
         super().__init__()
         self._callback = callback
 
     def set(self, value: Any = None) -> None:
-        """The actor's answer, or a future that will have it."""
+        """Deliver the actor's reply. If it is a future, deliver its result when done."""
         if isinstance(value, Future):
             value.add_done_callback(self._later)
             return
@@ -39,7 +39,7 @@ class Answer(pykka.ThreadingFuture[Any]):
             self._callback(error)
 
     def set_exception(self, exc_info: Any = None) -> None:
-        """The handler raised, or the actor died first."""
+        """Deliver the error if the handler raised or the actor died first."""
         super().set_exception(exc_info)
         try:
             self.get(timeout=0)
@@ -48,11 +48,11 @@ class Answer(pykka.ThreadingFuture[Any]):
 
 
 def ask_later(ref: pykka.ActorRef[Any] | None, message: Message, callback: Callable[[Any], None]) -> None:
-    """Ask an actor; `callback` gets the answer or an exception, once. It may never come: set a time limit of your own.
+    """Send a request. `callback` gets the reply or an exception at most once, so set your own timeout.
 
     Raises:
-        QueueFull: Raised when the actor's mailbox is full; nothing was asked.
-        pykka.ActorDeadError: Raised when there is no such living actor.
+        QueueFull: The actor's mailbox is full. Nothing was sent.
+        pykka.ActorDeadError: The actor is missing or dead.
     """
     if ref is None or not ref.is_alive():
         raise pykka.ActorDeadError("the actor is being restarted")
@@ -60,7 +60,7 @@ def ask_later(ref: pykka.ActorRef[Any] | None, message: Message, callback: Calla
 
 
 def message_of(answer: object) -> Message:
-    """What an actor answered, or why it did not."""
+    """Convert an actor's reply or exception to a message."""
     if isinstance(answer, Message):
         return answer
     if isinstance(answer, pykka.ActorDeadError):

@@ -28,9 +28,9 @@ _STUCK_MS: Final = 10_000
 
 
 def check_sagas(store: JobStore, epoch: Epoch) -> list[Logged]:
-    """Check the first jobs whose time has come, and return the events to log."""
+    """Check a batch of due sagas, and return the events to log."""
     found = store.notes([InList(SAGA, limit=_BATCH, last=None)], epoch)
-    # Jobs are read after their notes, and each run writes its note first: so a retried job is never undone.
+    # Jobs are read after their entries, and each run writes its entry first, so a retried job is never undone.
     jobs = {job.id: job for job in store.records([saga.id for saga in found.notes[0]])}
     changes: list[Change] = []
     logged: list[Logged] = []

@@ -19,20 +19,20 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, ScheduleRow, Tick
 
 REST_S: Final = 10.0
-"""Between two looks, at most: the store's clock may be set."""
+"""Maximum interval between checks, because the store's clock may be adjusted."""
 TICKS_MAX: Final = 100
-"""Ticks that the store carries out in one act: each act waits for the disk."""
+"""Maximum ticks per store operation. They are batched because each operation waits for the disk."""
 NOTHING_S: Final = 60.0
-"""The same where there are no entries."""
+"""Interval between checks if there are no entries."""
 DEBOUNCED_S: Final = 0.02
-"""Between two looks for debounced jobs that are not due yet, at least: those of a moment share an act."""
+"""Minimum wait for debounced jobs that are not due yet, so that those due close together share an operation."""
 
 
 class Scheduler(Leadership):
-    """Reads the schedules from the store each time: what was decided stands there, not here."""
+    """The actor that fires schedules. It rereads them at each check, because the store is the source of truth."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Follower."""
+        """Start as a follower."""
         super().__init__(name, parts)
         self._invalid: set[tuple[str, int]] = set()
         self._full: set[str] = set()
@@ -42,18 +42,18 @@ class Scheduler(Leadership):
 
     @handles(Begin)
     def begin(self, _message: Begin) -> None:
-        """Ask for the term in force."""
+        """Ask for the current term."""
         self.tell(ELECTOR, Hello(self.name))
 
     @handles(Lead)
     def lead(self, message: Lead) -> None:
-        """A term was won: look at the schedules."""
+        """Begin a new term and check the schedules."""
         self._term, self._epoch, self._trusted_until_s = message.term, None, message.trusted_until_s
         self.look(PollDue())
 
     @handles(StepDown, Hold)
     def step_down(self, message: StepDown | Hold) -> None:
-        """Fire nothing any more."""
+        """Stop firing schedules."""
         self._follow()
         self._holding = self._holding or isinstance(message, Hold)
 
@@ -62,7 +62,7 @@ class Scheduler(Leadership):
 
     @handles(PollDue)
     def look(self, _message: PollDue) -> None:
-        """Fire what is due, and look again when the next tick is. The Dispatcher tells of entries that changed."""
+        """Fire the due ticks, and check again at the next one. The Dispatcher signals changed entries."""
         if not self._trusted():
             if self._term is not None and not self._holding:
                 self.later(self.parts.config.schedule_poll_s, PollDue())
@@ -92,13 +92,13 @@ class Scheduler(Leadership):
             try:
                 decision = due(row, now_ms)
                 ticks += ticks_of(row, decision)
-            except (InvalidSchedule, CodecError) as error:  # the second: the jobs of its workflow are none of ours
+            except (InvalidSchedule, CodecError) as error:  # CodecError: its workflow's jobs are malformed
                 self._say_invalid(row, error)
                 continue
             decisions[row.name] = decision
             if decision.next_ms is not None:
                 wait_s = min(wait_s, (decision.next_ms - now_ms) / 1000)
-        flows = {row.name for row in rows if row.steps}  # each has an act of its own: it may have thousands of jobs
+        flows = {row.name for row in rows if row.steps}  # one operation each: a workflow may have thousands of jobs
         plain = [tick for tick in ticks if tick.schedule not in flows]
         parts = [plain[start : start + TICKS_MAX] for start in range(0, len(plain), TICKS_MAX)]
         parts += [[tick] for tick in ticks if tick.schedule in flows]
@@ -121,14 +121,14 @@ class Scheduler(Leadership):
         return next_s and min(max(next_s, DEBOUNCED_S), REST_S)
 
     def _fire(self, epoch: Epoch, ticks: Sequence[Tick]) -> set[str]:
-        """Carry them out, each entry's one after the other; the entries of which some were not."""
+        """Fire ticks, in order per entry, and return the entries with ticks that did not fire."""
         if not self._trusted():
             return {tick.schedule for tick in ticks}
         try:
             tags.index(self.parts.store, [job for tick in ticks for job in tick.jobs])
             fired = self.parts.store.fire_ticks(epoch, ticks)
-        except QueueFull as error:  # the ticks are not spent: the next look tries them again, within their window
-            if len(ticks) > 1:  # the others' queues have room
+        except QueueFull as error:  # the ticks stay due: the next check retries them within their window
+            if len(ticks) > 1:  # the other ticks' queues may have capacity
                 return {schedule for tick in ticks for schedule in self._fire(epoch, [tick])}
             self._say_full(ticks[0], error)
             return {ticks[0].schedule}
@@ -139,10 +139,10 @@ class Scheduler(Leadership):
         return {tick.schedule for tick, done in zip(ticks, fired, strict=True) if not done}
 
     def _begin(self) -> Epoch:
-        """The store's epoch of this term: begin_term gives the same to whoever asks for the same term."""
+        """Return the store's epoch for this term. `begin_term` is idempotent."""
         if self._term is None:
             raise TermRefused("no term")
-        return self._epoch or self._store_epoch(self._term)  # it may be here before the Dispatcher is
+        return self._epoch or self._store_epoch(self._term)  # this actor may get here before the Dispatcher
 
     def _say_full(self, tick: Tick, error: QueueFull) -> None:
         if tick.schedule not in self._full:

@@ -1,4 +1,4 @@
-"""The leader's view of the sessions: kept from one round to the next, see `core/leader/session_cache.py`."""
+"""The leader's cached surveys of sessions; see `core/leader/session_cache.py`."""
 
 from __future__ import annotations
 
@@ -12,24 +12,24 @@ if TYPE_CHECKING:
 
 
 class SessionCache:
-    """Of one Dispatcher, by its own thread only."""
+    """The cache of session views. Used only by its Dispatcher's thread."""
 
     def __init__(self, store: JobStore, keep_from: int = KEEP_FROM) -> None:
-        """Know nothing. From `keep_from` sessions on, only those that changed are read."""
+        """Start empty. With `keep_from` or more sessions, only changed ones are read."""
         self._keep_from = keep_from
         self._store = store
         self._kept = CachedSessions()
 
     def begin(self) -> None:
-        """A new term: what was seen before counts no more."""
+        """Clear the cache for a new term."""
         self._kept = CachedSessions()
 
     def looked(self, look: LeaderPoll) -> None:
-        """All sessions were read: that also mends what no change was noted for."""
+        """Replace the cache with a full read, which also picks up unrecorded changes."""
         self._kept = keep(look.number, look.sessions)
 
     def read(self, epoch: Epoch, ready_limit: int, *, counters: bool) -> Survey:
-        """As `LeaderStore.survey`, with all sessions; `counters`: theirs are wanted as they are now."""
+        """Return `LeaderStore.survey` with all sessions. `counters` forces fresh heartbeat counters."""
         if counters:
             self._kept = self._kept._replace(number=0)
         survey = self._store.survey(epoch, ready_limit, self._kept.known(self._keep_from))

@@ -1,4 +1,7 @@
-"""Which runs the store knows to have begun: marks in batches, after the start; before it where a job is careful."""
+"""Start marks, which record in the store that a run has begun.
+
+They are written in batches after the start, except for "careful" jobs, which wait for their mark before starting.
+"""
 
 from __future__ import annotations
 
@@ -16,30 +19,30 @@ if TYPE_CHECKING:
     from callboard.core.records import Held, SessionId, TakenJob, Token
 
 LOOK_S: Final = 0.005
-"""Seconds from a start to the look whether it goes on: what is shorter is never marked, and costs no call."""
+"""Delay from a start to the first check. Shorter runs are never marked, and cost no store call."""
 LOOK_MAX_S: Final = 1.0
-"""Longest pause between two looks while a job has not begun."""
+"""Maximum interval between checks while a job has not started."""
 AGE_S: Final = 0.004
-"""What was seen begun so long before a look is marked at it."""
+"""Minimum time between first seeing a run as started and marking it."""
 RETRY_S: Final = (0.05, 2.0)
-"""First and longest pause before marks are sent again that the store could not take."""
+"""Initial and maximum backoff before failed marks are resent."""
 
 
 class StartMarks:
-    """One call of the store at a time; what begins meanwhile goes with the next one.
+    """The writer of start marks. One store call runs at a time; later starts go with the next.
 
-    A careful job is admitted by the call's own thread as soon as the store has its mark: what lies between is all that
-    can be charged without having started.
+    The I/O thread starts a careful job as soon as its mark is stored. Only in that gap can a job be charged for a run
+    that never began.
 
     Attributes:
-        pause_s: from the last look to the next one.
-        retry_s: until marks are sent again that the store could not take; 0 while it takes them.
-        started_s: when what ran at the last look was started.
+        pause_s: The interval from the last check to the next.
+        retry_s: The backoff before failed marks are resent; 0 while writes succeed.
+        started_s: The start times of the jobs that were running at the last check.
     """
 
     def __init__(self, store: JobStore, executor: Executor, answer: Callable[[Marked], None],
                  draw: Callable[[], float] = random.random) -> None:
-        """`answer` tells the Worker, from the I/O thread; `draw` is for jitter."""
+        """Start empty. `answer` replies to the Worker from the I/O thread; `draw` provides jitter."""
         self._draw = draw
         self._store = store
         self._executor = executor
@@ -55,22 +58,22 @@ class StartMarks:
         self.retry_s = 0.0
 
     def ask(self, tokens: Iterable[Token], held: Mapping[Token, TakenJob]) -> None:
-        """These careful jobs wait for their marks."""
+        """Queue marks for careful jobs that wait to start."""
         for token in tokens:
             job = held.get(token)
             if job is not None:
                 self._asked[token] = job.held
 
     def forget(self, token: Token) -> None:
-        """This job has ended, or was handed back."""
+        """Drop the queued mark of a job that has ended or was released."""
         if self._asked:
             self._asked.pop(token, None)
 
     def look(self, session: SessionId, io: IoThread, held: Mapping[Token, TakenJob], now_s: float) -> float | None:
-        """Have the store note what has begun; seconds until a look is due again, if nothing is heard until then.
+        """Mark the started runs. Return the seconds until the next check; None if all are marked or a call is pending.
 
-        What is too young is looked at soon. What has not begun waits for others, whose ends are heard of, or for a
-        child that is still to come, which nobody tells of: for that the pauses grow. None: all have their marks.
+        Runs too young to mark are rechecked soon. An unstarted job waits either for other jobs, whose ends trigger a
+        check, or for a new worker process, which does not. For that case the checks continue with backoff.
         """
         if self._busy:
             self._again = True
@@ -87,7 +90,7 @@ class StartMarks:
                 continue
             if run.begun:
                 self._begun_s[run.token] = seen_s.get(run.token, now_s)
-            if run.begun and now_s - self._begun_s[run.token] >= AGE_S:  # a child may be put aside as it begins
+            if run.begun and now_s - self._begun_s[run.token] >= AGE_S:  # a process may be preempted as it starts
                 due.append(job.held)
             else:
                 young = True
@@ -95,7 +98,7 @@ class StartMarks:
             self._asking, self._asked = self._asked, {}
             self._busy, self._again = True, False
             careful = tuple(self._asking.values())
-            # These may start when their marks are on their way: if a power cut takes those, a start was free, once.
+            # These may start once their marks are sent: if a power cut loses the marks, one start goes uncounted.
             hasty = [one.token for one in careful if one.token in held and not held[one.token].at_most_once]
             io.run(lambda: self._call(session, careful, due, hasty))
         if young:
@@ -107,7 +110,7 @@ class StartMarks:
         return self.pause_s
 
     def _call(self, session: SessionId, careful: Sequence[Held], due: Sequence[Held], hasty: Sequence[Token]) -> None:
-        """On the I/O thread."""
+        """Write the marks and start the careful jobs, on the I/O thread."""
         begun = {held.token for held in due}
 
         def sent() -> None:
@@ -127,7 +130,7 @@ class StartMarks:
         self._answer(Marked(marked, tuple(begun & refused)))
 
     def answered(self, message: Marked) -> bool:
-        """The store has the marks, or could not take them (`retry_s` is set). Returns True if a look is due."""
+        """Process the store's reply, setting `retry_s` on failure. Return whether a check is due."""
         self._busy = False
         asking, self._asking = self._asking, {}
         if message.error:
@@ -141,7 +144,7 @@ class StartMarks:
         return self._again or bool(self._asked)
 
     def drop(self) -> None:
-        """The session is over: nothing of it counts any more. A call on its way is answered all the same."""
+        """Discard the state of an ended session. A call in flight still gets its reply."""
         self._marked.clear()
         self._begun_s.clear()
         self._asked.clear()

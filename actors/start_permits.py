@@ -1,6 +1,6 @@
-"""Jobs with keys on a node: each starts only with the store's leave, or with the key of one that has completed here.
+"""Start permits on a node: a job with keys needs a permit from the store, or a key handed over locally.
 
-Under a rate the leader hears when it has.
+Starts under a rate limit are reported to the leader.
 """
 
 from __future__ import annotations
@@ -30,49 +30,49 @@ if TYPE_CHECKING:
     from callboard.core.records import AssignedRange, Held, Outcome, TakenJob, Token
 
 PAUSE_MAX_S: Final = 0.25
-"""Between two looks while jobs wait for a slot or a key, and between two tries while the store is away."""
+"""Maximum interval between checks while jobs wait for a slot or key; also the retry delay in a store outage."""
 _PART: Final = 1_000
 
 
 class StartPermits:
-    """Of one Worker. One call of the store at a time, on the thread of its outcomes."""
+    """One Worker's start permits. One store call runs at a time, on the thread that sends outcomes."""
 
     def __init__(self, store: JobStore, executor: Executor, answer: Callable[[StartsAnswered], None],
                  wake: Callable[[], None]) -> None:
-        """`answer` tells the Worker, from the I/O thread; `wake` has it look, from the bells' thread."""
+        """Start empty. `answer` replies from the I/O thread; `wake` requests a check from the listener thread."""
         self._wake = wake
         self._store = store
         self._executor = executor
         self._answer = answer
-        self._waiting: dict[Token, AssignedRange] = {}  # for their leave
-        self._untold: dict[Token, int] = {}  # they count for a rate; the version of each one's note
+        self._waiting: dict[Token, AssignedRange] = {}  # jobs that await a permit
+        self._untold: dict[Token, int] = {}  # entry versions of rate-limited jobs with unreported starts
         self._begun_s: dict[Token, float] = {}
         self._busy = False
         self._pause_s = LOOK_S
         self._again_s = -math.inf
         self._keys = PoolKeys()
         self._turns = PoolTurns()
-        self._handovers: deque[Handover] = deque()  # that the store has to hear of; the I/O thread takes them
+        self._handovers: deque[Handover] = deque()  # not stored yet; consumed by the I/O thread
         self._bell: Subscription | None = None
-        self._reread_s = -math.inf  # when the successors' notes are due to be read again
+        self._reread_s = -math.inf  # when the successors' entries are next read
 
     @property
     def successors(self) -> int:
-        """How many jobs wait here for their keys."""
+        """The number of jobs that wait here for their keys."""
         return len(self._keys) + len(self._turns)
 
     def without_gated(self, hands: Sequence[AssignedRange]) -> list[AssignedRange]:
-        """Keep those that need leave; returns the others. A failed() is no start."""
+        """Hold back the jobs that need a permit, and return the others. A failed() hook needs none."""
         self._waiting |= {hand.job.token: hand for hand in hands if hand.job.gated and hand.job.step is Step.HANDLE}
         return [hand for hand in hands if hand.job.token not in self._waiting]
 
     def stirred(self) -> bool:
-        """Slots came free. Returns True if a job under a rate may start now."""
+        """Reset the backoff after slots were freed, and return whether a rate-limited job may start now."""
         self._pause_s = LOOK_S
         return bool(self._untold)
 
     def look(self, io: IoThread, held: Mapping[Token, TakenJob], now_s: float) -> float | None:
-        """Ask and tell the store what is due; seconds until the next look. None: nothing, or an answer is to come."""
+        """Request permits and report starts. Return the seconds to the next check; None if idle or awaiting a reply."""
         if self._busy:
             return None
         if now_s < self._again_s:
@@ -80,7 +80,7 @@ class StartPermits:
         self._untold = {token: version for token, version in self._untold.items() if token in held}
         begun = [run.token for run in self._executor.running() if run.begun] if self._untold else []
         self._begun_s = {token: self._begun_s.get(token, now_s) for token in begun if token in self._untold}
-        # Not at once: a child may be put aside between its word and the job's first line.
+        # Wait briefly: a worker process may be preempted between signalling the start and running the job.
         started = [held[token].held for token, seen_s in self._begun_s.items() if now_s - seen_s >= AGE_S][:_PART]
         self._keys.keep(held)
         overdue = {*self._keys.overdue(now_s), *self._turns.stranded(held, now_s)}
@@ -97,7 +97,7 @@ class StartPermits:
         return min(pause_s, reread_s) if self._untold else reread_s
 
     def _to_ask(self, now_s: float) -> list[TakenJob]:
-        """Those that have come; and successors after a ring, or now and then, for that may be lost."""
+        """Return the new jobs, plus successors after a notification, or periodically in case one was lost."""
         asked = [token for token in self._waiting if token not in self._keys and token not in self._turns]
         if now_s >= self._reread_s:
             self._reread_s = now_s + PAUSE_MAX_S
@@ -105,13 +105,13 @@ class StartPermits:
         return [self._waiting[token].job for token in islice(asked, _PART)]
 
     def _rung(self) -> None:
-        """From the bells' thread. A pool without successors asks nothing for it."""
+        """Handle a notification, on the listener thread. A pool without successors makes no store call."""
         self._reread_s = -math.inf
         if self._keys or self._busy:
             self._wake()
 
     def _call(self, asked: Sequence[TakenJob], started: Sequence[Held], overdue: Container[Token]) -> None:
-        """On the I/O thread. A leave that was taken by a call without an answer is lost: its job is let in anew."""
+        """Call the store, on the I/O thread. A permit is lost with a lost reply, and its job is readmitted."""
         try:
             if started:
                 tell_started(self._store, started)
@@ -124,7 +124,7 @@ class StartPermits:
             holders=tuple(leave.holders), successors=tuple(leave.successors), serial=tuple(leave.serial)))
 
     def answered(self, message: StartsAnswered, now_s: float) -> tuple[list[AssignedRange], list[TakenJob]]:
-        """Those that may start, in the order in which they came, and those that may not."""
+        """Process the store's reply. Return the jobs that may start, in arrival order, and the refused ones."""
         self._busy, self._pause_s = False, LOOK_S
         self._again_s = now_s + PAUSE_MAX_S if message.error else -math.inf
         for token in message.told:
@@ -137,7 +137,7 @@ class StartPermits:
                 [hand.job for hand in self.withdraw(message.refused)])
 
     def _note_keys(self, message: StartsAnswered, now_s: float) -> None:
-        """Who waits no more has taken a key over meanwhile, or has gone back."""
+        """Record the keys of jobs that still wait. The others have since taken over a key or been released."""
         for token, key in message.holders:
             if token in self._waiting:
                 self._keys.holds(token, key)
@@ -152,7 +152,7 @@ class StartPermits:
             self._reread_s = -math.inf
 
     def completed(self, runs: Iterable[Held]) -> list[AssignedRange]:
-        """The successors that take the keys of these over, and start. Before their outcomes go to the outbox."""
+        """Hand over these runs' keys, and return the successors to start. Call before queuing their outcomes."""
         handovers = [Handover(run, self._waiting[taker].job.held) for run in runs
                      if (taker := self._keys.completed(run.token)) is not None]
         self._handovers += handovers
@@ -165,24 +165,24 @@ class StartPermits:
                               and (taker := self._turns.completed(end.held.token)) is not None])
 
     def tell_handovers(self) -> None:
-        """On the I/O thread, before any outcome is sent. Raises as the store; then they are told the next time."""
+        """Store the handovers, on the I/O thread, before any outcome. If the store raises, the next call retries."""
         told = [self._handovers[at] for at in range(len(self._handovers))]
         hand_over(self._store, told)
         for _ in told:
             self._handovers.popleft()
 
     def ended(self, end: RunEnd, job: TakenJob, io: IoThread) -> None:
-        """If the run never started, its leave goes back: before its outcome, which the same thread sends."""
+        """Return the permit of a run that never started. The same thread sends its outcome afterwards."""
         version = self._untold.pop(end.token, ABSENT)
         if version != ABSENT and end.kind in {EndKind.NOT_STARTED, EndKind.UNKNOWN_JOB}:
             io.run(lambda: self._give_back(job.id, version))
 
     def _give_back(self, job_id: str, version: int) -> None:
-        with suppress(QueueError):  # the job is let in anew then, and its outcome tells that the store is away
+        with suppress(QueueError):  # the job is then readmitted, and sending its outcome logs the outage
             give_leave_back(self._store, job_id, version)
 
     def withdraw(self, tokens: Iterable[Token] | None = None) -> list[AssignedRange]:
-        """Those of these, or of all, that still wait for their leave: they do so no more."""
+        """Remove and return the jobs among `tokens` (default: all) that still await a permit."""
         found = [token for token in (self._waiting if tokens is None else tokens) if token in self._waiting]
         for token in found:
             self._keys.waits_no_more(token)
@@ -190,14 +190,14 @@ class StartPermits:
         return [self._waiting.pop(token) for token in found]
 
     def drop(self) -> None:
-        """The session is over. A call on its way is answered all the same."""
+        """Discard the state of an ended session. A call in flight still gets its reply."""
         self._waiting.clear()
         self._untold.clear()
         self._keys = PoolKeys()
         self._turns = PoolTurns()
 
     def close(self) -> None:
-        """The Worker ends: nothing starts any more."""
+        """Discard all waiting jobs and unsubscribe."""
         self.drop()
         if self._bell is not None:
             self._bell.close()

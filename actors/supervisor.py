@@ -1,4 +1,4 @@
-"""The Supervisor actor: starts the others, restarts one that died, stops the node in order."""
+"""The Supervisor actor: starts the other actors, restarts crashed ones, and shuts the node down gracefully."""
 
 from __future__ import annotations
 
@@ -45,18 +45,18 @@ if TYPE_CHECKING:
     from callboard.core.config import PoolConfig
 
 STOP_MARGIN_S = 5.0
-"""What a graceful stop may take beyond its grace: killing children, the last acks, closing the session."""
+"""Time allowed beyond the grace period for killing worker processes, the last acks and closing the session."""
 HURRY_MARGIN_S = 2.0
-"""The same, once it was asked for a second time: a store that is away holds nobody up who is in a hurry."""
+"""The shorter margin after a second stop request, so that an unavailable store does not delay it."""
 GAVE_UP_EXIT_CODE = 1
 """The process's exit code when an actor died too often."""
 
 
 class Supervisor(Actor):
-    """One for one: an actor that died is started again, until it dies too often; then the node ends."""
+    """A one-for-one supervisor. It restarts a crashed actor, and stops the node if one crashes too often."""
 
     def __init__(self, name: str, parts: Parts) -> None:
-        """Nobody is started yet."""
+        """Prepare the actors' factories."""
         super().__init__(name, parts)
         config = parts.config
         self._intensity = Intensity(config.restart_max, config.restart_within_s)
@@ -78,7 +78,7 @@ class Supervisor(Actor):
 
     @handles(Begin)
     def begin(self, _message: Begin) -> None:
-        """Start everyone."""
+        """Start all actors."""
         for name, make in self._makers.items():
             self.parts.restarts[name] = 0
             make(False)  # noqa: FBT003 - the makers' one argument
@@ -86,23 +86,23 @@ class Supervisor(Actor):
 
     def on_failure(self, exception_type: type[BaseException] | None, exception_value: BaseException | None,
                    traceback: TracebackType | None) -> None:
-        """Nobody restarts the Supervisor: the node ends."""
+        """Stop the node, because nothing restarts the Supervisor."""
         del exception_type, traceback
         self._released.set()
         self._end(GAVE_UP_EXIT_CODE, f"the supervisor died: {in_words(exception_value or RuntimeError())}")
 
     @handles(Hello)
     def hello(self, _message: Hello) -> None:
-        """The node asks whether everyone was started: the answer comes behind Begin."""
+        """Confirm that all actors have started, by replying after `Begin` was handled."""
 
     @handles(ActorFailed)
     def actor_failed(self, message: ActorFailed) -> None:
-        """Restart the actor that died, or give the node up."""
+        """Restart a crashed actor, or stop the node."""
         name = message.actor
         if name not in self._makers:
             return
         self.emit("supervisor.actor_died", died=name, error=message.error)
-        if self._stopping:  # what it held is closed; a stop does not wait for it
+        if self._stopping:  # its resources are released, so the shutdown need not wait for it
             self._arrived(name)
             return
         self._restarts[name], again = restart(self._restarts.get(name, Restarts()), self._intensity, self.now())
@@ -116,7 +116,7 @@ class Supervisor(Actor):
 
     @handles(RestartActor)
     def restart_actor(self, message: RestartActor) -> None:
-        """Start an actor anew."""
+        """Restart an actor."""
         self._restart(message.actor)
 
     def _restart(self, name: str) -> None:
@@ -128,7 +128,7 @@ class Supervisor(Actor):
 
     @handles(StopNode)
     def stop_node(self, message: StopNode) -> None:
-        """Stop gracefully; asked again, at once: what runs is killed."""
+        """Stop gracefully. A second request without grace kills the running jobs at once."""
         deadline_s = self.now() + message.grace_s
         if self._stopping:
             if message.grace_s == 0.0:
@@ -148,17 +148,17 @@ class Supervisor(Actor):
 
     @handles(Resigned)
     def resigned(self, _message: Resigned) -> None:
-        """The Elector leads no longer."""
+        """Record that the Elector has resigned."""
         self._arrived(ELECTOR)
 
     @handles(Drained)
     def drained(self, message: Drained) -> None:
-        """A Worker holds nothing, or the session is closed."""
+        """Record that a Worker is drained, or that the session is closed."""
         self._arrived(message.actor)
 
     @handles(StopDue)
     def stop_due(self, _message: StopDue) -> None:
-        """Somebody did not answer in time: go on without."""
+        """Continue the shutdown without the actors that did not reply in time."""
         self.emit("supervisor.stop_late", missing=sorted(self._waiting_for))
         self._waiting_for.clear()
         self._arrived("")
@@ -183,7 +183,7 @@ class Supervisor(Actor):
         self._end(0, "stopped")
 
     def _end(self, code: int, reason: str) -> None:
-        """End every other actor; the node's owner ends the rest."""
+        """Ask the node's owner to stop the actors and the rest of the node."""
         self._stopping = True
         self._then = _nothing
         self.parts.exit_node(code, reason)
@@ -194,6 +194,6 @@ def _start_worker(name: str, parts: Parts, pool: PoolConfig, again: bool) -> Non
 
 
 def _nothing() -> None:
-    """After the end."""
+    """Do nothing: the shutdown has no further step."""
 
 

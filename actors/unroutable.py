@@ -1,4 +1,4 @@
-"""The leader's looks at the shelves, where jobs wait for a node that knows them; see `core/leader/unroutable.py`."""
+"""The leader's rerouting of unroutable jobs; see `core/leader/unroutable.py`."""
 
 from __future__ import annotations
 
@@ -20,22 +20,21 @@ if TYPE_CHECKING:
     from callboard.core.records import AssignReceipt, Epoch, Plan, SessionId, SessionView, Survey, UnroutableJobs
 
 AGAIN_S: Final = 0.05
-"""Between two looks where jobs wait for room on a node that knows them; longer each time where they came back."""
+"""Check interval while jobs wait for capacity on a node that can run them. It grows if they come back."""
 OFFER_S: Final = 60.0
-"""So often a job whose arguments fit no node's function, as far as these say, is tried on one all the same: a function
-with `**kwargs` may take them."""
+"""Interval for trying a job whose arguments match no registered signature: `**kwargs` may still accept them."""
 _GIVEN_MAX: Final = 1_000
 _MISSING: Final = {"unknown_job": "dispatcher.unknown_job", "unfit": "dispatcher.unknown_job",
                    "no_key": "dispatcher.no_key", "not_sealed": "dispatcher.not_sealed"}
 _SHARE: Final = 10
-"""A look that takes long, for its store is far away, takes a tenth of the leader's time at most."""
+"""Minimum ratio of interval to duration, so that slow checks take at most a tenth of the leader's time."""
 
 
 class Rerouter:
-    """Of one Dispatcher, by its own thread only."""
+    """The assigner of unroutable jobs. Used only by its Dispatcher's thread."""
 
     def __init__(self, parts: Parts, pause_s: float, assigner: Assigner) -> None:
-        """`pause_s` is between two looks where nothing can be given."""
+        """Start with a check due. `pause_s` is the interval while nothing can be assigned."""
         self._parts = parts
         self._assigner = assigner
         self._pause_s = max(pause_s, AGAIN_S)
@@ -47,7 +46,7 @@ class Rerouter:
         self._offered_s: dict[str, float] = {}
 
     def begin(self) -> None:
-        """A new term: look at once."""
+        """Reset for a new term, with a check due at once."""
         self._look_at_s = -math.inf
         self._told = frozenset()
         self._given = {}
@@ -55,22 +54,22 @@ class Rerouter:
         self._offered_s = {}
 
     def due(self, now_s: float) -> bool:
-        """It is time for a look."""
+        """Return whether a check is due."""
         return now_s >= self._look_at_s
 
     def assign(self, epoch: Epoch, survey: Survey, trusted: Survey, emptying: frozenset[SessionId], now_s: float,
                closed: frozenset[str] = frozenset()) -> tuple[AssignReceipt | None, float | None]:
-        """Look, and give what can be given; what was given, and in how many seconds to look again, if it is soon.
+        """Assign the jobs that can now run. Return the receipt, and the seconds to the next check if it is soon.
 
-        Costs one read where nothing waits. Raises as `LeaderStore.assign`.
+        Costs one read if no jobs wait. Raises like `LeaderStore.assign`.
 
         Args:
-            epoch: the leader's.
-            survey: the live sessions.
-            trusted: those of them that may be given something.
-            emptying: sessions that are kept free for a job that must run alone.
-            now_s: on CLOCK_BOOTTIME.
-            closed: queues outside their opening hours.
+            epoch: The leader's epoch.
+            survey: The live sessions.
+            trusted: Those that may receive jobs.
+            emptying: Sessions kept free for an isolated job.
+            now_s: The time by CLOCK_BOOTTIME.
+            closed: Queues outside their opening hours.
         """
         found = with_needs(self._parts.store, self._parts.store.shelves(), survey.sessions, self._needs)
         self._tell(found, survey)
@@ -87,7 +86,7 @@ class Rerouter:
         return receipt, again_s
 
     def _again_s(self, found: UnroutableJobs, plan: Plan) -> float:
-        """A moment; twice as long each time that a shelf is no emptier than before something was given from it."""
+        """Return the next interval, doubled whenever a group has not shrunk since jobs were assigned from it."""
         jobs = {shelf.line: shelf.jobs for shelf in found.shelves}
         given = {order.line: jobs[order.line] for order in plan.shelved}
         back = any(self._given.get(line, unroutable.SHELF_COUNT_MAX) <= count < unroutable.SHELF_COUNT_MAX
@@ -95,11 +94,11 @@ class Rerouter:
         self._wait_s = min(2 * self._wait_s, self._pause_s) if back else AGAIN_S
         if len(self._given) > _GIVEN_MAX:
             self._given = {}
-        self._given |= given  # of earlier looks, too: a job may go round by several shelves
+        self._given |= given  # keep earlier counts: a job may cycle through several groups
         return self._wait_s
 
     def _offers(self, found: UnroutableJobs, now_s: float) -> frozenset[str]:
-        """Shelves of jobs that fit nowhere, which any node that defines them is to try now."""
+        """Return the wait lists with unmatched arguments that are due for a try on any node that defines the job."""
         unfit = {shelf.line for shelf in found.shelves if shelf.need}
         self._offered_s = {line: self._offered_s.get(line, now_s) for line in unfit}
         offers = frozenset(line for line, offered_s in self._offered_s.items() if now_s - offered_s >= OFFER_S)
@@ -107,7 +106,7 @@ class Rerouter:
         return offers
 
     def _tell(self, found: UnroutableJobs, survey: Survey) -> None:
-        """One event for each shelf that nobody can empty, until somebody could."""
+        """Log each group that no node can run, once until that changes."""
         unknown = unroutable.unknown(found, survey.sessions)
         for shelf in unknown:
             if shelf.line not in self._told:
@@ -120,13 +119,13 @@ class Rerouter:
 
 def with_needs(store: JobStore, found: UnroutableJobs, sessions: Iterable[SessionView],
                seen: dict[str, str] | None = None) -> UnroutableJobs:
-    """The same, with what those need whose arguments no session's function takes: a job of each is read for that.
+    """Add the signature requirement to each group whose arguments no session accepts, by reading one of its jobs.
 
     Args:
-        store: where they wait.
-        found: what it says of them.
-        sessions: the live ones.
-        seen: needs by shelf, from looks before this one; new ones are added, and empty where it is none.
+        store: The job store.
+        found: Its unroutable groups.
+        sessions: The live sessions.
+        seen: A cache of requirements by wait list, updated in place. An empty value means that there is none.
     """
     seen = {} if seen is None else seen
     needs: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""The leader counts for pages and metrics who waits for which key, and how many it let in. It decides nothing by it."""
+"""The leader's counts of waiting and admitted jobs by key. They serve only the dashboard and metrics."""
 
 from __future__ import annotations
 
@@ -27,18 +27,18 @@ if TYPE_CHECKING:
 
 _LOOK_MS: Final = 5_000
 _LINE_MS: Final = 0.1
-"""Added to that for each line: with a million keys, too, putting them together takes a fiftieth of its time."""
+"""Time added to `_LOOK_MS` per wait list, so that grouping takes 2% of the leader's time even with a million keys."""
 _AGAIN_MS: Final = 60_000
-"""A count is written again so often, though it is the same; and the store is asked for the lengths no more often."""
+"""Interval for rewriting unchanged counts, and the minimum between reads of the true lengths."""
 _SURE_MS: Final = 600_000
-"""It is asked for them so often, at least: news of pushes that come just then are counted twice."""
+"""Maximum interval between reads of the true lengths. Pushes that race with a read are counted twice."""
 
 
 class WaiterCounter:
-    """Of one leader in one term, by its own thread only."""
+    """The counts of one leader term. Used only by the leader's own thread."""
 
     def __init__(self, store: JobStore) -> None:
-        """Nothing was counted yet."""
+        """Start with empty counts."""
         self._store = store
         self._minute: int | None = None
         self._names = Names(())
@@ -47,35 +47,35 @@ class WaiterCounter:
         self._next_ms = self._written_ms = self._recounted_ms = -math.inf
 
     def goes_by(self, gates: Admission) -> None:
-        """The leader has read all anew."""
+        """Reset after the leader has reloaded its admission state."""
         self._names, self._written = Names(gates.keys), {}
         self._next_ms = -math.inf
 
     def count(self, steps: Iterable[AdmissionStep], moved: Collection[str]) -> None:
-        """Those of these jobs that were let in."""
+        """Count the jobs that these steps admitted."""
         for step in steps:
             if step.line == LET_IN != step.row.line and step.row.id in moved:
                 self._began.update({self._names.of(key) for key in about_of(step.row.about).keys})
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether jobs were let in within a minute that is over, and not noted yet."""
+        """Return whether a past minute has admissions that are not stored yet."""
         return bool(self._began) and now_ms // MINUTE_MS != self._minute
 
     def turn(self, gates: Admission, epoch: Epoch, now_ms: int) -> None:
-        """Once a minute is over, note for the history how many were let in and how many wait. Raises as its acts."""
+        """Store a finished minute's admitted and waiting counts for the history. Store errors propagate."""
         minute, self._minute = self._minute, now_ms // MINUTE_MS
         if minute is None or minute == self._minute:
             return
         began, self._began = self._began, Counter()
         lengths = gates.lengths
-        if gates.keyed and sum(lengths.values()) < WAITING_MAX:  # more are put right by `note`
+        if gates.keyed and sum(lengths.values()) < WAITING_MAX:  # `note` corrects larger counts
             lengths = self._store.lines([], lengths_of=FOR_GATE).lengths
         waiting = {one.name: one.jobs for one in crowds_of(lengths, self._names)}
         if used := {name: KeyUse(began[name], waiting.get(name, 0)) for name in sorted({*began, *waiting})}:
             self._store.note([Change([put_keys(minute, used)])], epoch)
 
     def note(self, gates: Admission, epoch: Epoch, now_ms: int) -> None:
-        """Note who waits, where they are too many for a reader to count. Raises as the leader's acts."""
+        """Store the waiting counts if there are too many jobs for a reader to count. Store errors propagate."""
         if now_ms < self._next_ms:
             return
         self._next_ms = now_ms + _LOOK_MS + _LINE_MS * gates.lines

@@ -1,4 +1,4 @@
-"""The leader's part in workflows: it reads what happened to their jobs, decides, and has the store carry it out."""
+"""The leader's processing of the change feed: advances workflows and wakes jobs, and drives sagas and admission."""
 
 from __future__ import annotations
 
@@ -32,15 +32,15 @@ if TYPE_CHECKING:
     from callboard.core.records import Epoch, FlowChanges, FlowMove, JobChange, Plan, Survey
 
 FLOWS_TOPIC: Final = "flows"
-"""Rung by stores when there are news."""
+"""The topic that stores notify when the change feed has entries."""
 LOOK_S: Final = 10.0
-"""Between two looks that no bell asked for."""
+"""Fallback poll interval."""
 _LEAST: Final = 50
-"""Jobs that a workflow may begin in an act though others began many."""
+"""Jobs that a workflow may start per operation, even if others have used up the limit."""
 
 
 class Woken(NamedTuple):
-    """What one round did; as `actors.flows.Advanced`."""
+    """The result of a round of wake-ups, with fields as in `Advanced`."""
 
     ready: int = 0
     goes_on: bool = False
@@ -48,14 +48,14 @@ class Woken(NamedTuple):
 
 
 def call_parents(store: FlowStore, epoch: Epoch, news: Sequence[JobChange]) -> bool:
-    """Before these news are heard and gone: note the calls that follow from them. Whether there are any."""
+    """Store wake-up calls for these changes before they are acknowledged. Return whether there were any."""
     if calls := calls_for_parents(news):
         store.note([Change([put_call(call) for call in calls])], epoch)
     return bool(calls)
 
 
 def wake(store: FlowStore, epoch: Epoch, notes: Sequence[KvEntry], now_ms: int) -> Woken:
-    """See to those of these calls that are due. Raises as the leader's acts."""
+    """Process the wake-up calls that are due. Store errors propagate."""
     due = [note for note in notes if note.place <= now_ms]
     if not due:
         return Woken(next_s=(notes[0].place - now_ms) / 1000 if notes else None)
@@ -85,15 +85,15 @@ def _seen(store: FlowStore, job_ids: Sequence[str], now_ms: int) -> Seen:
 
 
 class Advanced(NamedTuple):
-    """What one round did.
+    """The result of one round.
 
     Attributes:
-        ready: jobs that may be given away by now.
-        again: workflows that it was not done with, to be given to the next round.
-        goes_on: another round may have something to do: what one does is news, too.
-        ended: workflows that have ended, and how.
-        next_s: seconds until somebody may have to be woken though no bell rings; None: never.
-        logged: events of sagas.
+        ready: The number of jobs that became ready.
+        again: Partly processed workflows, to pass to the next round.
+        goes_on: Another round may have work, since a round's own writes also enter the change feed.
+        ended: The workflows that ended, with their outcomes.
+        next_s: Seconds until a wake-up may be due without a notification, or None.
+        logged: Saga events to log.
     """
 
     ready: int
@@ -106,14 +106,14 @@ class Advanced(NamedTuple):
 
 def advance(store: FlowStore, epoch: Epoch, limit: int, again: Collection[str] = (),
             gating: AdmissionControl | None = None) -> Advanced:
-    """One round. Costs one read where there is nothing new. Raises as the leader's acts.
+    """Run one round, which costs one read if nothing has changed. Store errors propagate.
 
     Args:
-        store: the cluster's.
-        epoch: the leader's.
-        limit: news to read, and jobs to begin, at most.
-        again: what the round before was not done with.
-        gating: lets in jobs with keys or tenants, of which news tell as well.
+        store: The cluster's store.
+        epoch: The leader's epoch.
+        limit: The maximum number of changes to read, and of jobs to start.
+        again: The workflows that the previous round left partly processed.
+        gating: Admits jobs with keys or tenants, whose changes share the feed.
     """
     found = store.flow_news(epoch, limit, sorted(again))
     called = call_parents(store, epoch, found.news)
@@ -158,7 +158,7 @@ def _keeping_results(store: FlowStore, found: FlowChanges, moves: Sequence[FlowM
 
 
 def settle(store: FlowStore, epoch: Epoch, limit: int, gating: AdmissionControl | None = None) -> int:
-    """Rounds until there is nothing more to do; how many jobs became ready. For who runs jobs without a cluster."""
+    """Run rounds until no work is left, and return how many jobs became ready. For use without a cluster."""
     ready, again, goes_on = 0, frozenset[str](), True
     while goes_on:
         done = advance(store, epoch, limit, again, gating)
@@ -167,17 +167,17 @@ def settle(store: FlowStore, epoch: Epoch, limit: int, gating: AdmissionControl 
 
 
 class Flows:
-    """Of one Dispatcher, by its own thread only."""
+    """The driver of workflow and admission rounds. Used only by its Dispatcher's thread."""
 
     def __init__(self, parts: Parts) -> None:
-        """Nothing is known yet."""
+        """Start with no state loaded."""
         self._parts = parts
         self._again: frozenset[str] = frozenset()
         self._gating = AdmissionControl(parts.store)
         self._gathers_until_s = 0.0
 
     def begin(self) -> None:
-        """A new term."""
+        """Reset for a new term."""
         self._gating.begin()
 
     def has_let_in(self) -> bool:
@@ -189,7 +189,7 @@ class Flows:
         return self._gating.plan(survey, decide)
 
     def advance(self, epoch: Epoch, limit: int) -> float:
-        """One round; in how many seconds the next one is due. Raises as the leader's acts."""
+        """Run one round, and return the seconds until the next. Store errors propagate."""
         if (left_s := self._gathers_until_s - self._parts.clock.boot_s()) > 0:
             return max(left_s, GATHER_S)
         again, self._again = self._again, frozenset()

@@ -1,1 +1,1 @@
-"""What the leader decides: who gets which jobs, and whose session is over."""
+"""The leader's decisions: job assignment and session expiry."""

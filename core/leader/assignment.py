@@ -1,18 +1,18 @@
-"""The leader's decision: how many ready jobs of which queue go to which session's pool.
+"""Job assignment: the number of ready jobs of each queue that go to each session's pool.
 
-Pools that serve the same queues with the same weights form a group. For each group it is decided how many jobs it
-gets (evenly by level, which is held / slots), which queues they come from (by weight) and which pools they go to
-(evenly again); all by counts, so that the cost is that of the pools and queues, and next to nothing a job.
+Pools that serve the same queues with the same weights form a group. Each group gets a number of jobs (balanced by
+level, which is held / slots), draws them from its queues by weight, and spreads them evenly over its pools. Only counts
+are used, so the cost grows with pools and queues, and hardly with jobs.
 
-Rules, shown by tests/unit/test_core_assignment.py:
-- never more than a pool's capacity less what it holds, never more of a queue than is ready, never more than
-  `max_batch` in all; sessions that drain or isolate get nothing;
-- while a free slot serves a queue with ready jobs, something is assigned, unless `max_batch` is used up or the
-  session is being emptied for an isolated job (core/leader/isolation.py);
-- idle slots of a group's pools are filled before any of them prefetches; between groups the steps of `_STEPS` hold;
-- a group's queues get their weights' shares over time, whatever the size of a round; a queue that has nothing ready
-  gives its share away and does not save it up.
-Priority within a queue is the store's: it takes the first jobs by rank.
+Invariants, tested by tests/unit/test_core_assignment.py:
+- A plan never exceeds a pool's free capacity, a queue's ready jobs or `max_batch`. Draining and isolating sessions get
+  nothing.
+- While a free slot serves a queue with ready jobs, something is assigned, unless `max_batch` is used up or the session
+  is being emptied for an isolated job (core/leader/isolation.py).
+- A group's idle slots are filled before any of its pools prefetches. Between groups, `_STEPS` applies.
+- Over time, a group's queues get shares by weight, whatever the size of a round. An empty queue forfeits its share.
+
+The store handles priority within a queue: it takes the first jobs by rank.
 """
 
 from __future__ import annotations
@@ -34,16 +34,16 @@ if TYPE_CHECKING:
 Shares = tuple[QueueShare, ...]
 
 _STEPS: Final = (0.25, 0.5, 0.75, 1.0, 2.0, 4.0, float("inf"))
-"""Where groups compete, all are filled up to one of these levels before any goes on to the next."""
+"""Fill levels. Competing groups all reach one level before any moves on to the next."""
 
 
 class Credits(NamedTuple):
-    """What the decision remembers between rounds; a new leader starts with an empty one.
+    """Assignment state kept between rounds. A new leader starts with an empty one.
 
     Attributes:
-        round: rounds so far: rotates who is first where all else is equal.
-        ahead: by a group's queues: how far each is ahead of its share, in jobs by weight, 0 or more.
-        turns: isolation's own memory.
+        round: The number of rounds so far; rotates the winner of ties.
+        ahead: By a group's queues, each queue's lead over its share, in jobs per weight; 0 or more.
+        turns: The state of job isolation.
     """
 
     round: int = 0
@@ -52,7 +52,7 @@ class Credits(NamedTuple):
 
 
 class _Group:
-    """Pools that serve the same queues with the same weights, and what they get in this round."""
+    """Pools that serve the same queues with the same weights, and their jobs in this round."""
 
     __slots__ = ("free", "given", "levels", "pools", "queues", "rates", "sessions", "total")
 
@@ -62,13 +62,13 @@ class _Group:
         self.rates = list(weights.values())
         self.levels = list(ahead) if ahead is not None else [0.0] * len(weights)
         self.given = [0] * len(weights)
-        self.sessions: list[SessionId] = []  # beside `pools`: a list of pairs would double the cost of the scan
+        self.sessions: list[SessionId] = []  # parallel to `pools`: a list of pairs would double the scan's cost
         self.pools: list[PoolView] = []
         self.free = 0
         self.total = 0
 
     def demand(self, level: float, budget: int) -> int:
-        """Jobs still missing to raise every pool to this level, at most what is free and what the budget allows."""
+        """Return the jobs needed to raise every pool to this level, capped by free capacity and the budget."""
         wanted = -self.total
         if level == float("inf"):
             return min(budget, wanted + self.free)
@@ -82,7 +82,7 @@ class _Group:
         return wanted
 
     def draw(self, amount: int, ready: dict[str, int]) -> int:
-        """Take up to `amount` jobs from the queues by weight; how many there were."""
+        """Take up to `amount` jobs from the queues by weight, and return the number taken."""
         limits = [ready.get(queue, 0) for queue in self.queues]
         counts = fill(amount, self.rates, self.levels, limits)
         for index, count in enumerate(counts):
@@ -95,15 +95,15 @@ class _Group:
         return drawn
 
     def ahead(self, ready: Mapping[str, int]) -> tuple[float, ...]:
-        """How far each queue is ahead of the one that waits longest: who has nothing ready saves nothing up."""
+        """Return each queue's lead over the one furthest behind. An empty queue accrues no credit."""
         floor = min((level for level, queue in zip(self.levels, self.queues, strict=True) if ready.get(queue, 0) > 0),
                     default=float("inf"))
         return tuple(max(0.0, level - floor) for level in self.levels)
 
     def deal(self, turn: int) -> Iterable[Assignment]:
-        """Hand what was drawn to the pools: evenly, and each pool's jobs mixed from the queues.
+        """Spread the drawn jobs evenly over the pools, giving each pool a mix of the queues.
 
-        The first jobs go to free slots, wherever these are; only then are others given ahead.
+        The first jobs go to free slots in any pool; only the rest are prefetched.
         """
         start = turn % len(self.pools)
         pools = self.pools[start:] + self.pools[:start]
@@ -117,7 +117,7 @@ class _Group:
             spread = sorted(((job + 0.5) / count, index) for index, count in drawn for job in range(count))
             mixed = [index for _, index in spread]
         free = [max(0, rate - pool.held) for rate, pool in zip(slots, pools, strict=True)]
-        at_once = list(map(min, counts, free)) if sum(map(bool, counts)) > 1 else counts  # a lone pool gets all in one
+        at_once = list(map(min, counts, free)) if sum(map(bool, counts)) > 1 else counts  # one pool needs no split
         ahead = [count - begun for count, begun in zip(counts, at_once, strict=True)]
         done = 0
         for session, pool, count in (*zip(sessions, pools, at_once, strict=True),
@@ -135,16 +135,16 @@ class _Group:
 def plan(
     survey: Survey, credits: Credits, *, max_batch: int, now_s: float = 0.0,  # noqa: A002 - WRR's own word
 ) -> tuple[Plan, Credits]:
-    """Decide one round.
+    """Plan one round of assignments.
 
     Args:
-        survey: sessions, what they hold, and what is ready.
-        credits: what the round before returned; `Credits()` in a new term.
-        max_batch: jobs to assign at most in this round, 1 or more.
-        now_s: of a clock that only goes on, for what may last a while only (`core.leading.isolation.ALONE_S`).
+        survey: The sessions, the jobs they hold, and the ready counts.
+        credits: The previous round's credits; `Credits()` in a new term.
+        max_batch: The maximum number of jobs to assign, 1 or more.
+        now_s: A monotonic time, for the isolation time limit (`core.leader.isolation.ALONE_S`).
 
     Returns:
-        The plan for the store, and the credits for the next round. The same values give the same plan.
+        The plan for the store, and the credits for the next round. The result is deterministic.
     """
     isolation = isolate(survey, credits.turns, max_batch=max_batch, now_s=now_s)
     ready = {queue: count for queue, count in survey.ready.items() if count > 0}
@@ -161,7 +161,7 @@ def plan(
 def _groups(
     survey: Survey, closed: frozenset[SessionId], ahead: Mapping[Shares, tuple[float, ...]]
 ) -> dict[Shares, _Group]:
-    """All pools by what they serve; only those that may get something count as free."""
+    """Group all pools by their queues. Only pools that may receive jobs count as free."""
     groups: dict[Shares, _Group] = {}
     known: dict[int, _Group] = {}  # by identity of the tuple, which is cheaper to look up than a long tuple's hash
     for view in survey.sessions:
@@ -183,7 +183,7 @@ def _groups(
 
 
 def _share_out(order: list[_Group], ready: dict[str, int], budget: int) -> None:
-    """Give each group its number of jobs; `ready` is left with what remains of each queue."""
+    """Allot each group its number of jobs, and subtract them from `ready`."""
     steps = _STEPS if _compete(order, ready, budget) else _STEPS[-1:]
     for level in steps:
         for group in order:
@@ -195,8 +195,8 @@ def _share_out(order: list[_Group], ready: dict[str, int], budget: int) -> None:
 
 
 def _compete(order: list[_Group], ready: Mapping[str, int], budget: int) -> bool:
-    """Whether one group's jobs may be missing to another: they share a queue, or the budget is short for all."""
-    if len(order) < 2:  # noqa: PLR2004 - it takes two
+    """Return whether groups compete for jobs: they share a queue, or the budget can't fill them all."""
+    if len(order) < 2:  # noqa: PLR2004 - competition needs two groups
         return False
     served = Counter(queue for group in order for queue in group.queues if queue in ready)
     return sum(group.free for group in order) > budget or max(served.values()) > 1

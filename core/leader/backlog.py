@@ -1,9 +1,9 @@
-"""Due jobs where one queue has a heap of them: the others' have their turn all the same.
+"""Fair promotion of due jobs, so that one queue's backlog does not delay other queues.
 
-A SQL store has the delayed jobs of all queues in one order, by when they are due. A leader that moves the first ones
-comes to another queue's job when the heap before it is gone. So while there are more than one act moves, half of each
-act is for jobs that were read ahead: what has become due since, and what stands further back, the newest first. Only
-their numbers are remembered, some of each queue.
+A SQL store orders the delayed jobs of all queues by due time. Promoting only the first ones would reach another queue's
+job only after the whole backlog. So while more jobs are due than one operation moves, half of each operation goes to
+jobs that were read ahead: newly due ones, and those at the back, newest first. Only their numbers are kept, with a cap
+per queue.
 """
 
 from __future__ import annotations
@@ -15,31 +15,31 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
 Place = tuple[int, int]
-"""Where a delayed job stands: when it is due, in ms, and its number."""
+"""A delayed job's position: its due time in ms, and its number."""
 READ_MAX: Final = 5_000
-"""Jobs that one look reads."""
+"""Maximum jobs per read."""
 KEPT_MAX: Final = 2_000
-"""Numbers of one queue that are remembered."""
+"""Maximum job numbers kept per queue."""
 _FIRST: Final[Place] = (-1, 0)
 
 
 class Backlog:
-    """What a leader has read ahead.
+    """The due jobs that a leader has read ahead.
 
     Attributes:
-        newest: what is behind this has not been read.
-        oldest: nor has what is before this.
+        newest: Positions after this one are unread.
+        oldest: Positions before this one are unread.
     """
 
     def __init__(self, now_ms: int) -> None:
-        """Nothing is known of what is due by now, nor of what comes."""
+        """Start at the current time, with nothing read."""
         self.newest: Place = (now_ms, 0)
         self.oldest: Place = self.newest
         self._found: dict[str, deque[int]] = {}
-        self._passed: dict[str, Place] = {}  # where there were too many of a queue
+        self._passed: dict[str, Place] = {}  # by queue, where jobs beyond `KEPT_MAX` were skipped
 
     def saw_newer(self, rows: Iterable[tuple[int, int, str]], now_ms: int) -> None:
-        """What stands behind `newest`, in order: when each is due, its number, its queue."""
+        """Record the rows (due time, number, queue) after `newest`, given in ascending order."""
         for due_ms, n, queue in rows:
             if due_ms > now_ms:
                 return
@@ -47,7 +47,7 @@ class Backlog:
             self._keep(queue, n, (due_ms, n + 1))
 
     def saw_older(self, rows: Collection[tuple[int, int, str]]) -> None:
-        """What stands before `oldest`, the last one first."""
+        """Record the rows before `oldest`, given in descending order."""
         for due_ms, n, queue in rows:
             self.oldest = due_ms, n
             self._keep(queue, n, (due_ms, n + 1))
@@ -62,9 +62,9 @@ class Backlog:
             self._passed[queue] = max(place, self._passed.get(queue, _FIRST))
 
     def turns(self, most: int, served: Collection[str]) -> list[int]:
-        """Numbers of jobs whose turn it is, at most so many; none of the queues that are served otherwise.
+        """Return up to `most` numbers of jobs to promote next, skipping the queues in `served`.
 
-        They may be no longer due: somebody may have cancelled or moved them.
+        The jobs may have been cancelled or moved since they were read.
         """
         queues = [queue for queue in self._found if queue not in served][:most]
         chosen: list[int] = []
@@ -72,7 +72,7 @@ class Backlog:
             kept = self._found.pop(queue)
             chosen += [kept.popleft() for _ in range(min(len(kept), max(1, most // len(queues))))]
             if kept:
-                self._found[queue] = kept  # behind the others, next time
+                self._found[queue] = kept  # this queue goes last next time
             elif queue in self._passed:
                 self.oldest = max(self.oldest, self._passed.pop(queue))
         return chosen

@@ -1,7 +1,7 @@
-"""How many jobs the leader moves in one act, so that a slow store is done with it long before its trust runs out.
+"""Adaptive batch sizes, so that a slow store finishes each leader operation well within the lease.
 
-While an act goes on, no renewal may rest on the Dispatcher's progress. On a busy machine 2,400 jobs took MariaDB longer
-than a leader with a ttl of a second trusts itself: the lead went from node to node, and each began with as many.
+Lease renewal needs progress from the Dispatcher, which reports none during an operation. On a busy machine, MariaDB
+took longer for 2,400 jobs than a one-second lease is trusted. With a fixed size, each leader in turn lost its term.
 """
 
 from __future__ import annotations
@@ -9,24 +9,24 @@ from __future__ import annotations
 from typing import Final
 
 ACT_SHARE: Final = 0.25
-"""Of the lease's ttl: an act that took longer was too large. From a renewal, trust lasts for most of a ttl."""
+"""Fraction of the lease TTL beyond which a batch was too large. A renewal is trusted for most of a TTL."""
 FIRST: Final = 500
-"""Jobs of a node's first act."""
+"""A node's initial batch size, in jobs."""
 PRUNE_SHARE: Final = 0.1
-"""Of the leader's time, for removing what is over while there is more of it."""
+"""Fraction of the leader's time spent on pruning while there is more to prune."""
 LEAST: Final = 100
-"""Fewer save nothing: the time is that of the way to the store then."""
+"""Minimum batch size. Below it, the round trip to the store dominates."""
 
 
 def next_size(size: int, jobs: int, took_s: float, lease_ttl_s: float, largest: int) -> int:
-    """Jobs of the next act at most: half of what took too long, twice as many after a full one that was quick.
+    """Return the next batch size: halved after a slow batch, doubled after a full and fast one.
 
     Args:
-        size: what this function gave before the act; `FIRST` at the beginning.
-        jobs: that the act was to move.
-        took_s: how long it took, whatever came of it.
-        lease_ttl_s: the lease's time to live.
-        largest: the most that it may become.
+        size: The previous result; `FIRST` initially.
+        jobs: The number of jobs that the operation tried to move.
+        took_s: Its duration, whether or not it succeeded.
+        lease_ttl_s: The lease's time to live.
+        largest: The upper bound of the result.
     """
     limit_s = ACT_SHARE * lease_ttl_s
     if took_s > limit_s and jobs > LEAST:
@@ -37,12 +37,12 @@ def next_size(size: int, jobs: int, took_s: float, lease_ttl_s: float, largest: 
 
 
 def prune_pause_s(went: int, most: int, took_s: float, prune_s: float) -> float:
-    """Seconds until the next batch of finished jobs is removed: soon while batches are full, else `prune_s`.
+    """Return the seconds until the next pruning batch: short while batches are full, else `prune_s`.
 
     Args:
-        went: jobs, and ids of jobs long gone, that the last one removed.
-        most: that it could have removed.
-        took_s: how long it took.
-        prune_s: between two looks where little is left to remove.
+        went: The number of jobs, and ids of long-deleted jobs, that the last batch removed.
+        most: That batch's maximum size.
+        took_s: Its duration.
+        prune_s: The interval when little is left to remove.
     """
     return prune_s if went < most else min(took_s * (1 / PRUNE_SHARE - 1), prune_s)

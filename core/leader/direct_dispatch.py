@@ -1,8 +1,8 @@
-"""Standing orders: what a leader with nothing to do leaves in the store, so that a push itself gives a lone job away.
+"""Direct dispatch: rules that an idle leader stores so that a push can assign a single job itself.
 
-The store writes that job as running, with a token of the order's epoch, and tells its node in the same act. That saves
-a wait for the disk and the leader's part. An order holds only while its leader waits, so whatever rings the leader ends
-it. The store compares the rest at each push, as it does for any plan: `core/ports/store.py` has the list.
+The store writes that job as running, with a token of the rule's epoch, and notifies its node in the same operation.
+That saves a disk sync and the leader's round. A rule holds only while its leader waits, so anything that notifies the
+leader ends it. The store checks the other conditions at each push, as for any plan: `core/ports/store.py` lists them.
 """
 
 from __future__ import annotations
@@ -21,20 +21,20 @@ if TYPE_CHECKING:
     from callboard.core.records import NewJob, SessionId, Survey
 
 GIVEN: Final = "given-"
-"""What the topics begin with that are rung for jobs that pushes gave."""
+"""Prefix of the notification topics for directly dispatched jobs."""
 BODY_MAX_BYTES: Final = 4_096
-"""Larger arguments go the usual way, which counts them: an order's job travels with the bell."""
+"""Maximum body size, as the job travels in the notification. Larger ones take the usual path, which counts bytes."""
 QUEUES_MAX: Final = 1_000
-"""With more queues the leader gives each job away: it says all orders anew whenever it begins to wait."""
+"""Maximum queues for direct dispatch, because the leader rewrites all rules whenever it starts to wait."""
 
 
 def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] = ()) -> tuple[DirectDispatch, ...]:
-    """What a leader leaves that found nothing to do: for each queue, the slots that `head_start` would fill first.
+    """Return an idle leader's dispatch rules: for each queue, the slots that `head_start` would fill first.
 
     Args:
-        survey: what it saw last; its sessions that may get something.
-        own: the session of the leader's node.
-        but: queues that get none: an order would hold past the end of their opening hours.
+        survey: The last survey, restricted to sessions that may receive jobs.
+        own: The session of the leader's node.
+        but: Queues to exclude, because a rule would outlast their opening hours.
     """
     pools = {(view.session, pool.report.name): pool for view in survey.sessions for pool in view.pools}
     orders: list[DirectDispatch] = []
@@ -46,20 +46,20 @@ def standing_orders(survey: Survey, own: SessionId | None, but: Collection[str] 
 
 
 def may_be_given(jobs: Sequence[NewJob]) -> bool:
-    """Whether an order may give away what is pushed: one job that is ready at once, and frees no key as it starts."""
+    """Return whether a push may be dispatched directly: one ready job that frees no unique key when it starts."""
     if len(jobs) != 1:
         return False
     job = jobs[0]
     frees = job.unique is not None and job.unique_until is UniqueUntil.STARTED
-    alone = not is_member(job.id) and split_id(job.id) is None  # so it is never in a hand with others
+    alone = not is_member(job.id) and split_id(job.id) is None  # so it never shares an assigned range
     return not frees and alone and ready_at_once(job) and len(job.body) <= BODY_MAX_BYTES
 
 
 def given_topic(session: SessionId, pool: str) -> str:
-    """What is rung for a job that a push gave to the pool."""
+    """Return the notification topic for jobs dispatched directly to a pool."""
     return f"{GIVEN}{session}-{pool}"
 
 
 def beats(silent_ms: int, ttl_ms: float) -> bool:
-    """Whether a node that the store last heard of so long ago may get a job by an order, though nobody watches it."""
+    """Return whether a node's last heartbeat is recent enough for direct dispatch, which no leader monitors."""
     return 0 <= silent_ms < SUSPECT_SHARE * ttl_ms

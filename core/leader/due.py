@@ -1,4 +1,4 @@
-"""A delayed job that is soon due: who writes it rings the leader, which would look only at its next poll."""
+"""Notification of the leader about jobs that become due before its next poll."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 DUE_TOPIC: Final = "due"
-"""The store's bell for it: `store.ring(DUE_TOPIC)`, after the jobs are written."""
+"""The topic to notify, with `store.ring(DUE_TOPIC)`, after such jobs are written."""
 SOON_S: Final = 2.0
-"""What is due later is seen in time by the leader's polls: between two looks of an idle leader lies less."""
+"""Delay from which no notification is needed, because even an idle leader polls more often."""
 
 
 def due_soon(delays_s: Iterable[float]) -> bool:
-    """Whether a ring is worth it; one without a delay is ready, and rings by itself."""
+    """Return whether any delay needs a notification. A job without a delay is ready and triggers its own."""
     return any(0.0 < delay_s < SOON_S for delay_s in delays_s)

@@ -1,8 +1,8 @@
-"""What a leader that waits gives as soon as it is rung: without a look at the store, which costs a lone job a third.
+"""Eager assignment: a plan that a waiting leader applies as soon as it is notified.
 
-The store bounds it as it does any plan: nothing beyond a pool's capacity, nothing to a session that has ended or
-drains. So what the leader saw when it began to wait is good enough; what is left over is decided after a look, by
-`core/leader/assignment.py`.
+It skips the survey, which is a third of a single job's latency. The store bounds it like any plan: nothing beyond a
+pool's capacity, nothing to an ended or draining session. So the survey from before the wait is good enough.
+`core/leader/assignment.py` assigns any remaining jobs after a new survey.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId, Survey
 
 ORDERS_MAX: Final = 50
-"""The store carries out each order, though one queue at most has a job: with more queues a look is quicker."""
+"""Maximum queues in the plan. The store tries each, though at most one has a job, so with more a survey is faster."""
 
 
 def head_start(survey: Survey, own: SessionId | None, most: int = ORDERS_MAX, but: Collection[str] = ()) -> Plan:
-    """For each queue the first jobs, to the pool that was the emptiest.
+    """Plan to assign each queue's first jobs to the pool that was least loaded.
 
-    Nothing where a job waits to run alone, or for too many queues.
+    The plan is empty if an isolated job waits, or if there are too many queues.
 
     Args:
-        survey: what the leader saw last; its sessions that may get something.
-        own: the session of the leader's node, which is first among equals: it starts jobs without another call.
-        most: of queues.
-        but: queues that are left out: with opening hours, they may be closed by the time that this is carried out.
+        survey: The last survey, restricted to sessions that may receive jobs.
+        own: The session of the leader's node. It wins ties, as it starts jobs without another store call.
+        most: The maximum number of queues.
+        but: Queues to exclude: those with opening hours may close before the plan is applied.
     """
     if survey.isolated:
         return Plan()
@@ -42,7 +42,7 @@ def head_start(survey: Survey, own: SessionId | None, most: int = ORDERS_MAX, bu
             report = pool.report
             if min(report.capacity, report.slots) < 1:
                 continue
-            level = min(pool.held, report.capacity - 1) / report.slots  # what it held may have ended since
+            level = min(pool.held, report.capacity - 1) / report.slots  # its jobs may have finished since
             for queue, _ in report.queues:
                 if (queue not in best or level < best[queue][0]) and queue not in but:
                     count = report.slots if lone else 1

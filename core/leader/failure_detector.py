@@ -1,11 +1,12 @@
-"""Which sessions get nothing new though they are not over: the leader doubts that their nodes live.
+"""Failure detection: sessions that get no new jobs because the leader suspects that their nodes are dead.
 
-Three signs count, all by what the leader has seen in its own term. A counter that has stood still for half of the
-session's ttl; and, where the counter has not moved yet in this term, a node that is no member of the cluster, or the
-one that led before. Most leaders that lose their term are dead, and are still members then. The store knows better than
-membership who lives, so a node that beats but can't register works on after its next beat, and a view that can't be
-had, or that does not show even the leader, says nothing. A suspicion only steers assignment: it ends no session, takes
-nothing away, and is over with the next beat.
+Only observations from the leader's own term count. A session is suspected if its heartbeat counter has stalled for half
+its TTL. Until the counter first moves in this term, it is also suspected if its node is not a cluster member, or was
+the previous leader: most deposed leaders are dead but still listed as members.
+
+Heartbeats outrank membership, so a node that can't register gets jobs again after its next heartbeat. A member list
+that is unavailable, or lacks the leader itself, is ignored. Suspicion only steers assignment: it ends no session,
+revokes no job, and clears at the next heartbeat.
 """
 
 from __future__ import annotations
@@ -19,23 +20,23 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId, SessionView, Survey
 
 SUSPECT_SHARE: Final = 0.5
-"""Of a session's ttl: how long its counter may stand still before its node gets nothing new. A quarter is usual."""
+"""Fraction of the session TTL without a heartbeat after which a node is suspected. The usual gap is a quarter."""
 MEMBER_SHARE: Final = 0.5
-"""Of a session's ttl: how long a node that says nothing stays a member of the cluster."""
+"""Fraction of the session TTL for which a silent node stays a cluster member."""
 
 
 def absences(
     before: Mapping[SessionId, int], sessions: Iterable[SessionView], members: Collection[str] | None, leader: str,
     deposed: str = "",
 ) -> Mapping[SessionId, int]:
-    """The sessions whose nodes are no members or led before, each with its counter when that was noticed first.
+    """Return the sessions of non-members and of the previous leader, each with its counter when first noticed.
 
     Args:
-        before: what the last look returned; empty at the start of a term.
-        sessions: as read before the members were asked for, so that none is newer than the view.
-        members: boot ids; None: the backend did not answer.
-        leader: the leader's boot id; it must be a member itself, or the view says nothing.
-        deposed: the boot id of who led before; "" if that was the leader itself, or nobody.
+        before: The previous result; empty at the start of a term.
+        sessions: The sessions, read before the member list so that none is newer than it.
+        members: The members' boot ids; None if the backend did not answer.
+        leader: The leader's boot id. A member list without it is ignored.
+        deposed: The previous leader's boot id; empty if there was none, or it was this node.
     """
     known = None if members is None or leader not in members else members
     return {
@@ -47,12 +48,12 @@ def absences(
 def suspects(
     sessions: Iterable[SessionView], watch: Watch, absent: Mapping[SessionId, int]
 ) -> frozenset[SessionId]:
-    """The sessions that get nothing new for now."""
+    """Return the sessions that get no new jobs for now."""
     return frozenset(view.session for view in sessions if _still(view, watch) or _gone(view, watch, absent))
 
 
 def without(survey: Survey, suspected: Collection[SessionId]) -> Survey:
-    """The survey as the decision may see it."""
+    """Return the survey without the suspected sessions."""
     if not suspected:
         return survey
     return survey._replace(sessions=tuple(view for view in survey.sessions if view.session not in suspected))

@@ -1,12 +1,12 @@
-"""Which session runs a job that must be alone on its node, because two nodes died under it.
+"""Placement of isolated jobs, which must run alone because two nodes died while running them.
 
-The rule: a session that serves the job's queue is emptied (it gets nothing new), then it gets this one job, and
-nothing else until that has ended. Each of the two lasts `ALONE_S` at most: what still runs then does so beside the
-job, and others may join it. But never two such jobs on one node, for one of them would take the other with it.
-At most half of the sessions, and at most half of those that serve the queue, are closed so at a time (but always one),
-so that the other work goes on. A session that has had its isolated job first gets one round of other work, if any is
-ready for it, before it is emptied again: where there is one session only, one filling of it and one isolated job
-alternate, and neither starves.
+A session that serves the job's queue is emptied (it gets no new jobs), and then runs only this job. Each phase lasts at
+most `ALONE_S`; after that, other jobs may run beside it. Two isolated jobs never share a node, because one could take
+the other down.
+
+So that other work continues, at most half of all sessions, and half of those that serve the queue, are closed at a
+time; one is always allowed. After an isolated job, a session gets one round of other work, if any is ready, before it
+is emptied again. On a single session the two therefore alternate, and neither starves.
 """
 
 from __future__ import annotations
@@ -22,20 +22,18 @@ if TYPE_CHECKING:
     from callboard.core.records import IsolatedJob, PoolView, SessionId, SessionView, Survey
 
 ALONE_S: Final = 30.0
-"""So long at most a session is emptied for a job, and so long at most it has nothing else beside it: other queues wait
-meanwhile, if no other node serves them."""
+"""Time limit both for emptying a session and for running a job alone. Queues that only it serves wait meanwhile."""
 
 
 class Turns(NamedTuple):
-    """What isolation remembers between rounds; a new leader starts with an empty one.
+    """Isolation state kept between rounds. A new leader starts with an empty one.
 
     Attributes:
-        emptying: sessions that get nothing new because an isolated job waits for them to be empty, or for the next
-            round.
-        served: sessions that were given an isolated job and have had no round of other work since.
-        emptied_s: since when sessions are emptied, also those that take other work again as that took too long.
-        alone_s: since when sessions have an isolated job.
-        closed: sessions that get no other work.
+        emptying: Sessions reserved for an isolated job, which waits for them to empty or for the next round.
+        served: Sessions that got an isolated job and have had no round of other work since.
+        emptied_s: The time each session began emptying, including those that timed out and take other work again.
+        alone_s: The time each session got its isolated job.
+        closed: Sessions that get no other work.
     """
 
     emptying: frozenset[SessionId] = frozenset()
@@ -46,26 +44,26 @@ class Turns(NamedTuple):
 
 
 class Isolation(NamedTuple):
-    """What is decided about isolated jobs; the turns' `closed` sessions get no other work in this round."""
+    """One round's isolation decision. The sessions in `turns.closed` get no other work in this round."""
 
     assignments: tuple[IsolatedAssignment, ...]
     turns: Turns
 
 
 class _Place(NamedTuple):
-    """A session that serves a queue, and by which pool."""
+    """A session, and its pool that serves a queue."""
 
     view: SessionView
     pool: PoolView
 
     @property
     def has_room(self) -> bool:
-        """The pool may take one more."""
+        """True if the pool can take another job."""
         return self.pool.held < self.pool.report.capacity
 
 
 def isolate(survey: Survey, turns: Turns, *, max_batch: int, now_s: float = 0.0) -> Isolation:
-    """Decide where the survey's isolated jobs go, max_batch at most, and which sessions are kept free for them."""
+    """Place up to `max_batch` of the survey's isolated jobs, and choose the sessions to keep free for them."""
     sessions = [view for view in survey.sessions if not view.draining]
     draining = {view.session for view in survey.sessions if view.draining}
     resting = {view.session for view in sessions if view.session in turns.served and _has_work(view, survey.ready)}
@@ -93,10 +91,10 @@ def isolate(survey: Survey, turns: Turns, *, max_batch: int, now_s: float = 0.0)
         else:
             emptied_s[session] = since_s
             if late and not place.has_room:
-                continue  # its pool is full of long ones: the others go on, and its next free place is this job's
+                continue  # full of long jobs: other pools continue, and this job gets the next vacancy
             emptying.add(session)
         taken.add(session)
-    # A served session rests for the one round in which it is open again; then it may be chosen anew.
+    # A served session is exempt for the first round in which it is open again.
     served = {part.session for part in assignments}
     served |= {view.session for view in sessions if view.isolating and view.session in turns.served}
     closed = frozenset(draining | taken)
@@ -106,7 +104,7 @@ def isolate(survey: Survey, turns: Turns, *, max_batch: int, now_s: float = 0.0)
 def _choose(
     places: list[_Place], taken: set[SessionId], others: set[SessionId], chosen: frozenset[SessionId]
 ) -> _Place | None:
-    """The place for one job: an empty one, else one that is being emptied already, else the one that holds least."""
+    """Choose a session for one job: an empty one, else one already being emptied, else the least loaded."""
     if sum(1 for place in places if place.view.session in taken) >= max(1, len(places) // 2):
         return None
     free = [place for place in places if place.view.session not in taken and place.view.session not in others]
@@ -119,7 +117,7 @@ def _choose(
 
 
 def _places(sessions: list[SessionView], job: IsolatedJob) -> list[_Place]:
-    """The sessions with a pool that serves the job's queue and has slots."""
+    """Return the sessions with a pool that serves the job's queue and has slots."""
     return [
         _Place(view, pool)
         for view in sessions
@@ -129,7 +127,7 @@ def _places(sessions: list[SessionView], job: IsolatedJob) -> list[_Place]:
 
 
 def _has_work(view: SessionView, ready: Mapping[str, int]) -> bool:
-    """Other work is ready that this session could do."""
+    """Return whether other jobs are ready that this session could run."""
     return any(
         ready.get(share.queue, 0) > 0
         for pool in view.pools

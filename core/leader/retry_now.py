@@ -1,4 +1,4 @@
-"""An operator's order that a job which waits for its next attempt need not wait any longer."""
+"""The admin command that retries a job at once, skipping the rest of its backoff."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ if TYPE_CHECKING:
 
 
 def waits_to_retry(job: JobRecord) -> bool:
-    """Whether its last attempt failed, and it waits for nothing but the time of the next."""
+    """Return whether the job's last attempt failed and it only waits for its backoff to end."""
     if not job.history or (job.history[-1].end, job.history[-1].token) != (Event.RETRY.value, job.token):
         return False
     return job.state is JobState.DELAYED or (job.state is JobState.WAITING and job.line == GATE_LATER)
 
 
 def retry(store: JobStore, job_id: str, token: Token | None) -> None:
-    """As `JobStore.retry_failed`; and a job that waits to retry after the run of this very token is due now.
+    """Retry a failed job like `JobStore.retry_failed`, or end the backoff that follows the run with this token.
 
-    That costs it nothing, and its limits hold as they did.
+    Ending a backoff costs no attempt, and the job's limits still apply.
     """
     if undone_by(store, [job_id]):
         raise Conflict(told_compensated(job_id), job=job_id)
@@ -46,8 +46,8 @@ def retry(store: JobStore, job_id: str, token: Token | None) -> None:
 
 
 def _due_now(job: JobRecord, now_ms: int) -> Change:
-    if job.state is JobState.WAITING:  # it has keys or a tenant, and asks to be let in from now on
+    if job.state is JobState.WAITING:  # it has keys or a tenant, so it queues for admission from now
         move = Move(job.id, Event.STAND_BACK, needed=True, leaves=GATE_LATER, line=GATE_LATER, place=now_ms)
         return Change(moves=[move], tells=[(GATE, job.state, Joined(1, now_ms, GATE_LATER).pack())])
-    # While it holds keys, the leader has yet to hear of its pause, and would put it back until then.
+    # While it holds keys, the leader has yet to process its backoff, and would delay it again.
     return Change(expects=[Expect(HOLDS, job.id, ABSENT)], moves=[Move(job.id, Event.WAKE, needed=True)])

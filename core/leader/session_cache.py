@@ -1,7 +1,7 @@
-"""The sessions' views that a leader keeps from one round to the next, so that it reads only those that changed.
+"""The leader's cache of session views, which lets a round read only the sessions that changed.
 
-The store never gives a pool more than it has room for, so a view that is out of date wastes a round at most. What a
-change has not been noted for is seen with the next look at all sessions, a second later: see `LeaderStore.survey`.
+The store never exceeds a pool's capacity, so a stale view wastes at most one round. Unrecorded changes are picked up by
+the next full read, a second later: see `LeaderStore.survey`.
 """
 
 from __future__ import annotations
@@ -15,32 +15,32 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId, SessionView, Survey
 
 KEEP_FROM: Final = 32
-"""Sessions. To read fewer costs a store no more than to note each change of theirs."""
+"""Minimum sessions for caching. Reading fewer costs a store no more than tracking their changes."""
 
 
 class CachedSessions(NamedTuple):
-    """What a leader knows of the sessions.
+    """The leader's cached session views.
 
     Attributes:
-        number: as the store gave it with the newest of the views; 0: all are to be read again.
-        views: by session, the oldest first; their counters may have moved since.
+        number: The store's change number for the newest view; 0 forces a full read.
+        views: The views by session, oldest first. Their heartbeat counters may be stale.
     """
 
     number: int = 0
     views: Mapping[SessionId, SessionView] = MappingProxyType({})
 
     def known(self, keep_from: int) -> int | None:
-        """What to tell the store with the next survey; with fewer sessions than `keep_from`, all are read."""
+        """Return the change number for the next survey; None (read all) with fewer than `keep_from` sessions."""
         return self.number if len(self.views) >= keep_from else None
 
 
 def keep(number: int, sessions: Iterable[SessionView]) -> CachedSessions:
-    """All sessions were read."""
+    """Build the cache from a full read of the sessions."""
     return CachedSessions(number, {view.session: view for view in sessions})
 
 
 def merge(kept: CachedSessions, survey: Survey) -> CachedSessions | None:
-    """What to keep after a survey; None: something does not fit, and all sessions are to be read."""
+    """Merge a survey into the cache. Return None if they disagree and a full read is needed."""
     if survey.live is None:
         return keep(survey.number, survey.sessions)
     views = {**kept.views, **{view.session: view for view in sorted(survey.sessions, key=_session)}}
@@ -50,7 +50,7 @@ def merge(kept: CachedSessions, survey: Survey) -> CachedSessions | None:
 
 
 def complete(survey: Survey, kept: CachedSessions) -> Survey:
-    """The survey with all sessions; `kept`: what `merge` made of it."""
+    """Return the survey with all sessions filled in from `kept`, the result of `merge`."""
     return survey if survey.live is None else survey._replace(sessions=tuple(kept.views.values()), live=None)
 
 

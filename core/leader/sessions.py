@@ -1,7 +1,7 @@
-"""When a session has ended: the leader watches its counter stand still.
+"""Session expiry: the leader ends a session whose heartbeat counter has stalled.
 
-Only the leader's own boot clock counts, and only the time between two successful reads of the store: in an outage no
-node can move its counter, so the outage rescues nobody. A new term starts from an empty `Watch`.
+Only the time between two successful store reads counts, by the leader's own boot clock. No node can send heartbeats
+during a store outage, so an outage must not expire sessions. A new term starts from an empty `Watch`.
 """
 
 from collections.abc import Mapping
@@ -11,24 +11,24 @@ from typing import Final, NamedTuple
 from callboard.core.records import SessionId
 
 GAP_MAX_S: Final = 2.0
-"""Default bound of what one interval between two reads counts for."""
+"""Default cap on the time counted between two reads."""
 
 
 class Reading(NamedTuple):
-    """One session as read from the store: its counter, and how long the counter may stand still."""
+    """A session's heartbeat counter and TTL, as read from the store."""
 
     counter: int
     ttl_s: float
 
 
 class SameNameSession(NamedTuple):
-    """A session that has the name of a node which waits for it to end.
+    """A session with the same name as a starting node, which waits for it to end.
 
     Attributes:
-        session: its number.
-        counter: as the waiting node saw it first.
-        since_s: the boot clock then.
-        moved: the counter has moved since, or another session has taken its place.
+        session: The session's id.
+        counter: Its heartbeat counter when first seen.
+        since_s: The boot clock at that time.
+        moved: The counter has moved since, or another session has taken the name.
     """
 
     session: SessionId
@@ -40,10 +40,10 @@ class SameNameSession(NamedTuple):
 def wait_for(
     namesake: SameNameSession | None, session: SessionId, counter: int, now_s: float, patience_s: float
 ) -> tuple[SameNameSession, bool]:
-    """One look at a namesake: what to remember, and whether it lives, so that waiting is in vain.
+    """Check a same-name session. Return the new state, and whether its node is alive, so waiting is futile.
 
-    A dead one's counter stands still: it is waited for, however long it takes until there is a leader that has watched
-    it long enough. A living one may be stopping just now: that is waited for as long as the patience lasts.
+    A stalled session is awaited for as long as it takes a leader to expire it. A live one may be shutting down, so it
+    is awaited for `patience_s`.
     """
     if namesake is None:
         return SameNameSession(session, counter, now_s), False
@@ -52,7 +52,7 @@ def wait_for(
 
 
 class StalledSession(NamedTuple):
-    """How long a counter has stood still, in seconds of counted time; and whether it ever moved in this term."""
+    """A heartbeat counter, the counted seconds since it last moved, and whether it has moved in this term."""
 
     counter: int
     still_s: float
@@ -60,13 +60,13 @@ class StalledSession(NamedTuple):
 
 
 class Watch(NamedTuple):
-    """What the leader has seen in this term.
+    """The leader's heartbeat observations in this term.
 
     Attributes:
-        gap_max_s: an interval between two successful reads counts for at most this: a leader that was paused, or
-            could not read, has not watched meanwhile. Well below the sessions' ttl, above the time between two reads.
-        read_s: the boot clock after the last read, if that one succeeded.
-        seen: the sessions of the last successful read.
+        gap_max_s: The cap on the time counted between two successful reads, as a paused or disconnected leader observes
+            nothing. Well below the session TTL, and above the read interval.
+        read_s: The boot clock after the last read, if it succeeded.
+        seen: The sessions of the last successful read.
     """
 
     gap_max_s: float = GAP_MAX_S
@@ -77,18 +77,18 @@ class Watch(NamedTuple):
 def observe(
     watch: Watch, readings: Mapping[SessionId, Reading], now_s: float, *, ok: bool, took_s: float = 0.0
 ) -> tuple[Watch, tuple[SessionId, ...]]:
-    """One look at the counters.
+    """Process one read of the heartbeat counters.
 
     Args:
-        watch: from the last look; `Watch()` at the start of a term.
-        readings: every live session; ignored when the read failed.
-        now_s: the boot clock, read before the store was asked.
-        ok: the read succeeded. The time on both sides of a failed one counts for nothing.
-        took_s: how long the read took; nothing was watched meanwhile, so it counts for nothing.
+        watch: The previous state; `Watch()` at the start of a term.
+        readings: Every live session; ignored if the read failed.
+        now_s: The boot clock before the read.
+        ok: The read succeeded. The intervals before and after a failed read are not counted.
+        took_s: The read's duration, which is not counted because nothing was observed meanwhile.
 
     Returns:
-        The watch to go on with, and the sessions that are over, oldest first. They are named again at each look for as
-        long as the store still shows them unchanged.
+        The new state, and the expired sessions, oldest first. They are returned again for as long as the store shows
+        them unchanged.
     """
     if not ok:
         return Watch(watch.gap_max_s, None, watch.seen), ()

@@ -1,14 +1,12 @@
-"""Shelves: where jobs wait that a node was given and does not know, for one that does.
+"""Unroutable jobs: jobs that their assigned node could not run, and that wait for one that can.
 
-A job whose name its node's app does not define is handed back, uncharged, and put on the shelf of its queue and name:
-a line of delayed jobs that are due at no time. So counters, cancelling, expiry and purging go on as for each delayed
-job, and what is ready costs no more than before. The leader gives them to sessions whose nodes know the name (by its
-digest, which they registered), and to nobody else: rolling deploys burn no attempts, and nothing goes round in circles.
+A job whose name the node's app does not define is released, without using an attempt, to a wait list for its queue and
+name. There it is a delayed job without a due time, so counts, cancelling, expiry and purging work as usual, and ready
+jobs cost nothing extra. The leader assigns it only to sessions that registered the name's digest. Rolling deploys
+therefore use up no attempts, and jobs don't bounce between nodes.
 
-A job that a node can't open for want of its payload key waits in the same way, on a shelf of its queue, its name and
-the key's mark (`core/storage/key_fingerprints.py`): for a session that knows the name and has registered the mark. So
-does a job
-whose arguments the function of its node does not take, with the mark of what they need
+A wait list's name may also carry a mark that a session must have registered: the fingerprint of a payload key that the
+node lacked (`core/storage/key_fingerprints.py`), or a signature requirement ("need") that its function did not meet
 (`core/definitions/signature_compat.py`).
 """
 
@@ -30,49 +28,48 @@ if TYPE_CHECKING:
     from callboard.core.records import SessionId, SessionView, UnroutableGroup, UnroutableJobs
 
 KNOWN_MAX: Final = 4_000
-"""Names of jobs that one session registers; what it knows beyond them waits on its shelf for a node that knows less."""
+"""Maximum job names that a session registers. Unroutable jobs of further names wait for a node with fewer."""
 SHELVES_MAX: Final = 100
-"""Shelves that one look finds."""
+"""Maximum groups of unroutable jobs per read."""
 SHELF_COUNT_MAX: Final = 1_000
-"""Jobs of a shelf are counted up to here."""
+"""Cap on the count of a group's jobs."""
 Missing = Literal["unknown_job", "unfit", "no_key", "not_sealed"]
-"""Why no node takes a shelf's jobs: none defines them, no function takes their arguments, none has their key, or they
-are not sealed and must be."""
+"""The reason why no node takes a group: undefined job, unfit arguments, missing key, or encryption required."""
 _DIGEST_BYTES: Final = 5
 DIGEST_CHARS: Final = 2 * _DIGEST_BYTES
-"""Characters of a name's digest."""
+"""Length of a name's digest."""
 
 
 def shelf_line(queue: str, name: str, mark: str = "") -> str:
-    """The shelf of this queue and name; with a mark, of those that only its nodes can open or call."""
+    """Return the unroutable wait list for a queue, a job name and, optionally, a required mark."""
     return f"{SHELF}{queue} {digest(name)} {mark}".rstrip()
 
 
 def shelved(line: str) -> bool:
-    """Whether the line is a shelf."""
+    """Return whether a wait list holds unroutable jobs."""
     return line.startswith(SHELF)
 
 
 @lru_cache(maxsize=4096)
 def digest(name: str) -> str:
-    """What a session registers of a name that it knows."""
+    """Return the digest under which a session registers a job name."""
     return sha256(name.encode()).digest()[:_DIGEST_BYTES].hex()
 
 
 def pack_known(names: Iterable[str]) -> str:
-    """The names that a node knows, for its session's row: their digests, one after the other; marks as they are."""
+    """Encode a node's job names for its session row, as concatenated digests. Marks are kept unchanged."""
     ordered = sorted(names, key=lambda name: (_rank(name), name))
     return "".join(sorted({name if is_mark(name) else digest(name) for name in ordered[:KNOWN_MAX]}))
 
 
 def _rank(name: str) -> int:
-    """Keys first, for without them nothing is opened; needs last, for only deploys ask for them."""
+    """Rank keys first, as nothing decrypts without them, and needs last, as only deploys use them."""
     return 2 if is_need(name) else int(not is_mark(name))
 
 
 @lru_cache(maxsize=256)
 def unpack_known(text: str | None) -> frozenset[str]:
-    """The digests; none where a session registered none, or something that is not ours."""
+    """Decode a session's digests. Missing or malformed text gives an empty set."""
     if not text or len(text) % DIGEST_CHARS or len(text) > KNOWN_MAX * DIGEST_CHARS:
         return frozenset()
     return frozenset(text[at : at + DIGEST_CHARS] for at in range(0, len(text), DIGEST_CHARS))
@@ -80,24 +77,24 @@ def unpack_known(text: str | None) -> frozenset[str]:
 
 @lru_cache(maxsize=1024)
 def _marks(known: frozenset[str], name: str) -> tuple[str, ...]:
-    """Those that jobs of this name can wait for."""
+    """Return the registered marks that jobs of this name can wait for."""
     return (*(one for one in known if is_mark(one) and not is_need(one)), *of_job(known, name))
 
 
 def knows(shelves: UnroutableJobs, session: SessionId, name: str) -> bool:
-    """Whether the session's node knows jobs of this name."""
+    """Return whether the session's node defines jobs of this name."""
     return digest(name) in shelves.known.get(session, frozenset())
 
 
 def takes(shelves: UnroutableJobs, session: SessionId, shelf: UnroutableGroup) -> bool:
-    """Whether the session's node can run what waits on this shelf: it has the job, its key, and takes its arguments."""
+    """Return whether the session's node can run a group: it defines the job, has its key and takes its arguments."""
     queue, name, line, *_ = shelf
     return knows(shelves, session, name) and (line == shelf_line(queue, name) or any(
         line == shelf_line(queue, name, mark) for mark in _marks(shelves.known[session], name)))
 
 
 def missing(shelves: UnroutableJobs, serving: Iterable[SessionView], shelf: UnroutableGroup) -> Missing:
-    """What is missing where none of these sessions takes what waits on the shelf."""
+    """Return the reason why none of these sessions takes the group."""
     if shelf.line == shelf_line(shelf.queue, shelf.name) or not any(
             knows(shelves, view.session, shelf.name) for view in serving):
         return "unknown_job"
@@ -110,17 +107,17 @@ def unshelve(
     shelves: UnroutableJobs, sessions: Iterable[SessionView], closed: Collection[SessionId], *, max_batch: int,
     offered: Collection[str] = (),
 ) -> tuple[Plan, bool]:
-    """Decide which sessions get jobs from the shelves.
+    """Plan the assignment of unroutable jobs to sessions that can run them.
 
     Args:
-        shelves: what waits there, and which session knows what.
-        sessions: those that may be given something.
-        closed: sessions that are kept free for an isolated job.
-        max_batch: jobs to assign at most.
-        offered: shelves, by their lines, that go to whoever knows the name: it may take what others refused.
+        shelves: The waiting groups, and the names that each session registered.
+        sessions: The sessions that may receive jobs.
+        closed: Sessions kept free for an isolated job.
+        max_batch: The maximum number of jobs to assign.
+        offered: Wait lists to try on any session that defines the name, as it may accept what others refused.
 
     Returns:
-        The plan for the store; and whether jobs stay on a shelf that a session takes from, for want of room.
+        The plan for the store, and whether runnable jobs remain for lack of capacity.
     """
     views = [view for view in sessions if not view.draining and not view.isolating and view.session not in closed]
     taken: dict[tuple[SessionId, str], int] = {}
@@ -151,14 +148,14 @@ def unshelve(
 
 
 def unknown(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
-    """Shelves whose jobs no session can run that serves the queue."""
+    """Return the groups that no session serving their queue can run."""
     views = tuple(sessions)
     return tuple(shelf for shelf in shelves.shelves if not any(
         takes(shelves, view.session, shelf) for view in views if serves(view, shelf.queue)))
 
 
 def unexplained(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tuple[UnroutableGroup, ...]:
-    """Those of them whose jobs some session knows: one of the jobs has to tell what it waits for."""
+    """Return the `unknown` groups whose name some session defines. Finding their reason requires reading a job."""
     views = tuple(sessions)
     return tuple(shelf for shelf in unknown(shelves, views) if not shelf.need
                  and shelf.line not in {shelf_line(shelf.queue, shelf.name, mark) for mark in ("", UNSEALED)}
@@ -166,5 +163,5 @@ def unexplained(shelves: UnroutableJobs, sessions: Iterable[SessionView]) -> tup
 
 
 def serves(view: SessionView, queue: str) -> bool:
-    """Whether a pool of the session serves the queue."""
+    """Return whether any pool of the session serves the queue."""
     return any(share.queue == queue for pool in view.pools for share in pool.report.queues)

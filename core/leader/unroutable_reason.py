@@ -1,4 +1,4 @@
-"""For which need a job waits on its shelf: that tells only a mark, so each possible need is tried."""
+"""Recovery of an unroutable job's signature requirement. Only its mark is stored, so each candidate is tried."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
     from callboard.core.records import JobRecord
 
 _NAMED_MAX: Final = 10
-"""With more arguments it is not looked for which of them a function would have to be content with."""
+"""Maximum number of arguments for which all subsets are tried."""
 
 
 def awaited(job: JobRecord) -> str:
-    """The need for which a job waits on its shelf; empty where it waits for something else, or can't be opened here."""
+    """Return the requirement that a job waits for; empty if it waits for something else or can't be read here."""
     try:
         body = read_body(job.body)
     except QueueError:
@@ -32,7 +32,7 @@ def awaited(job: JobRecord) -> str:
 
 
 def _possible(body: Body) -> Iterator[str]:
-    """All needs that these arguments can have of any function."""
+    """Yield every requirement that these arguments can place on a function."""
     arguments = body.arguments
     yield from (*arguments, *body.inputs)
     yield from (f"{name}{AS}{kind}" for name, kind in body.types.items())
@@ -42,6 +42,6 @@ def _possible(body: Body) -> Iterator[str]:
     if len(names) <= _NAMED_MAX:
         yield from (just_these(some) for count in range(len(names) + 1) for some in combinations(names, count))
     args, kwargs = arguments.get("args"), arguments.get("kwargs")
-    if isinstance(args, list) and isinstance(kwargs, dict):  # a call within a call
+    if isinstance(args, list) and isinstance(kwargs, dict):  # a wrapped call
         yield from map(str, kwargs)  # pyright: ignore[reportUnknownArgumentType]
         yield from (f"{PLACES}{len(args) + supplied}" for supplied in (0, 1))  # pyright: ignore[reportUnknownArgumentType]

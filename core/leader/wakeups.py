@@ -1,4 +1,4 @@
-"""Who is woken when an event has come, or a job has ended that another one runs. Decided by the leader alone."""
+"""The leader's decisions on waking jobs when an event arrives or a child job ends."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ if TYPE_CHECKING:
 
 FIRST_PAUSE_MS: Final = 10
 _DOUBLINGS_MAX: Final = 7
-"""A call for one who runs is put off for longer and longer, up to 1.3 s: it may take long to come to its wait."""
+"""Backoff limit (1.3 s) of a wake-up call for a running job, which may take long to reach its wait."""
 
 
 class Seen(NamedTuple):
-    """What the store said, after the calls were read.
+    """The store's state, read after the wake-up calls.
 
     Attributes:
-        holders: jobs that were let in, and have their keys.
+        holders: Admitted jobs, which hold their keys.
     """
 
     now_ms: int
@@ -38,13 +38,13 @@ class Seen(NamedTuple):
 
 
 def calls_for_parents(news: Iterable[JobChange]) -> list[Call]:
-    """Calls for those who ran the workflows that have ended."""
+    """Return wake-up calls for the parents of the child workflows that have ended."""
     ended = [one.job_id for one in news if one.job_id.startswith(CHILD) and one.state not in LIVE]
     return [Call(box, "") for box in dict.fromkeys(ended) if not is_member(box)]
 
 
 def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
-    """Those at the call's box whom it is for."""
+    """Return the waiters at the call's mailbox that it is meant for."""
     def is_meant(note: KvEntry) -> bool:
         found = awaited_in(note)
         return found is not None and (found[:2] == (WaitKind.EVENT, call.name) if call.name
@@ -54,20 +54,20 @@ def called(call: Call, waiting: Iterable[KvEntry]) -> list[KvEntry]:
 
 
 def is_on_its_way(job_id: str, seen: Seen) -> bool:
-    """Whether it may be falling asleep: it runs, or those who let in have yet to hear of its sleep.
+    """Return whether a job may be going to sleep: it runs, or admission has yet to process its sleep.
 
-    Woken now, it would be put back by that news, until its deadline.
+    If it were woken now, that pending change would put it back to sleep until its deadline.
     """
     state = seen.states.get(job_id)
     return state is JobState.RUNNING or (state is JobState.DELAYED and job_id in seen.holders)
 
 
 def wake_up(note: KvEntry, seen: Seen) -> Change | None:
-    """What wakes the job of this note; None: nothing does now, or it is to run anyway."""
+    """Return the change that wakes this entry's job; None if it can't be woken now, or will run anyway."""
     job_id = waiter_of(note)
     writes: list[Put | Drop] = [Drop(AWAITS, note.id), put_saga(job_id, SAGA_CHECK_MS)]
     state, told = seen.states.get(job_id), (writes, [Expect(AWAITS, note.id, note.version)])
-    if state is JobState.WAITING:  # it has keys or a tenant, and asks to be let in from now on
+    if state is JobState.WAITING:  # it has keys or a tenant, so it queues for admission from now
         move = Move(job_id, Event.STAND_BACK, needed=True, leaves=GATE_LATER, line=GATE_LATER, place=seen.now_ms)
         return Change(*told, moves=[move], tells=[(GATE, state, Joined(1, seen.now_ms, GATE_LATER).pack())])
     if state is JobState.DELAYED and not is_on_its_way(job_id, seen):
@@ -76,16 +76,16 @@ def wake_up(note: KvEntry, seen: Seen) -> Change | None:
 
 
 def stays(jobs: Sequence[str], refused: Collection[str], seen: Seen) -> bool:
-    """Whether a call is to be seen to again; refused: those whom the store did not wake.
+    """Return whether a call must be retried; `refused` lists the jobs that the store did not wake.
 
-    One that was waiting and has left its line is awake.
+    A waiting job that has left its wait list is already awake.
     """
     return any(is_on_its_way(job_id, seen) or (job_id in refused and seen.states[job_id] is JobState.DELAYED)
                for job_id in jobs)
 
 
 def settled(note: KvEntry, call: Call, seen: Seen, *, again: bool) -> Change:
-    """What becomes of a call. From now on its event goes with its job; if that is gone, it goes now."""
+    """Return the change that ends or postpones a call. Its event is deleted with its job, or now if that is gone."""
     same = [Expect(WAKES, note.id, note.version)]
     if seen.states.get(call.box, JobState.FORGOTTEN) is JobState.FORGOTTEN and not again:
         return Change([Drop(WAKES, note.id), Sweep(EVENT, call.box)], same)

@@ -1,4 +1,4 @@
-"""Sharing out a number of jobs so that the fullest never gets ahead of the emptiest: by counts, not job by job."""
+"""Water-filling: distribute jobs so that loads stay even, by counts rather than job by job."""
 
 from __future__ import annotations
 
@@ -12,19 +12,18 @@ if TYPE_CHECKING:
 def fill(amount: int, rates: Sequence[int], levels: Sequence[float], limits: Sequence[int]) -> list[int]:
     """Share `amount` among vessels so that their levels end as even as whole numbers allow.
 
-    One unit raises a vessel's level by 1 / rate, so a pool is a vessel with slots as its rate and held / slots as its
-    level, and a queue is one with its weight as its rate and what it had so far / weight as its level.
+    One unit raises a vessel's level by 1 / rate. For a pool, the rate is its slots and the level is held / slots. For a
+    queue, the rate is its weight and the level is its jobs so far / weight.
 
     Args:
-        amount: units to share, 0 or more.
-        rates: size of each vessel, 1 or more.
-        levels: how full each is now.
-        limits: units that each can still take, 0 or more.
+        amount: The units to share, 0 or more.
+        rates: Each vessel's size, 1 or more.
+        levels: Each vessel's current level.
+        limits: The units that each can still take, 0 or more.
 
     Returns:
-        Units for each vessel: in all `amount`, or the sum of the limits where that is less. A vessel that got one had,
-        before its last unit, no higher level than a vessel with room left has after it (within one unit of either).
-        Ties go to the first.
+        The units per vessel. They total `amount`, or the sum of the limits if that is less. No vessel was higher before
+        its last unit than a vessel with capacity left is afterwards (within one unit of either). Ties go to the first.
     """
     if amount >= sum(limits):
         return list(limits)
@@ -41,7 +40,7 @@ def fill(amount: int, rates: Sequence[int], levels: Sequence[float], limits: Seq
 
 
 def _water_level(amount: int, rates: Sequence[int], levels: Sequence[float], limits: Sequence[int]) -> float:
-    """The level at which `amount` would stand if units could be split. The limits' sum is more than the amount."""
+    """Return the level that `amount` would reach with fractional units. The limits must sum to more than it."""
     changes = [(level, rate) for level, rate in zip(levels, rates, strict=True)]
     changes += [(level + limit / rate, -rate) for level, rate, limit in zip(levels, rates, limits, strict=True)]
     changes.sort()
@@ -57,7 +56,7 @@ def _water_level(amount: int, rates: Sequence[int], levels: Sequence[float], lim
 
 
 def _top_up(left: int, shares: list[int], rates: Sequence[int], levels: Sequence[float], limits: Sequence[int]) -> None:
-    """Give the units that the split left over, one by one, to whoever stands lowest."""
+    """Give the units left over by rounding, one by one, to the lowest vessel."""
     heap = [
         (level + share / rate, index)
         for index, (rate, level, limit, share) in enumerate(zip(rates, levels, limits, shares, strict=True))

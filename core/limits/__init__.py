@@ -1,1 +1,1 @@
-"""Limits by key and fair shares: docs/internals/limits.md."""
+"""Concurrency limits, rate limits and tenant fairness; see docs/internals/limits.md."""

@@ -1,19 +1,19 @@
-"""Who is let in next: limits by key, and fair shares between tenants. Decided by the leader alone.
+"""Admission control: concurrency limits, rate limits and tenant fairness. Only the leader decides.
 
-A job with keys or a tenant is pushed into a line, and becomes ready when it is let in. It holds its keys from then on
-until it has ended or waits for another attempt: so never more than a key's number run at once, and a key that has no
-room holds up only those that need it. What is kept in memory here can be read from the store again at any time; a
-leader does so at the beginning of its term, and whenever a step was not carried out.
+A job with keys or a tenant is pushed into a wait list, and becomes ready when it is admitted. It then holds its keys
+until it ends or waits for another attempt. So a key's limit is never exceeded, and a full key delays only the jobs that
+need it. The state here can always be rebuilt from the store; a leader does so at the start of its term, and whenever a
+step was not applied.
 
-Under a key whose jobs are brief, some more are let in as successors. They don't hold it yet: see `prefetch.py`.
+A key with short jobs admits some extra jobs as successors, which don't hold it yet: see `prefetch.py`.
 
 A job with a serial key needs that key's turn before anything else: see `serial.py`.
 
-Who would only hold its keys, since its queue is paused or no node serves it, waits in a line of that queue.
+A job whose queue is inactive (paused, or served by no node) waits in that queue's wait list, without its keys.
 
-A tenant's jobs wait in a line of its own. Each queue has some jobs ready (`window.py`), and the next one is always
-that of the tenant who had the least for its weight. Those that lack a key then wait in their tenant's line for that
-key, and the key's room is shared in the same way.
+Each tenant has its own wait list. A queue keeps some jobs ready (`window.py`), and the next one always comes from the
+tenant served least for its weight. Jobs that then lack a key wait in their tenant's list for that key, whose capacity
+is shared in the same way.
 """
 
 from __future__ import annotations
@@ -57,21 +57,21 @@ if TYPE_CHECKING:
     from callboard.core.records import Plan, Survey
 
 BATCH: Final = 200
-"""Jobs of one line that are looked at together."""
+"""Maximum jobs read from one wait list at a time."""
 ROUND_MAX: Final = 1_000
-"""Jobs that the keys let in with one act, about: the store has to be done long before the leader's lease ends."""
+"""Approximate maximum of jobs admitted by key per operation, which must finish well within the leader's lease."""
 _SLOTS: Final = 10
-"""Slots of a queue of which no node tells."""
+"""Slots assumed for a queue that no node reports."""
 _KEEPS_MS: Final = 2_000
-"""Who begins again within this keeps its keys meanwhile, unless somebody waits for one."""
+"""A job with a shorter delay than this keeps its keys, unless another job waits for one."""
 _RESTS_MS: Final = 1_000
-"""How often a queue that gives nothing away is looked at again, while jobs with keys or tenants wait for it."""
+"""Interval for rechecking an inactive queue while jobs with keys or tenants wait for it."""
 _ONE: Final = KeyLimit(running=1)
 _RAN: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.DELAYED})
 
 
 def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
-    """A key's numbers: its own, else those of the family with the longest name; without any, one job runs."""
+    """Return a key's own limit, else that of its longest key prefix, else a limit of one job at a time."""
     row = keys.get(key)
     if row is not None and row.limit is not None:
         return row.limit
@@ -82,26 +82,26 @@ def limit_of(keys: Mapping[str, KeyRow], key: str) -> KeyLimit:
 
 
 class Admission:
-    """What one leader knows in its term. Not safe between threads."""
+    """One leader's admission state for its term. Not thread-safe."""
 
     def __init__(self, view: AdmissionView, *, successors: bool = True) -> None:
-        """As the store has it; `successors`: there are nodes that they can wait on."""
+        """Load the stored state. `successors` enables prefetching, which needs nodes to wait on."""
         self.version = view.version
         self._keys = {row.key: row for row in view.keys}
         self._spent = {row.key: RateWindow.unpack(row.spent) for row in view.keys if row.spent}
         self.stops = Stops(view.keys)
         self._changed: set[str] = set()
         self._lines: Counter[str] = Counter()
-        self._of_key: dict[str, list[str]] = {}  # the lines that wait for it
-        self._open: dict[str, None] = {}  # those keys, without the ones that have no room until a holder leaves
+        self._of_key: dict[str, list[str]] = {}  # wait lists by key
+        self._open: dict[str, None] = {}  # those keys, except ones that are full until a holder leaves
         self._held: dict[str, set[str]] = {}
-        self._pending: dict[str, set[str]] = {}  # by key: who was let in under a rate, and is not known to have started
+        self._pending: dict[str, set[str]] = {}  # by key: jobs admitted under a rate, with start unconfirmed
         self._inside: dict[str, KeySpec] = {}
         self.plain: dict[str, LimitedRow] = {}
-        """Those whose notes need not be read at their ends: they count for no rate, and take no limit key over."""
+        """Jobs whose entries need no read when they end: they count for no rate, and take over no limit key."""
         self._of_queue: dict[str, set[str]] = {}  # the admitted jobs
         self._windows: defaultdict[str, Window] = defaultdict(Window)  # by queue
-        self._rests: dict[str, None] = {}  # the lines of queues that give nothing away
+        self._rests: dict[str, None] = {}  # the wait lists of inactive queues
         self._queue_shares: dict[str, FairShares] = {}
         self._key_shares: dict[str, FairShares] = {}
         self._claims = Reservations()
@@ -112,23 +112,23 @@ class Admission:
         self._unplanned: list[Admitted] = []
         self._slots: Mapping[str, int] = {}
         self._later_ms: int | None = None
-        self._retried: set[str] = set()  # admitted jobs that were found in a line: their ends may be lost news
+        self._retried: set[str] = set()  # admitted jobs found in a wait list: their ends may have been missed
         self.overcounts = True
-        """Lines may be shorter than `lengths` says: see `join` and `seen`."""
+        """True if wait lists may be shorter than `lengths` says: see `join` and `seen`."""
         for line, jobs in sorted(view.lines.items()):
             self._meet(line, 0, jobs)
         for row in view.let_in:
             about = about_of(row.about)
             self._enter(row.id, about, row.place, place_of(about, 0))
 
-    # What the store is asked for, and told
+    # Store reads and writes
 
     def wants(self, now_ms: int, slots: Mapping[str, int]) -> list[tuple[str, int]]:
-        """Lines to look into, and how many of their first jobs; slots: by queue, of all nodes, 0 of a paused one."""
+        """Return the wait lists to read, with job counts. `slots` is the cluster's total by queue, 0 if paused."""
         self._slots, self._unplanned = slots, []
         served = [(line, BATCH) for line in self._rests if self._serves(line[len(RESTS):])]
         wanted = dict(self._key_turns(now_ms))
-        for line in self._claims.lines.values():  # out of turn: those whose turn it is may be waiting for this one
+        for line in self._claims.lines.values():  # out of turn: the next jobs may be blocked by this reservation
             if line in self._lines and self._room(key_of_line(line) or "", now_ms) > 0:
                 wanted.setdefault(line, 1)
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None and self._later_ms <= now_ms:
@@ -144,12 +144,12 @@ class Admission:
 
     @property
     def resting(self) -> bool:
-        """Jobs wait until somebody serves their queue."""
+        """True if jobs wait for their queue to become active."""
         return bool(self._rests) or any(shares.waiting and not self._slots_of(queue)
                                         for queue, shares in self._queue_shares.items())
 
     def idle(self) -> list[str]:
-        """Jobs that hold keys which others wait for, and begin nowhere: their queues give nothing away."""
+        """Return the jobs of inactive queues that hold keys which other jobs wait for."""
         return sorted(job_id for queue, job_ids in self._of_queue.items() if not self._serves(queue)
                       for job_id in job_ids
                       if any(key in self._of_key and job_id in self._held.get(key, ())
@@ -161,14 +161,14 @@ class Admission:
                 for queue, window in self._windows.items() if (jobs := window.excess(self._slots_of(queue), now_ms))]
 
     def spent(self) -> dict[str, bytes]:
-        """What is to be kept beside the keys since this was asked last."""
+        """Return the encoded rate windows that changed since the last call, to be stored."""
         changed, self._changed = self._changed, set()
         return {key: self._spent[key].pack() for key in sorted(changed)}
 
     def next_ms(self, now_ms: int) -> int | None:
-        """When to look again though there are no news; None: not for their time."""
+        """Return the time at which a round is due even without changes, or None."""
         spent = [self._spent[key].next_ms(now_ms) for key in self._open
-                 if key in self._spent and self._rate_room(key, now_ms) <= 1]  # the last one may be kept for somebody
+                 if key in self._spent and self._rate_room(key, now_ms) <= 1]  # the last start may be reserved
         stopped = [stop.until_ms or 0 for stop in self.stops.all] if self._of_key else []
         checks = [window.check_ms or 0 for window in self._windows.values()]
         instants = [instant for instant in (*spent, *stopped, *checks) if instant > now_ms]
@@ -181,13 +181,13 @@ class Admission:
     # Decisions
 
     def join(self, new: Joined) -> None:
-        """New jobs stand in a line. They may be counted already: `seen` puts that right."""
+        """Count new jobs into a wait list. `seen` corrects any double counting."""
         self._meet(new.line, new.place, new.jobs)
 
     def seen(self, line: str, asked: int, found: int) -> None:
-        """So many jobs were found in a line, of which so many were asked for.
+        """Correct a wait list's length after a read that asked for `asked` jobs and got `found`.
 
-        A job that ends in a line is counted there until this is told, for no news say where it stood.
+        A job that ends while waiting stays counted until then, because the change feed does not name its list.
         """
         if found == 0:
             self._drop(line)
@@ -195,13 +195,13 @@ class Admission:
             self._lines[line] = found
 
     def heard(self, row: LimitedRow, state: JobState, due_ms: int, now_ms: int) -> AdmissionStep | None:
-        """What becomes of a job that holds its keys, and of which there is news; None: nothing.
+        """Return the step for an admitted job whose state has changed, or None if it keeps its keys.
 
         Args:
-            row: the job as the store has it now.
-            state: what it became: DELAYED, or it was over.
-            due_ms: for DELAYED: when it may begin.
-            now_ms: the store's clock.
+            row: The job's current row.
+            state: Its new state: DELAYED or a final one.
+            due_ms: Its due time, if DELAYED.
+            now_ms: The store's clock.
         """
         if state is JobState.DELAYED and self._keeps(row, due_ms - now_ms):
             return None
@@ -219,32 +219,32 @@ class Admission:
         return self._to_front(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
 
     def _keeps(self, row: LimitedRow, pause_ms: int) -> bool:
-        """Whether a job keeps its keys during a pause. One that is over may have been followed by another by now."""
+        """Return whether a job keeps its keys during a delay. An elapsed delay may have been followed by another."""
         wanted = any(key in self._of_key or self._successors.of(key) for key in about_of(row.about).keys)
         return pause_ms <= 0 or (pause_ms < _KEEPS_MS and row.place == FREE and not wanted)
 
     def started(self, row: LimitedRow, now_ms: int) -> AdmissionStep | None:
-        """Its node has seen it run: for its rates it started no later than now."""
+        """Count a start that a node has reported against the job's rate limits, as of now."""
         if not row.place & PENDING:
             return None
         self._count(row, now_ms)
         return AdmissionStep(row, LET_IN, row.place & ~PENDING | USED)
 
     def taken_over(self, rows: Iterable[LimitedRow]) -> None:
-        """The store has these so: successors that are none any more hold their keys."""
+        """Record as key holders the jobs that the store no longer shows as successors."""
         for row in rows:
             if row.place != SUCCESSOR and (key := self._successors.remove(row.id)) is not None:
                 self._held.setdefault(key, set()).add(row.id)
 
     def promote(self, rows: Mapping[str, LimitedRow], now_ms: int) -> list[AdmissionStep]:
-        """The oldest successors get the room that their keys have: no node has handed it over."""
+        """Give the oldest successors any free key capacity that no node has handed over."""
         steps = [AdmissionStep(rows[job_id], LET_IN, FREE) for key in self._successors.keys if not self._has_rate(key)
                  for job_id in islice(self._successors.of(key), max(0, self._room(key, now_ms))) if job_id in rows]
         self.taken_over(step.row._replace(place=step.place) for step in steps)
         return steps
 
     def plan(self, survey: Survey, decide: Callable[[Survey], Plan]) -> Plan:
-        """What `decide` makes of a survey; but the successors that were let in last go to the holders of their keys."""
+        """Plan with `decide`, but route newly admitted successors to the pools that hold their keys."""
         let_in, self._unplanned = self._unplanned, []
         for queue, window in self._windows.items():
             window.backlog = survey.ready.get(queue, 0) - len(window.jobs)
@@ -257,7 +257,7 @@ class Admission:
         return self._whereabouts.plan(survey, let_in, lacking, decide)
 
     def ended_in_line(self, job_id: str) -> None:
-        """A job that held no keys is over."""
+        """Record the end of a job that held no keys."""
         self._claims.drop(job_id)
         self.overcounts = True
 
@@ -267,53 +267,53 @@ class Admission:
         return ticket and AdmissionStep(LimitedRow(job_id, LET_IN, FREE, b""), GONE, ticket=ticket)
 
     def recount(self, lengths: Mapping[str, int]) -> None:
-        """The store has so many in each line. Where it has more, news of them are on their way."""
+        """Lower the wait list lengths to the store's. Jobs beyond ours are still to come in the change feed."""
         self.overcounts = False
         for line, jobs in list(self._lines.items()):
             self.seen(line, jobs, lengths.get(line, 0))
 
     @property
     def lengths(self) -> Mapping[str, int]:
-        """How many jobs each line is taken to have."""
+        """The estimated length of each wait list."""
         return self._lines
 
     @property
     def keyed(self) -> bool:
-        """Jobs wait for a key."""
+        """True if any job waits for a key."""
         return bool(self._of_key)
 
     @property
     def keys(self) -> Collection[KeyRow]:
-        """As they were read."""
+        """The key rows, as read from the store."""
         return self._keys.values()
 
     @property
     def claimants(self) -> tuple[str, ...]:
-        """The jobs that keys are kept for."""
+        """The jobs that have reservations."""
         return tuple(self._claims.lines)
 
     @property
     def empty(self) -> bool:
-        """Nobody waits, and nobody was let in."""
+        """True if no job is waiting or admitted."""
         return not self._inside and not self._lines and not self.serial.ids
 
     @property
     def lines(self) -> int:
-        """How many lines are taken to have jobs."""
+        """The estimated number of non-empty wait lists."""
         return len(self._lines)
 
     @property
     def inside(self) -> Collection[str]:
-        """The jobs that were let in."""
+        """The admitted jobs."""
         return self._inside.keys()
 
     @property
     def successors(self) -> tuple[str, ...]:
-        """Those of them that are not known to hold their keys."""
+        """The admitted jobs that are not known to hold their keys."""
         return tuple(self._successors.ids)
 
     def stand_back(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
-        """A job that is ready, in a queue that gives nothing away, lets others have its keys."""
+        """Release the keys of a ready job whose queue is inactive."""
         self._take_back(row, now_ms)
         return self._line_up(row, RESTS + about_of(row.about).queue, 0)
 
@@ -325,7 +325,7 @@ class Admission:
         return self._line_up(row, line_of(about, None), place)
 
     def throttled(self, row: LimitedRow, until_ms: int) -> list[str]:
-        """A job was told to come later: nobody needs to try before. Returns who was let in for its keys."""
+        """Block a throttled job's keys until `until_ms`, and return the jobs admitted for those keys."""
         keys = about_of(row.about).keys
         for key in keys:
             spent = self._spent.setdefault(key, RateWindow())
@@ -334,33 +334,33 @@ class Admission:
         return [job_id for key in keys for job_id in (*self._held.get(key, ()), *self._successors.of(key))]
 
     def stopped(self, now_ms: int) -> set[str]:
-        """For `stop`: who holds a key that an operator has stopped, and successors that his numbers allow no more."""
+        """Return the jobs to `stop`: holders of stopped keys, and successors that the limits no longer allow."""
         keys = [key for key in self._held if self.stops.of(key, now_ms)] if self.stops.all else []
         unfit = [key for key in self._successors.keys if not self._successors_max(key, now_ms)]
         return {*(job_id for key in keys for job_id in self._held[key]),
                 *(job_id for key in unfit for job_id in self._successors.of(key))}
 
     def stop(self, row: LimitedRow, now_ms: int, *, ready: bool) -> AdmissionStep:
-        """A job whose key has to wait goes back into its line; if a node has it, it has no leave to start any more."""
+        """Return a ready job of a blocked key to its wait list. If a node has the job, revoke its start permit."""
         if not ready:
             return AdmissionStep(row, LET_IN, without_leave(row.place))
         self._take_back(row, now_ms)
         return self._to_front(row, now_ms)
 
     def admit(self, rows: Iterable[LimitedRow], now_ms: int, begun: Collection[str] = ()) -> list[AdmissionStep]:
-        """Decide on the first jobs of a line, in their order; begun: due jobs that go before others of their lines."""
+        """Decide in order on a wait list's first jobs. Due jobs in `begun` go to the head of their next list."""
         steps: list[AdmissionStep] = []
         for row in rows:
             if row.line == GATE_LATER and row.place > now_ms:
                 self._later_ms = row.place
                 break
-            if row.id in self._inside:  # it was retried, and the news of its end are yet to be heard
+            if row.id in self._inside:  # it was retried before its end was processed
                 self._retried.add(row.id)
                 continue
             if not self._fits_window(row, now_ms):
                 break
             step = self._look(row, now_ms, had_turn=row.line != GATE_LATER, begun=row.id in begun)
-            if step.line == row.line:  # it has no room, and so have those behind it
+            if step.line == row.line:  # no capacity for it, nor for those behind it
                 break
             steps.append(step)
         else:
@@ -393,7 +393,7 @@ class Admission:
         return self._window_room(about.queue, now_ms) > 0
 
     def _look(self, row: LimitedRow, now_ms: int, *, had_turn: bool = False, begun: bool = False) -> AdmissionStep:
-        """Let the job in, or into the line that it has to wait in."""
+        """Admit the job, or move it to the wait list where it belongs."""
         about = about_of(row.about)
         if about.serial and self.serial.first_of(about.serial) != row.id:
             return self._await_turn(row, about.serial, row.place if row.line == GATE_LATER else now_ms)
@@ -403,7 +403,7 @@ class Admission:
         if about.keys and not self._serves(about.queue):
             self._claims.drop(row.id)
             return self._line_up(row, RESTS + about.queue, place)
-        if stopped := self.stops.first(about.keys, now_ms):  # that may last: nothing is kept for it meanwhile
+        if stopped := self.stops.first(about.keys, now_ms):  # a stop may last long, so reserve nothing
             self._claims.drop(row.id)
             line = line_of(about, stopped)
             return AdmissionStep(row, line, row.place) if line == row.line else self._line_up(row, line, place)
@@ -436,10 +436,10 @@ class Admission:
         return AdmissionStep(row, LET_IN, flags, due_ms=asked_ms_of(row.place) if in_turn else 0)
 
     def _claim(self, row: LimitedRow, about: KeySpec, line: str, timed: Collection[str]) -> None:
-        """A job lacks a key, and goes to that one's line. If it had its turn at another, its keys are kept for it.
+        """Reserve the keys of a job that had its turn at one key but must now wait for another.
 
-        Not so at its first key, where each begins. While it waits for a time, by the `timed` keys, only these and its
-        other rates are kept. Both would hold up others for nothing.
+        A turn at its first key, where every job begins, does not count. While it waits for a time (the `timed` keys),
+        only those and its other rate-limited keys are reserved. Reserving more would delay others needlessly.
         """
         key = key_of_line(row.line)
         if row.id in self._claims or (key is not None and key != about.keys[0]):
@@ -448,11 +448,11 @@ class Admission:
             self._claims.make(row.id, keys, row.place, line)
 
     def _serves(self, queue: str) -> bool:
-        """Whether jobs of a queue begin anywhere; where no node tells of slots, all wait for the first one."""
+        """Return whether a queue is active. Until some node reports slots, all queues count as active."""
         return not self._slots or self._slots.get(queue, 0) > 0
 
     def _room(self, key: str, now_ms: int) -> int:
-        """How many more may begin under a key."""
+        """Return how many more jobs may start under a key."""
         limit, room = limit_of(self._keys, key), self._rate_room(key, now_ms)
         return room if limit.running is None else min(room, limit.running - len(self._held.get(key, ())))
 
@@ -460,30 +460,30 @@ class Admission:
         return limit_of(self._keys, key).rate is not None
 
     def _successors_max(self, key: str, now_ms: int) -> int:
-        """None under a rate, nor where one job runs, for these keep their order; none while too many run."""
+        """Return a key's maximum successors: 0 while over its limit, and, to keep order, for a rate or limit of 1."""
         running = limit_of(self._keys, key).running or 0
         fits = running > 1 and not self._has_rate(key) and self._rate_room(key, now_ms) > 0
         return running if self._has_nodes and fits and self._room(key, now_ms) >= 0 else 0
 
     def _room_to_follow(self, key: str, now_ms: int) -> int:
-        """How many more successors a key may get. None while it is kept for somebody: it would never be free."""
+        """Return how many more successors a key may get: 0 while it is reserved, or it would never become free."""
         if not self._successors.wanted(key) or self._claims.any_of(key) or self._rate_room(key, now_ms) <= 0:
             return 0
         return max(0, self._successors.room(key))
 
     def _time(self, row: LimitedRow, state: JobState, now_ms: int) -> None:
-        """A job gives its key back: how many successors that should have."""
+        """Adjust a key's target number of successors when a job releases it."""
         key = key_to_hand_over(row.about)
         if key is None or key not in self._of_key:
             return
-        if row.place & ASKS:  # it has waited in vain
+        if row.place & ASKS:  # it waited on a node without getting the key
             self._successors.want(key, 0)
             return
         most = limit_of(self._keys, key).running if self._successors.wanted(key) else self._successors_max(key, now_ms)
         self._successors.ended(row.id, key, most or 0 if state is JobState.COMPLETED else 0, now_ms)
 
     def _rate_room(self, key: str, now_ms: int) -> int:
-        """The same by its rate, by what it was told, and by a stop."""
+        """Return how many more starts a key's rate limit, throttling and stops allow."""
         if self.stops.all and self.stops.of(key, now_ms):
             return 0
         limit, spent = limit_of(self._keys, key), self._spent.get(key)
@@ -491,7 +491,10 @@ class Admission:
         return BATCH if room is None else room - len(self._pending.get(key, ()))
 
     def _key_turns(self, now_ms: int) -> Iterator[tuple[str, int]]:
-        """Whose jobs come next under each key that has room. Those without a tenant are as one tenant."""
+        """Yield the next wait lists and job counts for keys with capacity.
+
+        Jobs without a tenant count as one tenant.
+        """
         keys, jobs = list(self._open), 0
         for at, key in enumerate(keys):
             if jobs >= ROUND_MAX:  # the next round begins with the others
@@ -504,14 +507,14 @@ class Admission:
                 turns = self._key_shares[key].turns(self._lines, room)
                 jobs += turns.total()
                 yield from turns.items()
-            elif room > 0:  # the first of a line may be of a queue that rests, and there may be many
+            elif room > 0:  # many jobs at the head may belong to an inactive queue
                 jobs += min(room, BATCH, self._lines[lines[0]])
                 yield lines[0], BATCH if self._rests else room
             elif self._rate_room(key, now_ms) > 0 and not self._successors.wanted(key):
                 del self._open[key]
 
     def _turns(self, now_ms: int) -> list[tuple[str, int]]:
-        """Whose jobs come next in each queue with tenants."""
+        """Return the next wait lists and job counts for each queue with tenants."""
         return [turn for queue, shares in self._queue_shares.items()
                 for turn in shares.turns(self._lines, self._window_room(queue, now_ms)).items()]
 
@@ -521,10 +524,10 @@ class Admission:
     def _slots_of(self, queue: str) -> int:
         return self._slots.get(queue, _SLOTS)
 
-    # What is known
+    # Bookkeeping
 
     def _to_front(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
-        """It was let in, and could not start: it has waited long enough."""
+        """Return an admitted job that could not start to the head of its wait list."""
         about = about_of(row.about)
         if about.serial and not about.keys:
             return self._await_turn(row, about.serial, now_ms)
@@ -537,7 +540,7 @@ class Admission:
         return AdmissionStep(row, line, place)
 
     def _meet(self, line: str, place: int, jobs: int) -> None:
-        """So many join a line, the first at this place."""
+        """Count `jobs` jobs into a wait list, the first at position `place`."""
         if jobs <= 0:
             return
         if line == GATE_LATER:
@@ -549,7 +552,7 @@ class Admission:
         self._lines[line] += jobs
 
     def _begin(self, line: str) -> None:
-        """A line that was empty is so no more."""
+        """Register a wait list that is no longer empty."""
         if line.startswith(TENANT):
             self._queue_shares.setdefault(queue_of_line(line), FairShares()).begins(line)
         elif line.startswith(RESTS):
@@ -560,7 +563,7 @@ class Admission:
             self._key_shares.setdefault(key, FairShares()).begins(line)
 
     def _drop(self, line: str) -> None:
-        """A line is empty."""
+        """Forget an empty wait list."""
         if self._lines.pop(line, None) is None:
             return
         self._rests.pop(line, None)
@@ -577,7 +580,7 @@ class Admission:
                 self._successors.want(key, 0)
 
     def _out_of(self, row: LimitedRow, *, let_in: bool = False) -> None:
-        """The job leaves its line. That is a turn of its tenant in its queue; under a key, if it gets the key."""
+        """Count a job out of its wait list, and charge its tenant a turn (in a key's list, only if admitted)."""
         line, key = row.line, key_of_line(row.line)
         if line.startswith(TENANT) or (let_in and key in self._key_shares):
             shares = self._queue_shares[queue_of_line(line)] if key is None else self._key_shares[key]
@@ -589,9 +592,9 @@ class Admission:
             self._lines[line] -= 1
 
     def _enter(self, job_id: str, about: KeySpec, flags: int, place: int | None) -> None:
-        """Count a job as admitted; place: its position in its tenant's line, None if it comes from another one.
+        """Count a job as admitted. `place` is its position in its tenant's wait list; None if it was in another.
 
-        Those whom a key lets in are not in the window: else they could use up all turns of a queue.
+        Jobs admitted from a key's list are outside the window, or they could use up all turns of a queue.
         """
         self._inside[job_id] = about
         self._of_queue.setdefault(about.queue, set()).add(job_id)
@@ -606,7 +609,7 @@ class Admission:
                 self._pending.setdefault(key, set()).add(job_id)
 
     def _count(self, row: LimitedRow, now_ms: int) -> None:
-        """If the job has started under a rate, it has by now."""
+        """Count a job's pending start against its rate limits, as of now."""
         for key in about_of(row.about).keys if row.place & PENDING else ():
             limit = limit_of(self._keys, key)
             if _discard(self._pending, key, row.id) and limit.rate is not None:
@@ -614,13 +617,13 @@ class Admission:
                 self._changed.add(key)
 
     def _take_back(self, row: LimitedRow, now_ms: int) -> None:
-        """A job that is ready gives its keys back. It has not started, unless a node had it."""
+        """Release a ready job's keys. It counts as started only if a node took its permit."""
         if row.place & USED and not row.place & UNTOUCHED:
             self._count(row, now_ms)
         self._leave(row)
 
     def _leave(self, row: LimitedRow) -> None:
-        """The job has its keys no more."""
+        """Remove a job from the admitted ones, and release its keys."""
         about = self._inside.pop(row.id, None)
         if about is None:
             return
@@ -643,7 +646,7 @@ class Admission:
 
 
 def _discard(sets: dict[str, set[str]], name: str, job_id: str) -> bool:
-    """Take a job out of a set, and leave no empty one; whether it was in it."""
+    """Remove a job from a set, delete the set if it is empty, and return whether the job was in it."""
     found = sets.get(name)
     if found is None or job_id not in found:
         return False

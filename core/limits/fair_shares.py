@@ -1,4 +1,4 @@
-"""Whose turn it is among lines that share something: a queue's slots, or a key's room."""
+"""Weighted fair queuing among wait lists that share a queue's slots or a key's capacity."""
 
 from __future__ import annotations
 
@@ -11,32 +11,32 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 FIRST_TURNS: Final = 20
-"""Turns at once for a line whose weight is not known yet, at most: it may be a small one."""
+"""Maximum turns at once for a wait list whose weight is still unknown, and may be small."""
 
 
 class FairShares:
-    """The next turn is always that of the line which had the least for its weight."""
+    """A scheduler that gives the next turn to the wait list served least for its weight."""
 
     def __init__(self) -> None:
-        """Nobody had anything yet."""
+        """Start with no turns taken."""
         self._had: dict[str, float] = {}
         self._weights: dict[str, float] = {}
-        self._now = 0.0  # what the line had whose turn was last
-        self._order: list[tuple[float, str]] = []  # the lines with jobs, by what they had
+        self._now = 0.0  # virtual time: the usage of the list served last
+        self._order: list[tuple[float, str]] = []  # non-empty lists, sorted by usage
 
     @property
     def waiting(self) -> bool:
-        """Whether any line has jobs."""
+        """True if any wait list has jobs."""
         return bool(self._order)
 
     def begins(self, line: str) -> None:
-        """The line was empty until now: who had nothing to do gains nothing by it."""
+        """Activate a wait list that was empty. It earns no credit for its idle time."""
         self.ends(line)
         self._had[line] = max(self._had.get(line, 0.0), self._now)
         insort(self._order, (self._had[line], line))
 
     def ends(self, line: str) -> bool:
-        """Give a line no more turns, and return whether it had jobs."""
+        """Deactivate a wait list, and return whether it was active."""
         entry = self._had.get(line, 0.0), line
         at = bisect_left(self._order, entry)
         found = self._order[at : at + 1] == [entry]
@@ -45,7 +45,7 @@ class FairShares:
         return found
 
     def had_turn(self, line: str, weight: float) -> None:
-        """One of its jobs had its turn."""
+        """Charge a wait list for one turn."""
         had, waits = self._had.get(line, 0.0), self.ends(line)
         self._now = max(self._now, had)
         self._had[line], self._weights[line] = had + 1 / weight, weight
@@ -53,7 +53,7 @@ class FairShares:
             insort(self._order, (self._had[line], line))
 
     def turns(self, lengths: Mapping[str, int], room: int) -> Counter[str]:
-        """Return how many of the next `room` turns each line with jobs has."""
+        """Return how many of the next `room` turns each active wait list gets."""
         waiting = self._order[: max(0, room)]  # sorted, and so a heap
         found: Counter[str] = Counter()
         while room > 0 and waiting:

@@ -1,7 +1,7 @@
-"""A pool's part in `prefetch.py`: when a job that holds a key completes, one that waits there for it starts at once.
+"""Key handover within a pool: when a key's holder completes, a successor (`prefetch.py`) starts at once.
 
-The store hears of that before it hears of any further end of this pool. Until then the job that has completed holds the
-key for its successor: so the leader, who knows nothing of it yet, gives the key to nobody else.
+The handover is stored before any further outcome of the pool. Until then the completed job holds the key for its
+successor, so the leader, which does not know yet, gives the key to no other job.
 """
 
 from __future__ import annotations
@@ -14,18 +14,18 @@ if TYPE_CHECKING:
     from callboard.core.records import Held, Token
 
 PATIENCE_S: Final = 2.0
-"""For so long a successor waits on its node, and takes the room of another job there. Then it goes back to its line."""
+"""Maximum time for which a successor waits on a node, using its capacity, before returning to its wait list."""
 
 
 class Handover(NamedTuple):
-    """A key went from a run that has completed to another one."""
+    """The transfer of a key from a completed run to another run."""
 
     giver: Held
     taker: Held
 
 
 def chains_of(handovers: Iterable[Handover]) -> list[tuple[Held, ...]]:
-    """The runs through whose hands each key went; the last one has it. The store takes a chain whole, or not."""
+    """Link handovers into chains of runs, each ending at the key's holder. The store applies a chain atomically."""
     by_last: dict[Token, tuple[Held, ...]] = {}
     for giver, taker in handovers:
         by_last[taker.token] = (*by_last.pop(giver.token, (giver,)), taker)
@@ -33,40 +33,40 @@ def chains_of(handovers: Iterable[Handover]) -> list[tuple[Held, ...]]:
 
 
 class PoolKeys:
-    """Who in a pool holds a key that may be handed over, and who waits for one."""
+    """A pool's holders of transferable keys, and the successors that wait for them."""
 
     def __init__(self) -> None:
-        """Nobody."""
+        """Start without jobs."""
         self._holders: dict[Token, str] = {}
-        self._successors: dict[Token, tuple[str, float]] = {}  # their keys, and since when; the oldest first
+        self._successors: dict[Token, tuple[str, float]] = {}  # key and start of the wait; oldest first
 
     @property
     def successors(self) -> Iterable[Token]:
-        """Those that wait."""
+        """The waiting successors."""
         return self._successors.keys()
 
     def __len__(self) -> int:
-        """How many wait."""
+        """Return how many successors wait."""
         return len(self._successors)
 
     def __contains__(self, token: object) -> bool:
-        """Whether a run is a successor that waits."""
+        """Return whether a run is a waiting successor."""
         return token in self._successors
 
     def holds(self, token: Token, key: str) -> None:
-        """A run has its key."""
+        """Record that a run holds its key."""
         self._holders[token] = key
 
     def follows(self, token: Token, key: str, now_s: float) -> None:
-        """A run is a successor, or is so still."""
+        """Record a run as a successor, unless it already is one."""
         self._successors.setdefault(token, (key, now_s))
 
     def waits_no_more(self, token: Token) -> None:
-        """A run starts by the store's word, or goes back."""
+        """Forget a successor that got its key from the store, or is being released."""
         self._successors.pop(token, None)
 
     def completed(self, token: Token) -> Token | None:
-        """The successor that holds the key of this run from now on; None: there is none."""
+        """Pass a completed run's key to a successor, and return that successor, if any."""
         key = self._holders.pop(token, None)
         if key is None:
             return None
@@ -77,14 +77,14 @@ class PoolKeys:
         return taker
 
     def overdue(self, now_s: float) -> list[Token]:
-        """Successors that have waited long enough, and are none from now on."""
+        """Remove and return the successors that have waited too long."""
         tokens = [token for token, (_, since_s) in self._successors.items() if now_s - since_s >= PATIENCE_S]
         for token in tokens:
             del self._successors[token]
         return tokens
 
     def keep(self, held: Container[Token]) -> None:
-        """Forget the holders that the pool has no more."""
+        """Forget the holders that are no longer in the pool."""
         self._holders = {token: key for token, key in self._holders.items() if token in held}
 
 
@@ -105,7 +105,7 @@ class PoolTurns:
         return token in self._followers
 
     def add(self, run: Held, key: str, follows: str, now_s: float) -> None:
-        """Note a run of a serial key; `follows` is its predecessor's id, or empty if it has the turn."""
+        """Record a run of a serial key; `follows` is its predecessor's id, or empty if it has the turn."""
         self._runs[run.token] = key, run.id
         if follows:
             self._followers[run.token] = (key, follows), now_s

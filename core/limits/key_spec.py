@@ -1,4 +1,4 @@
-"""What a job says of its keys and its tenant: checked, and as the bytes that stores keep beside it."""
+"""A job's limit keys and tenant: validation, and the encoding that is stored with the job."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 KEYS_MAX: Final = 10
-"""Keys of one job."""
+"""Maximum keys per job."""
 KEY_MAX: Final = 100
-"""Characters of a key, and of a tenant's name."""
+"""Maximum length of a key or tenant name, in characters."""
 WEIGHT_MAX: Final = 1_000.0
 _ABOUT_MAX_BYTES: Final = 8_192
 HOW_TO_LIMIT: Final = ('give the job a key, limit="api", and set its rate or concurrency with `callboard limit --key '
@@ -28,14 +28,15 @@ _RATE: Final = (r"(?i)\s*\d+(?:\.\d+)?\s*(?:/|per\b)\s*(?:\d+\s*)?"
 
 @dataclass(frozen=True, slots=True)
 class Tenant:
-    """Whom a job is for. Tenants of one queue get equal shares of it, or shares by their weights.
+    """The customer or account that a job belongs to. Tenants share a queue in proportion to their weights.
 
     Args:
-        name: 1 to 100 printable characters.
-        weight: 0.001 to 1,000; a tenant of weight 3 gets three times as much as one of weight 1.
+        name: The tenant's name, 1 to 100 printable characters.
+        weight: Its relative share, from 0.001 to 1,000; 1 by default. A tenant of weight 3 gets three times as many
+            turns as one of weight 1.
 
     Raises:
-        InvalidArgument: Raised when a value is of the wrong type or out of range.
+        InvalidArgument: A value is of the wrong type or out of range.
     """
 
     name: str
@@ -51,15 +52,16 @@ class Tenant:
 
 
 class KeySpec(NamedTuple):
-    """What decides when a job is let in.
+    """The properties of a job that determine its admission.
 
     Attributes:
-        keys: it needs room under all of them.
-        tenant: whose it is; None: nobody's.
-        priority: higher first, within its line.
-        may_wait: on a node, for its key, and be put off there: it is not at_most_once. Older programs don't say so.
-        serial: its serial key; empty: none.
-        follows: only in the note of an admitted follower: the id of the job before it.
+        keys: Its limit keys. It needs capacity under all of them.
+        tenant: Its tenant, if any.
+        priority: Its priority within a wait list, highest first.
+        may_wait: It is not at_most_once, so it may wait for its key on a node and be deferred there. Older producers
+            don't set this.
+        serial: Its serial key, or empty.
+        follows: Its predecessor's id; set only in the entry of an admitted follower.
     """
 
     queue: str
@@ -72,7 +74,7 @@ class KeySpec(NamedTuple):
 
 
 def keys_of(value: object) -> tuple[str, ...] | None:
-    """Keys, one or a list of strings, each once; None where there are none. Raises InvalidArgument."""
+    """Validate a key or list of keys, and return the distinct ones, or None. Raises InvalidArgument."""
     many: Sequence[object] = [value] if isinstance(value, str) else cast("Sequence[object]", value)
     if not isinstance(many, (list, tuple)) or len(many) > KEYS_MAX:
         raise InvalidArgument(f"limit must be a key, or a list of at most {KEYS_MAX}, not {quoted(value)}: "
@@ -89,14 +91,14 @@ def looks_like_rate(key: str) -> bool:
 
 
 def tenant_of(value: object) -> Tenant:
-    """A tenant, by its name or whole. Raises InvalidArgument."""
-    if isinstance(value, (list, tuple)):  # as it was encoded
-        return Tenant(*value)  # pyright: ignore[reportUnknownArgumentType]  # it checks them
+    """Convert a name or `Tenant` to a `Tenant`. Raises InvalidArgument."""
+    if isinstance(value, (list, tuple)):  # the encoded form
+        return Tenant(*value)  # pyright: ignore[reportUnknownArgumentType]  # Tenant validates them
     return value if isinstance(value, Tenant) else Tenant(text(value, "tenant", KEY_MAX))
 
 
 def pack_about(about: KeySpec) -> bytes:
-    """As bytes."""
+    """Encode a key spec."""
     tenant = about.tenant and [about.tenant.name, float(about.tenant.weight)]
     more = [about.may_wait, about.serial, about.follows] if about.serial else [True] if about.may_wait else []
     return encode([about.queue, list(about.keys), tenant, about.priority, *more], max_bytes=_ABOUT_MAX_BYTES,
@@ -104,7 +106,7 @@ def pack_about(about: KeySpec) -> bytes:
 
 
 def unpack_about(data: bytes) -> KeySpec:
-    """From bytes. Raises CodecError when they are none of ours."""
+    """Decode a key spec. Raises CodecError if it is malformed."""
     found: Any = decode(data, max_bytes=_ABOUT_MAX_BYTES)
     try:
         match found:

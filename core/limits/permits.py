@@ -1,7 +1,7 @@
-"""What a job that was let in may do: flags in the place of its note, which the leader and nodes write.
+"""Start permits: flags in the position field of an admitted job's entry, written by the leader and by nodes.
 
-Under a rate, to be let in is leave for one start. It counts from then on, for however long the job waits for a slot,
-and for one more period from when the leader knows that it has started. So no period has more starts than the rate.
+Under a rate limit, admission permits one start. It counts against the rate for as long as the job waits for a slot, and
+for one more period after the leader learns of the start. So no period has more starts than the rate.
 """
 
 from __future__ import annotations
@@ -10,30 +10,31 @@ from enum import Enum
 from typing import Final
 
 FREE: Final = 0
-"""None of its keys has a rate: it starts as often as it comes to a node."""
+"""None of the job's keys has a rate limit, so it may start whenever it reaches a node."""
 PENDING: Final = 1
-"""It has a share of each of its keys' rates, and is not known to have started."""
+"""The job counts against its keys' rate limits, and its start is unconfirmed."""
 USED: Final = 2
-"""No further run may start: a node has taken the leave, or its keys were told to wait."""
+"""No further run may start: a node has taken the permit, or the job's keys are blocked."""
 ASKS: Final = 4
-"""It came to a node again, and did not start: it is to be let in anew, before others."""
+"""The job reached a node again and did not start. It must be readmitted, ahead of others."""
 UNTOUCHED: Final = 8
-"""With USED: a stop took the leave, and no node had. While the job is ready, it has cost its rates nothing."""
+"""With USED: a stop revoked the permit before any node took it. While ready, the job has used none of its rate."""
 _FOLLOWS: Final = 16
 SUCCESSOR: Final = USED | _FOLLOWS
-"""All flags of a job that does not hold its key yet (`prefetch.py`); with any others it does.
+"""The exact flags of a job that does not hold its key yet (`prefetch.py`); with any other value it does.
 
-To a version that knows no successors it holds its key and has no leave: that one lets fewer in, and puts it off."""
+A version without successors reads this as a holder without a permit, so it admits fewer jobs and defers this one.
+"""
 GAVE: Final = 32
-"""With USED: it has completed, and its successor has its key."""
+"""With USED: the job has completed and passed its key to a successor."""
 AGAIN_S: Final = 1.0
-"""For so long a job that ASKS is put off. The leader takes it back into its line meanwhile, or it is so again."""
+"""Delay of a job flagged ASKS. Unless the leader returns it to its wait list meanwhile, it is deferred again."""
 PAUSE_MIN_S: Final = 0.05
-"""Of a job that asks to run again: the leader needs the time to give its keys to others."""
+"""Minimum delay of a job that asks to run again, so that the leader can give its keys to others."""
 
 
 class Start(Enum):
-    """What a node does with a job that was let in."""
+    """A node's action for an admitted job."""
 
     NOW = "it starts"
     TAKE = "it starts if the node can take its leave"
@@ -42,9 +43,9 @@ class Start(Enum):
 
 
 def start_of(flags: int, *, once: bool) -> Start:
-    """Return what a node does with a job whose note has these flags.
+    """Return a node's action for a job with these flags.
 
-    What is at_most_once and comes again has never started: its leave is as good as new, unless a stop has taken it.
+    An at_most_once job that arrives again has never started, so its permit is valid unless a stop revoked it.
     """
     if flags == SUCCESSOR:
         return Start.FOLLOW
@@ -54,10 +55,10 @@ def start_of(flags: int, *, once: bool) -> Start:
 
 
 def without_leave(flags: int) -> int:
-    """The flags of a job that may not start any more, nor wait on its node."""
+    """Return the flags with the permit revoked: the job may neither start nor wait on its node."""
     return flags & ~_FOLLOWS | USED
 
 
 def uses_key(flags: int) -> bool:
-    """Whether a job that was let in is among those that its key lets run."""
+    """Return whether an admitted job counts against its key's concurrency limit."""
     return flags != SUCCESSOR and not flags & GAVE

@@ -1,8 +1,8 @@
-"""Successors: jobs that are let in before their key has room, and wait for it on a node.
+"""Prefetching under a key: successors are jobs admitted before their key has capacity, which wait on a node.
 
-From a job's end through the leader to the next one's start lie nine calls of the store. A successor saves them all: it
-takes the key over on its node (`handover.py`). That pays only where jobs are brief, and only there is its wait short.
-So a key gets one successor more for each job that was brief, up to its number, and loses half for one that was not.
+Passing a key from one job to the next through the leader takes nine store calls. A successor avoids them by taking the
+key over on its node (`handover.py`). That pays off, and the wait is short, only for short jobs. So a key gains one
+successor per short job, up to its concurrency limit, and loses half of them after a long job.
 """
 
 from __future__ import annotations
@@ -16,49 +16,49 @@ if TYPE_CHECKING:
     from collections.abc import Collection
 
 BRIEF_MS: Final = 1_000
-"""From when a job is let in until its end is heard, with its wait as a successor."""
+"""Bound of a short job, from admission until its end is processed, including its wait as a successor."""
 SUCCESSORS_MAX: Final = 1_000
-"""Of all keys: the leader reads their notes in each round."""
+"""Maximum successors across all keys. The leader reads their entries in every round."""
 
 
 @lru_cache(maxsize=4096)
 def key_to_hand_over(gate: bytes) -> str | None:
-    """The key that a job may take over, and hand on; None: it has none or several, or must not be put off."""
+    """Return the key that a job may take over and pass on; None unless it has exactly one and may be deferred."""
     about = about_of(gate)
     return about.keys[0] if about.may_wait and len(about.keys) == 1 else None
 
 
 class KeyPrefetch:
-    """Of one leader. Who is one, the store knows too; how many a key should have, a new leader finds out again."""
+    """One leader's successors. The store has them too; a new leader relearns each key's target number."""
 
     def __init__(self) -> None:
-        """No key has any."""
+        """Start without successors."""
         self._keys: dict[str, str] = {}  # by job
-        self._of_key: dict[str, dict[str, None]] = {}  # in the order in which they were let in
+        self._of_key: dict[str, dict[str, None]] = {}  # in order of admission
         self._wanted: dict[str, int] = {}
         self._since_ms: dict[str, int] = {}
 
     @property
     def ids(self) -> Collection[str]:
-        """Of all keys."""
+        """The successors of all keys."""
         return self._keys.keys()
 
     @property
     def keys(self) -> Collection[str]:
-        """Those that have some."""
+        """The keys that have successors."""
         return self._of_key.keys()
 
     def of(self, key: str) -> Collection[str]:
-        """A key's, the oldest first."""
+        """Return a key's successors, oldest first."""
         return self._of_key.get(key, {}).keys()
 
     def add(self, job_id: str, key: str) -> None:
-        """A job is one."""
+        """Add a successor."""
         self._keys[job_id] = key
         self._of_key.setdefault(key, {})[job_id] = None
 
     def remove(self, job_id: str) -> str | None:
-        """A job is none any more; the key that it waited for, if it was one."""
+        """Remove a successor and return its key; None if the job was not a successor."""
         key = self._keys.pop(job_id, None)
         if key is not None:
             del self._of_key[key][job_id]
@@ -67,31 +67,31 @@ class KeyPrefetch:
         return key
 
     def wanted(self, key: str) -> int:
-        """How many a key should have."""
+        """Return a key's target number of successors."""
         return self._wanted.get(key, 0)
 
     def room(self, key: str) -> int:
-        """How many more it may get."""
+        """Return how many more successors a key may get."""
         return min(self.wanted(key) - len(self.of(key)), SUCCESSORS_MAX - len(self._keys))
 
     def let_in(self, job_id: str, now_ms: int) -> None:
-        """A job that may hand its key over was let in, as a successor or not."""
+        """Record the admission time of a job whose key is transferable, whether or not it is a successor."""
         self._since_ms[job_id] = now_ms
 
     def ended(self, job_id: str, key: str, most: int, now_ms: int) -> None:
-        """A job's run is over; if it was brief, its key may have one successor more, up to `most`."""
+        """Raise the key's target by one, up to `most`, if the finished run was short; otherwise halve it."""
         if job_id not in self._since_ms:
             return
         wanted, brief = self.wanted(key), now_ms - self._since_ms[job_id] < BRIEF_MS
         self.want(key, wanted + (wanted < most) if brief else wanted // 2)
 
     def left(self, job_id: str) -> None:
-        """A job that was let in is so no more."""
+        """Forget a job that is no longer admitted."""
         self.remove(job_id)
         self._since_ms.pop(job_id, None)
 
     def want(self, key: str, jobs: int) -> None:
-        """A key should have so many."""
+        """Set a key's target number of successors."""
         if jobs:
             self._wanted[key] = jobs
         else:

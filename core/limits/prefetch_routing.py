@@ -1,8 +1,8 @@
-"""Where successors are sent: to the pools whose jobs hold their key, and have none behind them yet.
+"""Routing of successors to the pools where a holder of their key has no successor yet.
 
-The usual plan would send them to the emptiest pools, which are just the others. A plan names no jobs, but the store
-gives the first ready ones first. So the leader can tell where those go that it has just let in. That is a guess:
-where it is wrong, a successor gets its key from the leader, as quickly as any other job.
+The usual plan would choose the least loaded pools, which are the wrong ones. A plan names no jobs, but the store
+assigns ready jobs in order, so the leader can predict where newly admitted ones go. If the prediction is wrong, the
+successor gets its key from the leader, as fast as any other job.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ if TYPE_CHECKING:
 Pool = tuple[SessionId, str]
 
 _LEVEL_MAX: Final = 2
-"""Jobs for each slot, one running and its successor. More would keep a key on a node that has no slots for it."""
+"""Maximum jobs per slot: one running and its successor. More would tie a key to a node without slots for it."""
 
 
 class Admitted(NamedTuple):
     """A job that has just become ready.
 
     Attributes:
-        place: that it had in its line.
-        follows: the key that it is a successor for; None: it is none.
-        in_batch: it is one of several jobs of a serial key, which have to go to one pool.
+        place: Its former position in its wait list.
+        follows: The key for which it is a successor, if any.
+        in_batch: It is one of several jobs of a serial key, which must go to one pool.
     """
 
     id: str
@@ -42,24 +42,24 @@ class Admitted(NamedTuple):
 
 
 class PrefetchRouting:
-    """Of one leader, in memory only."""
+    """One leader's in-memory record of the pool that each admitted job probably went to."""
 
     def __init__(self) -> None:
-        """Nothing is known."""
+        """Start without jobs."""
         self._pools: dict[str, Pool] = {}
 
     def left(self, job_id: str) -> None:
-        """A job that was let in is so no more."""
+        """Forget a job that is no longer admitted."""
         self._pools.pop(job_id, None)
 
     def lacking(self, holders: Iterable[str], successors: Iterable[str]) -> Counter[Pool]:
-        """By pool, how many of a key's holders have no successor there."""
+        """Return by pool how many of a key's holders have no successor there."""
         have, follow = (Counter(self._pools[one] for one in ids if one in self._pools) for ids in (holders, successors))
         return have - follow
 
     def plan(self, survey: Survey, let_in: Sequence[Admitted], lacking: Mapping[str, Counter[Pool]],
              decide: Callable[[Survey], Plan]) -> Plan:
-        """What `decide` makes of a survey, but successors go where they are lacking, by key."""
+        """Plan with `decide`, but send each key's successors to the pools that lack them."""
         by_queue: dict[str, list[Admitted]] = {}
         for one in sorted(let_in, key=attrgetter("place")):
             by_queue.setdefault(one.queue, []).append(one)
@@ -77,7 +77,7 @@ class PrefetchRouting:
 
     def _deal(self, usual: Sequence[Pool], older: int, jobs: Sequence[Admitted],
               wished: Mapping[str, Pool]) -> list[Pool]:
-        """The pool of each ready job of a queue, as far as there is room; so many were ready before these."""
+        """Return a pool for each ready job of a queue, while capacity lasts; `older` jobs precede these."""
         pools, rest = list(usual[:older]), iter(usual[older:])
         for one in jobs if len(pools) == older else ():
             if (pool := wished.get(one.id) or next(rest, None)) is None:
@@ -99,13 +99,13 @@ def spare_room(survey: Survey, let_in: Iterable[Admitted]) -> dict[str, int]:
 
 def _wishes(survey: Survey, jobs: Sequence[Admitted],
             lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
-    """None while a job is to run alone: the usual plan knows which nodes are kept free for it."""
+    """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
     if survey.isolated or any(view.isolating for view in survey.sessions):
         return
     views = {(view.session, pool.report.name): pool for view in survey.sessions if not view.draining
              for pool in view.pools}
     room = {pool: min(view.report.capacity, _LEVEL_MAX * view.report.slots) - view.held for pool, view in views.items()}
-    # All batches of a queue go to one pool, for the store gives the jobs of several keys mixed.
+    # All batches of a queue go to one pool, because the store interleaves the jobs of different keys.
     for queue, batches in groupby((one for one in jobs if one.in_batch), attrgetter("queue")):
         free = {pool: view.report.capacity - view.held for pool, view in views.items()
                 if any(queue == name for name, _ in view.report.queues)}

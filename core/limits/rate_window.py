@@ -1,7 +1,7 @@
-"""How many jobs of a key began lately: never more than its rate within any stretch of that length.
+"""A sliding window of a key's starts, which keeps every period within the rate limit.
 
-A period is cut into slices, and each job counts for a whole slice longer than the period: so it is never too many, and
-at a steady pace a hundredth too few.
+The period is divided into slices, and each start counts for one slice longer than the period. So the rate is never
+exceeded, and a steady load gets 1% less.
 """
 
 from __future__ import annotations
@@ -19,20 +19,20 @@ _MAX_BYTES: Final = 8_192
 
 
 class RateWindow:
-    """Of one key.
+    """One key's recent starts.
 
     Attributes:
-        until_ms: nothing of it begins before: a job was told to come later.
+        until_ms: The time until which the key is throttled, so that no job starts.
     """
 
     def __init__(self, until_ms: int = 0, slices: dict[int, int] | None = None, length_ms: int = 0) -> None:
-        """`slices` of `length_ms` each, by their number since 1970."""
+        """Initialise from start counts in `slices`, which last `length_ms` each and are numbered from 1970."""
         self.until_ms = until_ms
         self._slices = slices or {}
         self._length_ms = length_ms
 
     def room(self, limit: KeyLimit | None, now_ms: int) -> int | None:
-        """How many may begin now; None: any number."""
+        """Return how many jobs may start now; None if unlimited."""
         if now_ms < self.until_ms:
             return 0
         if limit is None or limit.rate is None:
@@ -41,21 +41,21 @@ class RateWindow:
         return max(0, limit.rate - sum(self._slices.values()))
 
     def spend(self, limit: KeyLimit | None, now_ms: int) -> None:
-        """One begins."""
+        """Count one start."""
         if limit is not None and limit.rate is not None:
             self._clean(limit, now_ms)
             number = now_ms // self._length_ms
             self._slices[number] = self._slices.get(number, 0) + 1
 
     def next_ms(self, now_ms: int) -> int:
-        """When there may be room again."""
+        """Return the earliest time at which capacity may return."""
         if now_ms < self.until_ms or not self._slices:
             return max(self.until_ms, now_ms)
         return (min(self._slices) + SLICES + 1) * self._length_ms
 
     def _clean(self, limit: KeyLimit, now_ms: int) -> None:
-        length_ms = max(1, -(-round(limit.per_s * 1000) // SLICES))  # up: the slices must cover the period
-        if length_ms != self._length_ms:  # another period: what began counts from now on
+        length_ms = max(1, -(-round(limit.per_s * 1000) // SLICES))  # round up, to cover the period
+        if length_ms != self._length_ms:  # the period changed: count earlier starts from now
             began = sum(self._slices.values())
             self._length_ms = length_ms
             self._slices = {now_ms // length_ms: began} if began else {}
@@ -63,13 +63,13 @@ class RateWindow:
         self._slices = {number: jobs for number, jobs in self._slices.items() if number >= first}
 
     def pack(self) -> bytes:
-        """As bytes."""
+        """Encode the window."""
         slices = [part for one in self._slices.items() for part in one]
         return encode([self.until_ms, self._length_ms, slices], max_bytes=_MAX_BYTES, what="what a key has spent")
 
     @classmethod
     def unpack(cls, data: bytes) -> RateWindow:
-        """From bytes; nothing was spent where they are none of ours."""
+        """Decode a window. Malformed data gives an empty one."""
         try:
             found: Any = decode(data, max_bytes=_MAX_BYTES) if data else None
         except CodecError:

@@ -1,7 +1,7 @@
-"""Room that is kept for a job with several keys: else all who need only one of them overtake it for ever.
+"""Capacity reserved for jobs with several keys, which jobs that need only one would otherwise starve.
 
-A key keeps one place, for the job that came first of those who ask. That binds only jobs that came later: so the one
-that came first of all waits for nobody's claim, and no two wait for each other.
+A key reserves one unit, for the oldest job that asks. A reservation blocks only younger jobs, so the oldest job is
+never blocked and there is no deadlock.
 """
 
 from __future__ import annotations
@@ -18,29 +18,29 @@ class _Reservation(NamedTuple):
 
 
 class Reservations:
-    """Of one leader, in memory only: a job that has lost its claim makes it again."""
+    """One leader's reservations, in memory only: a job that loses its reservation makes it again."""
 
     def __init__(self) -> None:
-        """Nothing is kept."""
+        """Start without reservations."""
         self._by_key: dict[str, _Reservation] = {}
         self._keys: dict[str, set[str]] = {}  # by job
         self._lines: dict[str, str] = {}
 
     def __contains__(self, job_id: str) -> bool:
-        """Whether a key is kept for this job."""
+        """Return whether the job has a reservation."""
         return job_id in self._keys
 
     def any_of(self, key: str) -> bool:
-        """Whether a key is kept for anybody."""
+        """Return whether the key is reserved for any job."""
         return key in self._by_key
 
     def kept(self, key: str, place: int) -> int:
-        """How much of a key's room is not for a job that has this place in its line."""
+        """Return how much of a key's capacity is withheld from a job at this position."""
         claim = self._by_key.get(key)
         return int(claim is not None and claim.place < place)
 
     def make(self, job_id: str, keys: Iterable[str], place: int, line: str) -> None:
-        """Keep these keys for a job that waits in this line, unless they are kept for one who came before it."""
+        """Reserve keys for a job in the wait list `line`, except those reserved for an older job."""
         for key in keys:
             before = self._by_key.get(key)
             if before is None or place < before.place:
@@ -52,14 +52,14 @@ class Reservations:
             self._lines[job_id] = line
 
     def drop(self, job_id: str) -> None:
-        """Nothing is kept for it any more."""
+        """Drop a job's reservations."""
         for key in self._keys.pop(job_id, ()):
             del self._by_key[key]
         self._lines.pop(job_id, None)
 
     @property
     def lines(self) -> dict[str, str]:
-        """By job that has a claim: where it waits."""
+        """The wait list of each job that has a reservation."""
         return self._lines
 
     def _lose(self, job_id: str, key: str) -> None:

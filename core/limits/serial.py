@@ -1,8 +1,9 @@
 """Serial keys at the leader: which job of a key has the turn, and how many are sent ahead with it.
 
-A job gets a ticket when it leaves its key's wait list, and keeps it until its end is heard. The turn belongs to the
-first ticket whose job has not ended. Brief jobs are admitted in batches: each follower starts on its node when the
-store has confirmed that the one before it completed there (`handover.py`). Otherwise it returns to the wait list.
+A job gets a ticket when it leaves its key's wait list, and keeps it until the leader processes its end. The turn
+belongs to the first ticket whose job has not ended. Short jobs are admitted in batches: each follower starts on its
+node when the store has confirmed that its predecessor completed there (`handover.py`). Otherwise it returns to the wait
+list.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ if TYPE_CHECKING:
 
 BATCH_MAX: Final = 200
 BATCH_MS: Final = 500
-"""The next batch of a key is sized to take about so long at most."""
+"""Target for the maximum duration of a key's batch."""
 KEYS_MAX: Final = 1_000
-"""Keys whose turn is given in one round."""
+"""Maximum keys whose turn is given in one round."""
 
 
 @dataclass(slots=True)
@@ -46,7 +47,7 @@ class SerialKeys:
         self._keys: dict[str, str] = {}  # by job
         self._waiting: dict[str, int] = {}  # keys whose wait lists have jobs, with the size of their next batch
         self._open: dict[str, None] = {}  # those of them where a job may get the turn
-        self._later: list[str] = []  # and those that wait for news
+        self._later: list[str] = []  # and those that wait for the change feed
         self._batches: dict[str, _Batch] = {}
         self.spare: Mapping[str, int] = {}
         """By queue, how many followers one pool can hold without keeping a slot idle."""
@@ -61,7 +62,7 @@ class SerialKeys:
 
     @property
     def has_more(self) -> bool:
-        """Whether keys are left for the next round."""
+        """True if keys are left for the next round."""
         return bool(self._open)
 
     def number_of(self, job_id: str, key: str) -> int | None:
@@ -69,7 +70,7 @@ class SerialKeys:
         return self._tickets.get(key, {}).get(job_id)
 
     def first_of(self, key: str) -> str | None:
-        """Return the job that has a key's turn, as far as ends were heard."""
+        """Return the job that has a key's turn, according to the ends processed so far."""
         return next(iter(self._tickets.get(key, ())), None)
 
     def left_in_batch(self, key: str) -> int:
@@ -77,12 +78,12 @@ class SerialKeys:
         return len(self._batches[key].left) if key in self._batches else 0
 
     def joined(self, key: str) -> None:
-        """Note that jobs have joined a key's wait list."""
+        """Record that jobs have joined a key's wait list."""
         self._waiting.setdefault(key, 1)
         self._open[key] = None
 
     def emptied(self, key: str) -> None:
-        """Note that a key's wait list is empty."""
+        """Record that a key's wait list is empty."""
         self._waiting.pop(key, None)
         self._open.pop(key, None)
 
@@ -109,7 +110,7 @@ class SerialKeys:
         earlier = iter(list(self._tickets.get(key, ())))
         for row in rows:
             if row.id in admitted or (row.id in self._keys and row.place >= NO_TICKET):
-                self._later.append(key)  # it has the id of a purged job, whose end is yet to be heard
+                self._later.append(key)  # it reuses the id of a purged job, whose end is not processed yet
                 break
             # Tickets are served in their order, and before any job that has none.
             if next(earlier, None) != (row.id if row.id in self._keys else None):
@@ -120,14 +121,14 @@ class SerialKeys:
         return batch
 
     def _may_follow(self, first: LimitedRow, row: LimitedRow, followers: int) -> bool:
-        """Only jobs that need nothing else, and that are assigned together, form a batch."""
+        """Return whether a job may join the batch: both need nothing else, and are assigned together."""
         head, about = about_of(first.about), about_of(row.about)
         return (about.may_wait and not (about.keys or about.tenant or head.keys or head.tenant)
                 and (about.queue, about.priority) == (head.queue, head.priority)
                 and followers <= self.spare.get(about.queue, 0))
 
     def _issue(self, key: str, row: LimitedRow) -> int:
-        """The number is near the time of the push, so that a follower which returns still shows its age."""
+        """Issue a ticket numbered near the push time, so that a returning follower still shows its age."""
         tickets = self._tickets.setdefault(key, {})
         self._keys[row.id] = key
         return tickets.setdefault(row.id, max(row.place - NO_TICKET, next(reversed(tickets.values()), 0) + 1))
@@ -148,7 +149,7 @@ class SerialKeys:
         self._waiting[key] = max(1, min(batch.completed * (1 + (batch.completed == batch.jobs)), in_time, BATCH_MAX))
 
     def left(self, job_id: str, key: str) -> None:
-        """Note that a job is no longer admitted."""
+        """Record that a job is no longer admitted."""
         self.reopen(key)
         if (batch := self._batches.get(key)) is None:
             return

@@ -1,4 +1,4 @@
-"""Which stop holds a key, and what people are told of it. `core/kv/stops.py` keeps them."""
+"""Lookup and description of key stops. `core/kv/stops.py` stores them."""
 
 from __future__ import annotations
 
@@ -16,34 +16,34 @@ if TYPE_CHECKING:
 
 
 class Stops:
-    """Those of some keys and families.
+    """The stops of a set of keys and key prefixes.
 
     Attributes:
-        all: also those whose time is over.
+        all: Every stop, including expired ones.
     """
 
     def __init__(self, keys: Iterable[KeyRow]) -> None:
-        """As the store has them."""
+        """Index the stops in these key rows."""
         self.all = [row.stop for row in keys if row.stop is not None]
         self._own = {stop.key: [stop] for stop in self.all if not stop.key.endswith("*")}
         self._families = [stop for stop in self.all if stop.key.endswith("*")]
 
     def last(self, key: str) -> KeyStop | None:
-        """Of a key's own and those of its families, the one that ends last, or did."""
+        """Return the stop of the key or its prefixes that ends last, even if it has expired."""
         stops = [*self._own.get(key, ()), *(stop for stop in self._families if stop.covers(key))]
         return max(stops, key=ends_ms, default=None)
 
     def of(self, key: str, now_ms: int) -> KeyStop | None:
-        """The same, if it holds."""
+        """Return the key's active stop, if any."""
         stop = self.last(key)
         return stop if stop is not None and stop.holds(now_ms) else None
 
     def first(self, keys: Iterable[str], now_ms: int) -> str | None:
-        """The first of a job's keys that is stopped."""
+        """Return the first of these keys that is stopped."""
         return next((key for key in keys if self.of(key, now_ms)), None) if self.all else None
 
     def any_over(self, now_ms: int) -> bool:
-        """Whether one is kept whose time is over."""
+        """Return whether any stored stop has expired."""
         return not all(stop.holds(now_ms) for stop in self.all)
 
 
@@ -53,7 +53,7 @@ def ends_ms(stop: KeyStop) -> float:
 
 
 def told_stop(stop: KeyStop, now_ms: int) -> str:
-    """What follows "key NAME is": until when, by whom and why."""
+    """Describe a stop's end, author and reason, in words that follow "key NAME is"."""
     if stop.until_ms is None:
         end = "until further notice"
     elif stop.holds(now_ms):

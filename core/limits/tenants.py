@@ -13,12 +13,12 @@ if TYPE_CHECKING:
     from callboard.core.limits.waiter_counts import Names
 
 TENANTS_MAX: Final = 20
-"""Tenants that are listed: those with the most jobs. The others follow as one, without a name."""
+"""Maximum tenants listed, those with the most jobs. The rest are summed in one unnamed row."""
 PARTS_MAX: Final = 10
 
 
 class Part(NamedTuple):
-    """A tenant's jobs that wait for one thing: for a key or family, or else for their turn in a queue."""
+    """A tenant's jobs that wait for one thing: a key, a key prefix, or their turn in a queue."""
 
     key: str
     queue: str
@@ -34,8 +34,8 @@ class TenantWait(NamedTuple):
     """A tenant's waiting jobs.
 
     Attributes:
-        name: empty for the sum of all tenants that are not listed.
-        parts: the largest ones, largest first.
+        name: The tenant's name; empty for the sum of all unlisted tenants.
+        parts: The largest parts, in descending order.
     """
 
     name: str

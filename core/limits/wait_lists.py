@@ -1,9 +1,8 @@
-"""The lines in which jobs wait to be let in: their names, and where a job that is pushed stands.
+"""The wait lists of jobs that await admission: their names, and the position of a new job.
 
-A line is that of a key, of a tenant in a queue, of a tenant under a key, of a serial key, of a queue that gives
-nothing away, or of those that wait for their time.
-The store puts a new job into its line at once, and tells the leader how many joined which: a hundred thousand jobs
-are a few hundred pieces of news, so nobody waits behind them.
+There is a list per key, tenant in a queue, tenant under a key, serial key and inactive queue, and one for delayed jobs.
+The store puts a new job into its list at once, and reports only counts per list to the leader. A hundred thousand jobs
+thus make a few hundred change feed entries, and delay no others.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 KEY, TENANT, RESTS = f"{FOR_GATE}key ", f"{FOR_GATE}tenant ", f"{FOR_GATE}rests "
-"""How the names of lines begin; what follows is a key; a queue, a space and a tenant; a queue."""
+"""Wait list prefixes, followed respectively by a key; a queue, a space and a tenant; a queue."""
 SHARE: Final = f"{FOR_GATE}share "
-"""Of a tenant under a key; what follows is the key's length, a space, the key and the tenant: both may have spaces."""
+"""Prefix for a tenant under a key. The key's length, a space, the key and the tenant follow: both may have spaces."""
 _PRIORITY_MS: Final = 1 << 44
-"""More than any instant; and no place is beyond 2^53, as Redis has to keep it."""
+"""Larger than any timestamp, yet small enough to keep positions within 2^53, as Redis requires."""
 SERIAL: Final = f"{FOR_GATE}serial "
-"""Followed by a serial key."""
+"""Prefix for a serial key, which follows it."""
 NO_TICKET: Final = _PRIORITY_MS
-"""Added to the time at which a job joins a serial key's line. Followers that return stand before it, by ticket."""
+"""Offset of the time at which a job joins a serial key's list. Returning followers sort before it, by ticket."""
 
 
 @lru_cache(maxsize=4096)
 def about_of(gate: bytes) -> KeySpec:
-    """What a job says; what can't be read says nothing, and holds up nobody."""
+    """Decode a job's key spec. An unreadable one counts as empty, so that it blocks no other job."""
     try:
         return unpack_about(gate)
     except CodecError:
@@ -56,7 +55,7 @@ def serial_of_line(line: str) -> str | None:
 
 
 def is_of_tenant(gate: bytes | None, tenant: str) -> bool:
-    """Whether a job was pushed for the tenant of this name."""
+    """Return whether a job belongs to the named tenant."""
     return gate is not None and _tenant_in(gate) == tenant
 
 
@@ -67,14 +66,14 @@ def _tenant_in(gate: bytes) -> str | None:
 
 
 def line_of(about: KeySpec, key: str | None) -> str:
-    """The line in which it waits for a key, or for its tenant's turn."""
+    """Return the list in which a job waits for a key or, without one, for its tenant's turn."""
     if key is not None:
         return KEY + key if about.tenant is None else f"{SHARE}{len(key)} {key}{about.tenant.name}"
     return f"{TENANT}{about.queue} {about.tenant.name if about.tenant else ''}"
 
 
 def key_of_line(line: str) -> str | None:
-    """The key that a line is for, if it is one's."""
+    """Return the key that a wait list belongs to, if any."""
     if line.startswith(SHARE):
         length, _, rest = line[len(SHARE):].partition(" ")
         return rest[: int(length)] if length.isdecimal() else rest
@@ -82,7 +81,7 @@ def key_of_line(line: str) -> str | None:
 
 
 def tenant_of_line(line: str) -> str | None:
-    """The tenant that a line is for, if it is one's."""
+    """Return the tenant whose wait list in a queue this is, if it is one."""
     return line[len(TENANT):].partition(" ")[2] if line.startswith(TENANT) else None
 
 
@@ -93,32 +92,32 @@ def tenant_under_key(line: str) -> str | None:
 
 
 def queue_of_line(line: str) -> str:
-    """The queue of a tenant's line."""
+    """Return the queue of a tenant's wait list."""
     return line[len(TENANT):].partition(" ")[0]
 
 
 def resting_queue(line: str) -> str | None:
-    """The queue that a line waits for: it is paused, or no node serves it."""
+    """Return the paused or unserved queue that a wait list belongs to, if any."""
     return line.removeprefix(RESTS) if line.startswith(RESTS) else None
 
 
 def place_of(about: KeySpec, asked_ms: int) -> int:
-    """A job's place in its line, the lowest first: by priority, then by when it asked."""
+    """Return a job's position in its wait list, lowest first: by priority, then by arrival time."""
     return (PRIORITY_MAX - about.priority) * _PRIORITY_MS + asked_ms
 
 
 def asked_ms_of(place: int) -> int:
-    """When the job at this place asked; 0: it was let in, and stands in front now."""
+    """Return the arrival time in a position; 0 for a job that was admitted and returned to the head."""
     return place % _PRIORITY_MS
 
 
 @lru_cache(maxsize=4096)
 def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
-    """Where a new job stands: its line, and its place behind the store's clock.
+    """Return a new job's wait list, and its position as an offset from the store's clock.
 
     Args:
-        gate: what it says of its keys and its tenant, as `NewJob` has it.
-        delay_ms: until it may begin.
+        gate: The encoded key spec, as in `NewJob`.
+        delay_ms: The delay until the job may start.
     """
     about = about_of(gate)
     if about.serial and delay_ms <= 0:
@@ -129,10 +128,10 @@ def first_line(gate: bytes, delay_ms: int) -> tuple[str, int]:
 
 
 class Joined(NamedTuple):
-    """News of a line: so many new jobs stand in it.
+    """A change feed entry that counts the jobs which joined a wait list.
 
     Attributes:
-        place: the lowest of theirs.
+        place: The lowest of their positions.
     """
 
     jobs: int
@@ -140,12 +139,12 @@ class Joined(NamedTuple):
     line: str
 
     def pack(self) -> bytes:
-        """As bytes, which the stores' scripts make, too."""
+        """Encode the entry. The stores' scripts produce the same format."""
         return f"{self.jobs} {self.place} {self.line}".encode()
 
 
 def joined(places: Iterable[tuple[str, int]]) -> list[Joined]:
-    """The news of these lines and places."""
+    """Summarise (wait list, position) pairs as change feed entries."""
     found: dict[str, Joined] = {}
     for line, place in places:
         before = found.get(line)
@@ -155,7 +154,7 @@ def joined(places: Iterable[tuple[str, int]]) -> list[Joined]:
 
 
 def unpack_joined(data: bytes | None) -> Joined | None:
-    """From bytes; None where they are none of ours."""
+    """Decode a `Joined` entry; None if it is malformed."""
     jobs, _, rest = (data or b"").decode("utf-8", "replace").partition(" ")
     place, _, line = rest.partition(" ")
     return Joined(int(jobs), int(place), line) if jobs.isdecimal() and place.isdecimal() and line else None

@@ -1,4 +1,4 @@
-"""What a job that must be let in waits for, in a sentence."""
+"""The reasons why jobs wait for admission, as codes and as sentences."""
 
 from __future__ import annotations
 
@@ -20,33 +20,33 @@ if TYPE_CHECKING:
 
 
 class HoldReason(StrEnum):
-    """What jobs wait for."""
+    """The reason why jobs wait for a key."""
 
     STOPPED = "stopped"
-    """Somebody stopped their key."""
+    """An operator stopped the key."""
     SHUT = "shut"
-    """Their key's numbers are 0: none will ever start."""
+    """The key's limit is 0, so no job can start."""
     THROTTLED = "throttled"
-    """A job of their key was told to come later."""
+    """A job has throttled the key."""
     LIMIT = "limit"
-    """As many run, or began lately, as their key lets."""
+    """The key is at its concurrency or rate limit."""
 
 
 class Keys:
-    """What is known of keys at one time."""
+    """A snapshot of the keys' state."""
 
     def __init__(self, rows: Iterable[KeyRow], now_ms: int) -> None:
-        """`now_ms`: the store's clock."""
+        """Index the rows; `now_ms` is the store's clock."""
         self.rows = {row.key: row for row in rows}
         self.stops = Stops(self.rows.values())
         self.now_ms = now_ms
 
     def throttled_until_ms(self, key: str) -> int:
-        """Nothing begins under it before that, as a job of it was told; 0: none was."""
+        """Return the time until which a key is throttled; 0 if it never was."""
         return RateWindow.unpack(self.rows[key].spent).until_ms if key in self.rows else 0
 
     def why(self, key: str) -> HoldReason:
-        """Why jobs wait for a key."""
+        """Return the reason why jobs wait for a key."""
         limit = limit_of(self.rows, key)
         if self.stops.last(key) is not None:
             return HoldReason.STOPPED
@@ -56,14 +56,15 @@ class Keys:
 
 
 class WaitingJob(NamedTuple):
-    """Where a job waits to be let in.
+    """The situation of a job that awaits admission.
 
     Attributes:
-        line, place: the job's.
-        keys: those that have numbers or a stop, or have spent some.
-        ahead: who is before it in its line, as far as was counted.
-        own: the job's keys, where they are known.
-        turn: the job that has the turn of its serial key; empty: none.
+        line: Its wait list.
+        place: Its position there.
+        keys: The keys that have a limit, a stop or a rate window.
+        ahead: The number of jobs before it, as far as they were counted.
+        own: The job's keys, if known.
+        turn: The job that has the turn of its serial key, or empty.
     """
 
     line: str
@@ -75,7 +76,7 @@ class WaitingJob(NamedTuple):
 
 
 def told_limit(limit: KeyLimit | None) -> str:
-    """Such as `3 at once, 100 in 60 s`."""
+    """Describe a limit, such as `3 at once, 100 in 60 s`."""
     if limit is None:
         return "one at a time"
     parts = [] if limit.running is None else [f"{limit.running:,} at once"]
@@ -91,7 +92,7 @@ def told_turn(key: str, holder: str) -> str:
 
 
 def told_in_line(where: WaitingJob, now_ms: int) -> tuple[str, str]:
-    """A word for scripts, and the sentence."""
+    """Return why a job waits, as a code for scripts and a sentence."""
     if serial_of_line(where.line) is not None:
         return _told_unstopped(where, now_ms)
     stops, key = Stops(where.keys), key_of_line(where.line)

@@ -1,4 +1,4 @@
-"""The lines in which jobs wait for keys, put together: as few rows for 100,000 keys of a family as for ten."""
+"""Counts of jobs that wait for keys, grouped by key prefix so that 100,000 keys take as few rows as ten."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ if TYPE_CHECKING:
     from callboard.core.records import KeyRow
 
 CROWDS_MAX: Final = 50
-"""The largest. The others are there as one, without a name."""
+"""Maximum groups listed, the largest ones. The rest are summed in one unnamed group."""
 LINES_MAX: Final = 5
-"""Lines that a crowd names; the longest."""
+"""Maximum wait lists named per group, the longest ones."""
 
 
 class WaiterGroup(NamedTuple):
-    """Who waits for a key, or for the keys of a family.
+    """The jobs that wait for a key, or for the keys with one prefix.
 
     Attributes:
-        keys: how many keys they wait for.
-        lines: the longest, each with its jobs.
+        keys: The number of keys that they wait for.
+        lines: The longest wait lists, with their lengths.
     """
 
     name: str
@@ -33,16 +33,16 @@ class WaiterGroup(NamedTuple):
 
 
 class Names:
-    """Under which name a key is listed."""
+    """A mapping from keys to the group names under which they are listed."""
 
     def __init__(self, keys: Iterable[KeyRow], own: str = "") -> None:
-        """`keys`: those that have numbers or a stop count. `own`: one more name that is listed by itself."""
+        """Give a group to each of `keys` that has a limit or a stop, and to `own`."""
         self.given = {row.key for row in keys if row.limit is not None or row.stop is not None} | ({own} - {""})
         self._families = sorted((name for name in self.given if name.endswith("*") and name != "*"), key=len,
                                 reverse=True)
 
     def of(self, key: str) -> str:
-        """Its own, if an operator named it; else its family's: the longest that he named, or what its colon says."""
+        """Return the key if it is configured, else its longest configured prefix, else its prefix up to a colon."""
         if key in self.given:
             return key
         head, colon, _ = key.partition(":")
@@ -50,7 +50,7 @@ class Names:
 
 
 def crowds_of(lengths: Mapping[str, int], names: Names) -> tuple[WaiterGroup, ...]:
-    """Those of these lines that are for a key; the largest crowd first."""
+    """Group the wait lists that belong to keys, largest group first."""
     named: dict[str, list[str]] = {}
     for line in lengths:
         if (key := key_of_line(line)) is not None:

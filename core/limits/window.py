@@ -1,7 +1,7 @@
 """The admission window of a queue with tenants: how many of their jobs are admitted and not finished.
 
-A tenant who comes new waits behind the window, and a narrow one costs the leader a round for every few jobs. So it is
-as wide as what the queue finishes in a moment. If jobs then turn slow, the excess returns to the tenants' wait lists.
+A new tenant waits behind the whole window, but a narrow window costs the leader a round for every few jobs. So it holds
+as many jobs as the queue finishes in `WINDOW_MS`. If jobs then slow down, the excess returns to the wait lists.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ from collections import deque
 from typing import Final
 
 AHEAD: Final = 2
-"""Jobs for each slot, at least."""
+"""Minimum window size, in jobs per slot."""
 WINDOW_MS: Final = 200
 WINDOW_MAX: Final = 1_000
 STUCK_MS: Final = 1_000
-"""For so long the window may hold more jobs than its size, before they are taken back."""
+"""Time for which the window may be overfull before the excess is taken back."""
 NARROW_MS: Final = 5_000
 
 
@@ -24,12 +24,12 @@ class Window:
     def __init__(self) -> None:
         """Start at the smallest size."""
         self.jobs: dict[str, int] = {}
-        """The position that each had in its wait list, by id, in the order of their admission."""
+        """Each job's former position in its wait list, by id, in order of admission."""
         self.check_ms: int | None = None
-        """When the excess is taken back; None: there is none."""
+        """The time at which the excess is taken back; None if there is none."""
         self.backlog = 0
-        """How many other jobs were ready in the queue when it was last surveyed, at least."""
-        self._in_turn = 0  # admitted so since the backlog last had its share
+        """A lower bound of the other jobs that were ready in the queue at the last survey."""
+        self._in_turn = 0  # jobs that kept their rank since the backlog last had its share
         self._last: str | None = None  # the job that went behind the backlog
         self._ends_ms: deque[int] = deque(maxlen=WINDOW_MAX)
         self._narrow_until_ms = 0
