@@ -161,7 +161,7 @@ class Broadcasts:
         try:
             message = decode_message(envelope.body)
         except CodecError:
-            self._refuse("no message of ours")
+            self._refuse("not a callboard message")
             return
         self._serve(envelope, message)
 
@@ -197,7 +197,7 @@ class Broadcasts:
         try:
             self._emit("order.given", **order_event(order_of(nudge.given), nudge.given.by, nudge.given.count))
         except QueueError:  # CodecError, InvalidArgument
-            self._refuse("no order of ours")
+            self._refuse("not a valid admin command")
 
     # Requests
 

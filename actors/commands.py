@@ -196,10 +196,10 @@ def _act_long(store: JobStore, message: Message, told: Told | None, sleep: Sleep
             return _retry_these(store, message)
         case RetryAllFailed(queue, until_ms):
             done = store.retry_all_failed(queue, until_ms=until_ms, told=told)
-            kept = f"{done.kept:,} stay on the list: another job holds their unique key"
+            kept = f"{done.kept:,} remain failed: another job holds their unique key"
             return Done(done.jobs, kept if done.kept else "")
         case _:
-            raise InvalidArgument(f"{type(message).__name__} is no long order")
+            raise InvalidArgument(f"{type(message).__name__} is not a bulk admin command")
 
 
 def _set(store: JobStore, message: Message) -> Done:
@@ -237,7 +237,7 @@ def _act_on_entry(store: JobStore, message: Message) -> Done:
             store.set_schedule_paused(_entry(store, name).name, paused=paused)
             return Done(1)
         case _:
-            raise InvalidArgument(f"{type(message).__name__} is no command")
+            raise InvalidArgument(f"{type(message).__name__} is not a command")
 
 
 def _entry(store: JobStore, name: str) -> ScheduleRow:

@@ -137,7 +137,7 @@ class Heartbeat(Actor):
             beaten = self._beaten_in(session)
             self.tell_self(beaten)
             why = "its session has ended" if beaten.ended else beaten.error
-            answer.set_result(Refused("Unavailable", f"the node could not beat: {why}") if why else Done())
+            answer.set_result(Refused("Unavailable", f"the node could not send a heartbeat: {why}") if why else Done())
 
         self._run(call)
         return answer

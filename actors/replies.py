@@ -67,4 +67,4 @@ def message_of(answer: object) -> Message:
         return Refused("Unavailable", "the node is starting, stopping, or restarting its dispatcher; try again")
     if isinstance(answer, QueueError):
         return Refused(type(answer).__name__, answer.message)
-    return Refused("QueueError", f"a bug of ours: {type(answer).__name__}: {answer}"[:500])
+    return Refused("QueueError", f"internal error in callboard: {type(answer).__name__}: {answer}"[:500])

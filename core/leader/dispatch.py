@@ -31,18 +31,18 @@ _NOTHING: Final = Plan()
 class Phase(Enum):
     """The dispatch phase, which determines the notifications that the store sends."""
 
-    BUSY = "jobs may be ready, and the store rings for none"
-    BLOCKED = "jobs are ready that nobody can take; the store rings for room, and for jobs of other queues"
-    IDLE = "no job is ready; the store rings for the first one"
-    WOKEN = "it was idle, and jobs may have come: the head start may be given before any look"
+    BUSY = "jobs may be ready, and the store sends no notification"
+    BLOCKED = "no pool can take the ready jobs; the store notifies of free capacity and of other queues' jobs"
+    IDLE = "no job is ready; the store notifies of the first one"
+    WOKEN = "it was idle, and jobs may have come: the eager plan may be applied before a survey"
 
 
 class NextAction(Enum):
     """The action that follows a round."""
 
-    WAIT = "have the store ring"
+    WAIT = "ask the store for a notification"
     ROUND = "another round, at once"
-    NOTHING = "the next message tells"
+    NOTHING = "wait for the next message"
 
 
 class Dispatch(NamedTuple):

@@ -41,7 +41,7 @@ def retry(store: JobStore, job_id: str, token: Token | None) -> None:
         if job is None or job.token != token or not waits_to_retry(job):
             raise
         if not store.note([_due_now(job, store.store_now_ms())], durable=True).done[0]:
-            raise Conflict(f"job {job_id} is on its way just now: look at it, and try again if it still waits",
+            raise Conflict(f"job {job_id} is changing state right now: check it, and try again if it still waits",
                            job=job_id) from None
 
 

@@ -81,7 +81,7 @@ def keys_of(value: object) -> tuple[str, ...] | None:
                               f"{HOW_TO_LIMIT}")
     found = tuple(sorted({text(key, "a limit's key", KEY_MAX) for key in many}))
     if any("*" in key for key in found):
-        raise InvalidArgument(f"a job's key has no *: that is for the family's numbers, not {quoted(value)}")
+        raise InvalidArgument(f"a job's limit key must not contain *, which marks a key prefix: {quoted(value)}")
     return found or None
 
 
@@ -116,8 +116,8 @@ def unpack_about(data: bytes) -> KeySpec:
             case _:
                 pass
     except (InvalidArgument, TypeError) as error:
-        raise CodecError(f"what a job says of its keys can't be read: {error}", cause=error) from error
-    raise CodecError("what a job says of its keys can't be read")
+        raise CodecError(f"a job's limit keys and tenant can't be read: {error}", cause=error) from error
+    raise CodecError("a job's limit keys and tenant can't be read")
 
 
 def _serial_in(more: Sequence[object]) -> tuple[str, str]:

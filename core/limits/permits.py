@@ -37,8 +37,8 @@ class Start(Enum):
     """A node's action for an admitted job."""
 
     NOW = "it starts"
-    TAKE = "it starts if the node can take its leave"
-    ASK = "it has to be let in anew"
+    TAKE = "it starts if the node can take its permit"
+    ASK = "it must be readmitted"
     FOLLOW = "it waits on the node for its key"
 
 

@@ -65,7 +65,7 @@ class RateWindow:
     def pack(self) -> bytes:
         """Encode the window."""
         slices = [part for one in self._slices.items() for part in one]
-        return encode([self.until_ms, self._length_ms, slices], max_bytes=_MAX_BYTES, what="what a key has spent")
+        return encode([self.until_ms, self._length_ms, slices], max_bytes=_MAX_BYTES, what="a key's rate window")
 
     @classmethod
     def unpack(cls, data: bytes) -> RateWindow:

@@ -68,4 +68,4 @@ def _instant(at_ms: int, now_ms: int) -> str:
     with suppress(OverflowError, ValueError, OSError):
         at, now = (datetime.fromtimestamp(ms / 1000, UTC) for ms in (at_ms, now_ms))
         return at.strftime("%H:%M UTC" if at.date() == now.date() else "%Y-%m-%d %H:%M UTC")
-    return "a day that no calendar has"
+    return "an out-of-range date"

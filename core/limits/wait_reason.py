@@ -111,10 +111,10 @@ def told_in_line(where: WaitingJob, now_ms: int) -> tuple[str, str]:
 def _told_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
     line = where.line
     if line == GATE_LATER and where.place <= now_ms:
-        return "next", "the leader looks within a second whether there is room for it"
+        return "next", "the leader checks within a second whether it can be admitted"
     if line == GATE_LATER:
         left_ms = where.place - now_ms
-        return "delayed", f"it may begin in {span(left_ms)}, and needs room under its keys then"
+        return "delayed", f"it may begin in {span(left_ms)}, and then needs capacity under its keys"
     before = f"{where.ahead:,}{' or more' if where.ahead >= BATCH else ''} wait before it"
     if (serial := serial_of_line(line)) is not None:
         return "serial", f"{told_turn(serial, where.turn)}; {before}"
@@ -124,7 +124,7 @@ def _told_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
                           f"or shares by their weights; {before}")
     key = key_of_line(line)
     if key is None:
-        return "next", f"it waits, without its keys, until queue {resting_queue(line)} gives jobs away; {before}"
+        return "next", f"it waits, without its keys, until queue {resting_queue(line)} runs jobs again; {before}"
     return "key", f"{_told_key(key, where.keys, now_ms)}; {before}"
 
 
@@ -134,17 +134,17 @@ def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
     spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
     if now_ms < spent.until_ms:
         left_ms = spent.until_ms - now_ms
-        return f"a job of key {key} was told to come later: nothing begins under it for {span(left_ms)}"
+        return f"key {key} was throttled by a job: nothing starts under it for {span(left_ms)}"
     remedy = f"`callboard limit --key {shlex.quote(key)} --running N` changes that"
     if 0 in {limit.running, limit.rate}:
-        return f"key {key} lets none begin, for its limit is 0; {remedy}"
+        return f"key {key} lets no job start, because its limit is 0; {remedy}"
     if limit.rate is not None and spent.room(limit, now_ms) == 0:
         return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s; the next one begins in "
                 f"{span(max(0, spent.next_ms(now_ms) - now_ms))}")
     if limit.rate is not None:
         running = "" if limit.running is None else f", and {limit.running:,} run at once"
-        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; jobs that were let in have that "
-                "room, whether they run or wait for a slot")
+        return (f"key {key} lets {limit.rate:,} begin in {limit.per_s:g} s{running}; admitted jobs use that "
+                "capacity, whether they run or wait for a slot")
     if limit.running is None:
-        return f"key {key} has room, and the leader looks within a second"
-    return f"key {key} lets {limit.running:,} run at once, and so many do; {remedy}"
+        return f"key {key} has capacity, and the leader checks within a second"
+    return f"key {key} lets {limit.running:,} run at once, and is at that limit; {remedy}"
