@@ -130,7 +130,7 @@ class AdmissionControl:
             self._census.note(gates, epoch, now_ms)
         next_ms = gates.next_ms(now_ms)
         self.next_s = None if next_ms is None else max(0.0, (next_ms - now_ms) / 1000)
-        if not more and not gates.inside and not gates.empty and any(_ended_in_line(one, rows) for one in news):
+        if not more and not gates.inside and not gates.empty and any(_ended_waiting(one, rows) for one in news):
             self._gates = None  # unread wait lists, such as a paused queue's, may be empty by now
             return ready, True
         emptied = gates.lines < lines  # an empty list may have used up the turns of others
@@ -352,7 +352,7 @@ def _requests(wanted: Iterable[tuple[str, int]]) -> Iterator[list[tuple[str, int
         yield part
 
 
-def _ended_in_line(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
+def _ended_waiting(one: JobChange, holders: Mapping[str, LimitedRow]) -> bool:
     return one.state not in LIVE and one.job_id.removeprefix(GATE) not in holders
 
 
@@ -371,7 +371,7 @@ def _heard(gates: Admission, rows: Mapping[str, LimitedRow], news: Sequence[JobC
         if one.job_id == GATE and one.state is JobState.WAITING and (new := unpack_joined(one.data)):
             gates.join(new)
         row = rows.get(one.job_id.removeprefix(GATE))
-        if _ended_in_line(one, rows):
+        if _ended_waiting(one, rows):
             gates.ended_in_line(one.job_id.removeprefix(GATE))
             if step := gates.pass_turn(one.job_id.removeprefix(GATE)):
                 steps[step.row.id] = step

@@ -102,7 +102,7 @@ def _as_stored(order: Message) -> Message:
             return order
 
 
-def note_order(store: JobStore, order: Message, before: Message | None, by: str, done: Done) -> None:
+def record_command(store: JobStore, order: Message, before: Message | None, by: str, done: Done) -> None:
     """Record an executed command, unless it changed nothing. Store errors propagate."""
     order = _as_stored(order)
     late = isinstance(order, CancelJob) and done.count == CancelResult.TOO_LATE
@@ -123,7 +123,7 @@ def note_entry(store: JobStore, row: ScheduleRow, was: ScheduleRow | None, by: s
     before = None if was is None or was.unreadable else fields(was)
     record(store, Changed(SAVED, row.name, printable(by)[:BY_MAX], fields(row), before, 1))
     paused = PauseSchedule(row.name, was is not None and was.paused)
-    note_order(store, PauseSchedule(row.name, row.paused), paused, by, Done())
+    record_command(store, PauseSchedule(row.name, row.paused), paused, by, Done())
 
 
 def _fields(order: Message) -> dict[str, Any]:

@@ -166,7 +166,7 @@ class ClusterActor(Actor):
         self._run(self._calls, call)
 
     @handles(BroadcastDue)
-    def post_due(self, _message: BroadcastDue) -> None:
+    def broadcast_due(self, _message: BroadcastDue) -> None:
         """Retry the subscription, or log refused messages."""
         if self._post is not None:
             self._post.due()

@@ -98,7 +98,7 @@ def act_on(store: JobStore, message: Message, told: Told | None = None, sleep: S
             result = _cancel(store, job_id)
             return Done(int(result), _CANCEL_TEXT[result])
         case _:
-            return _act_long(store, message, told, sleep) if isinstance(message, LONG_ORDERS) else _set(store, message)
+            return _run_bulk(store, message, told, sleep) if isinstance(message, LONG_ORDERS) else _set(store, message)
 
 
 def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], None],
@@ -107,7 +107,7 @@ def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], 
 
     An error in recording it goes to `lost` and is not raised, because the command has taken effect.
     """
-    from callboard.actors.audit import in_force, note_order  # noqa: PLC0415 - producers don't need it
+    from callboard.actors.audit import in_force, record_command  # noqa: PLC0415 - producers don't need it
 
     check_command(order)
     try:
@@ -119,7 +119,7 @@ def obey(store: JobStore, order: Message, by: str, lost: Callable[[QueueError], 
     answer = act_on(store, order, told, sleep)
     if isinstance(answer, Done):
         try:
-            note_order(store, order, before, by, answer)
+            record_command(store, order, before, by, answer)
         except QueueError as error:
             lost(error)
     return answer
@@ -183,7 +183,7 @@ def _purge(store: JobStore, order: PurgeQueue | PurgeTenant, told: Told | None, 
     return Done(done.purged, done.warning)
 
 
-def _act_long(store: JobStore, message: Message, told: Told | None, sleep: Sleep | None) -> Done:
+def _run_bulk(store: JobStore, message: Message, told: Told | None, sleep: Sleep | None) -> Done:
     """Execute a bulk command, which may affect any number of jobs."""
     match message:
         case PurgeQueue() | PurgeTenant():
@@ -221,11 +221,11 @@ def _set(store: JobStore, message: Message) -> Done:
         case AdoptCluster(cluster_id, backend):
             store.adopt(cluster_id, backend)
         case _:
-            return _act_on_entry(store, message)
+            return _execute_on_entry(store, message)
     return Done()
 
 
-def _act_on_entry(store: JobStore, message: Message) -> Done:
+def _execute_on_entry(store: JobStore, message: Message) -> Done:
     """Execute a command on a cron entry."""
     match message:
         case RemoveSchedule(name):

@@ -62,7 +62,7 @@ class CompletionLog:
         ran_s, detail = self._ran_s, self._wants_jobs()
         completed: dict[JobKey, int] = {}
         runs: list[tuple[TakenJob, Span]] = []
-        for outcome in self._but_runs(batch, held, None if detail else stale, completed):
+        for outcome in self._count_ranges(batch, held, None if detail else stale, completed):
             token = outcome.held.token
             job, ran = held.pop(token), ran_s.pop(token, None) if ran_s else None
             if token in stale:
@@ -81,8 +81,8 @@ class CompletionLog:
         for job_id in receipt.quarantined:
             self._emit("job.quarantined", job=job_id)
 
-    def _but_runs(self, batch: Sequence[Outcome | Completed], held: HeldJobs, singly: Collection[Token] | None,
-                  completed: dict[JobKey, int]) -> list[Outcome]:
+    def _count_ranges(self, batch: Sequence[Outcome | Completed], held: HeldJobs, singly: Collection[Token] | None,
+                      completed: dict[JobKey, int]) -> list[Outcome]:
         """Count whole ranges (the hot path), and return the rest. `singly` lists jobs to log one by one; None: all."""
         rest: list[Outcome] = []
         for end in batch:
@@ -122,7 +122,7 @@ class CompletionLog:
                 self._minutes.count(job.queue, job.name, end.counts, 1, error.get("error_kind", ""))
                 if ran is not None and self._meter is not None:
                     self._meter.add(job, end.counts, ran)
-        if job is not None and (detail or end.event in _ALWAYS_TOLD):
+        if job is not None and (detail or end.event in _ALWAYS_LOGGED):
             took = {"duration_s": round(ran[1] - ran[0], 3)} if detail and ran is not None else {}
             self._emit(end.event, job=job.id, token=list(job.token), queue=job.queue, name=job.name,
                        attempt=job.attempt, **took, **error)
@@ -207,7 +207,7 @@ _COUNTED_AS_OTHERS: Final = {
 }
 
 
-_ALWAYS_TOLD: Final = frozenset({"job.failed", "job.interrupted"})
+_ALWAYS_LOGGED: Final = frozenset({"job.failed", "job.interrupted"})
 """Events logged even if per-job events have no consumer."""
 
 

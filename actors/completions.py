@@ -70,7 +70,7 @@ class CompletionBuffer:
             self._telling, self._progress = self._progress, {}
             return self._telling
 
-    def progress_told(self) -> None:
+    def progress_stored(self) -> None:
         """Record that the last result of `progress` has been stored."""
         with self._lock:
             self._telling = {}
@@ -90,7 +90,7 @@ class CompletionBuffer:
             return [told for outcome in end.each() for told in self._with_progress(outcome)]
         return [end]
 
-    def say_again(self, said: Mapping[Token, tuple[float | None, str]]) -> None:
+    def restore_progress(self, said: Mapping[Token, tuple[float | None, str]]) -> None:
         """Put back progress that could not be stored, unless newer progress has arrived."""
         with self._lock:
             self._progress = {**said, **self._progress}

@@ -27,7 +27,7 @@ from callboard.core.messages import (
     Trust,
 )
 
-FOLLOWERS_OF_TERMS = (DISPATCHER, SCHEDULER)
+LEADER_ACTORS = (DISPATCHER, SCHEDULER)
 """The actors that do the leader's work."""
 
 
@@ -85,12 +85,12 @@ class Elector(Actor):
                 self.tell(CLUSTER, action)
             case Lead(term, _):
                 self.emit("elector.elected", term=term.number, ttl_s=term.ttl_s)
-                self._tell_followers(action)
+                self._tell_leader_actors(action)
             case Trust():
-                self._tell_followers(action)
+                self._tell_leader_actors(action)
             case StepDown(reason, term):
                 self.emit("elector.stepped_down", term=term and term.number, reason=reason)
-                self._tell_followers(action)
+                self._tell_leader_actors(action)
             case Resigned():
                 self.tell(SUPERVISOR, action)
             case election.WakeAt(at_s):
@@ -98,12 +98,12 @@ class Elector(Actor):
             case _:
                 assert_never(action)
 
-    def _tell_followers(self, message: Message) -> None:
-        for name in FOLLOWERS_OF_TERMS:
+    def _tell_leader_actors(self, message: Message) -> None:
+        for name in LEADER_ACTORS:
             self.tell(name, message)
 
     def release(self) -> None:
         """Step down and resign any current term, since a node can't lead without its Elector."""
         if self._state.term is not None:
-            self._tell_followers(StepDown("the elector ended"))
+            self._tell_leader_actors(StepDown("the elector ended"))
             self.tell(CLUSTER, Resign(self._state.attempt + 1, self._state.term))

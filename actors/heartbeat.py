@@ -80,7 +80,7 @@ class Heartbeat(Actor):
         def call() -> None:
             started_s = self.now()
             try:
-                self._bury()
+                self._end_dead_sessions()
                 session = self.parts.store.open_session(info, ttl_s, reports, known)
             except Conflict as error:
                 self.tell_self(self._taken(started_s, str(error)))
@@ -92,7 +92,7 @@ class Heartbeat(Actor):
 
         self._run(call)
 
-    def _bury(self) -> None:
+    def _end_dead_sessions(self) -> None:
         """End the sessions of provably dead nodes on this machine. This node may be replacing one of them."""
         store = self.parts.store
         for view in store.sessions():
@@ -122,7 +122,7 @@ class Heartbeat(Actor):
             self._open()
             return
         session = self._session
-        self._run(lambda: self.tell_self(self._beaten_in(session)))
+        self._run(lambda: self.tell_self(self._send_beat(session)))
 
     @handles(AskStatus)
     def beat_for(self, _message: AskStatus) -> Future[Message]:
@@ -134,7 +134,7 @@ class Heartbeat(Actor):
             return answer
 
         def call() -> None:
-            beaten = self._beaten_in(session)
+            beaten = self._send_beat(session)
             self.tell_self(beaten)
             why = "its session has ended" if beaten.ended else beaten.error
             answer.set_result(Refused("Unavailable", f"the node could not send a heartbeat: {why}") if why else Done())
@@ -142,7 +142,7 @@ class Heartbeat(Actor):
         self._run(call)
         return answer
 
-    def _beaten_in(self, session: SessionId) -> BeatAnswered:
+    def _send_beat(self, session: SessionId) -> BeatAnswered:
         """Advance the session's heartbeat counter, on the I/O thread."""
         started_s, reports = self.now(), tuple(self._reports.values())
         try:

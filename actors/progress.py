@@ -64,17 +64,17 @@ class Running(Actor):
 
     # Start marks
 
-    def _look_soon(self, delay_s: float = LOOK_S) -> None:
+    def _schedule_check(self, delay_s: float = LOOK_S) -> None:
         """Schedule a check of the running jobs, unless an earlier one is scheduled."""
         at_s = self.now() + delay_s
         if at_s < self._look_at_s:
             self._look_at_s = at_s
             self.later(delay_s, MarkDue())
 
-    def _stirred(self) -> None:
+    def _jobs_changed(self) -> None:
         """Check again soon, because jobs were submitted or ended and others may start."""
         self._marks.pause_s = LOOK_S
-        self._look_soon()
+        self._schedule_check()
 
     @handles(MarkDue)
     def mark_due(self, _message: MarkDue) -> None:
@@ -87,7 +87,7 @@ class Running(Actor):
             return
         pause_s = self._marks.look(self._session, self._life_io, self._held, self.now())
         if pause_s is not None:
-            self._look_soon(pause_s)
+            self._schedule_check(pause_s)
 
     @handles(Marked)
     def marked(self, message: Marked) -> None:
@@ -97,7 +97,7 @@ class Running(Actor):
             if message.error != self._mark_error:  # log each outage once
                 self._mark_error = message.error
                 self.emit("worker.mark_failed", error=message.error)
-            self._look_soon(self._marks.retry_s)
+            self._schedule_check(self._marks.retry_s)
             return
         self._mark_error = ""
         for token in message.refused:
@@ -132,10 +132,10 @@ class Running(Actor):
             try:
                 self.parts.store.report_progress(session, reports)
             except QueueError:
-                self._ends.say_again(said)
+                self._ends.restore_progress(said)
                 self.tell_self(ProgressDue())
             else:
-                self._ends.progress_told()
+                self._ends.progress_stored()
             finally:
                 self._reporting = False
 

@@ -93,7 +93,7 @@ class Scheduler(Leadership):
                 decision = due(row, now_ms)
                 ticks += ticks_of(row, decision)
             except (InvalidSchedule, CodecError) as error:  # CodecError: its workflow's jobs are malformed
-                self._say_invalid(row, error)
+                self._log_invalid(row, error)
                 continue
             decisions[row.name] = decision
             if decision.next_ms is not None:
@@ -130,7 +130,7 @@ class Scheduler(Leadership):
         except QueueFull as error:  # the ticks stay due: the next check retries them within their window
             if len(ticks) > 1:  # the other ticks' queues may have capacity
                 return {schedule for tick in ticks for schedule in self._fire(epoch, [tick])}
-            self._say_full(ticks[0], error)
+            self._log_full(ticks[0], error)
             return {ticks[0].schedule}
         for tick in compress(ticks, fired):
             self._full.discard(tick.schedule)
@@ -144,13 +144,13 @@ class Scheduler(Leadership):
             raise TermRefused("no term")
         return self._epoch or self._store_epoch(self._term)  # this actor may get here before the Dispatcher
 
-    def _say_full(self, tick: Tick, error: QueueFull) -> None:
+    def _log_full(self, tick: Tick, error: QueueFull) -> None:
         if tick.schedule not in self._full:
             self._full.add(tick.schedule)
             self.emit("scheduler.queue_full", schedule=tick.schedule, tick_ms=tick.tick_ms, queue=tick.jobs[0].queue,
                       error=error.message)
 
-    def _say_invalid(self, row: ScheduleRow, error: InvalidSchedule | CodecError) -> None:
+    def _log_invalid(self, row: ScheduleRow, error: InvalidSchedule | CodecError) -> None:
         if (row.name, row.version) not in self._invalid:
             self._invalid.add((row.name, row.version))
             self.emit("scheduler.invalid", schedule=row.name, error=error.message)

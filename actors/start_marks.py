@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 LOOK_S: Final = 0.005
 """Delay from a start to the first check. Shorter runs are never marked, and cost no store call."""
-LOOK_MAX_S: Final = 1.0
+CHECK_MAX_S: Final = 1.0
 """Maximum interval between checks while a job has not started."""
 AGE_S: Final = 0.004
 """Minimum time between first seeing a run as started and marking it."""
@@ -104,7 +104,7 @@ class StartMarks:
         if young:
             self.pause_s = LOOK_S
         elif len(self._marked) + len(due) < len(held):
-            self.pause_s = min(self.pause_s * 2, LOOK_MAX_S)
+            self.pause_s = min(self.pause_s * 2, CHECK_MAX_S)
         else:
             return None
         return self.pause_s

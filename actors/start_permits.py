@@ -61,12 +61,12 @@ class StartPermits:
         """The number of jobs that wait here for their keys."""
         return len(self._keys) + len(self._turns)
 
-    def without_gated(self, hands: Sequence[AssignedRange]) -> list[AssignedRange]:
+    def without_limited(self, hands: Sequence[AssignedRange]) -> list[AssignedRange]:
         """Hold back the jobs that need a permit, and return the others. A failed() hook needs none."""
         self._waiting |= {hand.job.token: hand for hand in hands if hand.job.gated and hand.job.step is Step.HANDLE}
         return [hand for hand in hands if hand.job.token not in self._waiting]
 
-    def stirred(self) -> bool:
+    def slots_freed(self) -> bool:
         """Reset the backoff after slots were freed, and return whether a rate-limited job may start now."""
         self._pause_s = LOOK_S
         return bool(self._untold)
@@ -131,12 +131,12 @@ class StartPermits:
             self._untold.pop(token, None)
         counted = {token: version for token, version in message.counted if token in self._waiting}
         self._untold |= counted
-        self._note_keys(message, now_s)
+        self._record_keys(message, now_s)
         may = {*message.free, *counted}
         return (self.withdraw([token for token in self._waiting if token in may]),
                 [hand.job for hand in self.withdraw(message.refused)])
 
-    def _note_keys(self, message: StartsAnswered, now_s: float) -> None:
+    def _record_keys(self, message: StartsAnswered, now_s: float) -> None:
         """Record the keys of jobs that still wait. The others have since taken over a key or been released."""
         for token, key in message.holders:
             if token in self._waiting:

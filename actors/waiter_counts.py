@@ -25,12 +25,12 @@ if TYPE_CHECKING:
     from callboard.core.ports import JobStore
     from callboard.core.records import AdmissionStep, Epoch
 
-_LOOK_MS: Final = 5_000
-_LINE_MS: Final = 0.1
-"""Time added to `_LOOK_MS` per wait list, so that grouping takes 2% of the leader's time even with a million keys."""
+_INTERVAL_MS: Final = 5_000
+_PER_LIST_MS: Final = 0.1
+"""Time added to `_INTERVAL_MS` per wait list, so grouping takes 2% of the leader's time even with a million keys."""
 _AGAIN_MS: Final = 60_000
 """Interval for rewriting unchanged counts, and the minimum between reads of the true lengths."""
-_SURE_MS: Final = 600_000
+_RECOUNT_MS: Final = 600_000
 """Maximum interval between reads of the true lengths. Pushes that race with a read are counted twice."""
 
 
@@ -78,10 +78,10 @@ class WaiterCounter:
         """Store the waiting counts if there are too many jobs for a reader to count. Store errors propagate."""
         if now_ms < self._next_ms:
             return
-        self._next_ms = now_ms + _LOOK_MS + _LINE_MS * gates.lines
+        self._next_ms = now_ms + _INTERVAL_MS + _PER_LIST_MS * gates.lines
         if sum(gates.lengths.values()) < WAITING_MAX:
             return
-        if now_ms - self._recounted_ms >= (_AGAIN_MS if gates.overcounts else _SURE_MS):
+        if now_ms - self._recounted_ms >= (_AGAIN_MS if gates.overcounts else _RECOUNT_MS):
             self._recounted_ms = now_ms
             gates.recount(self._store.lines([], lengths_of=FOR_GATE).lengths)
         if gates.lengths != self._written or now_ms - self._written_ms >= _AGAIN_MS:

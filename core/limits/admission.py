@@ -64,7 +64,7 @@ _SLOTS: Final = 10
 """Slots assumed for a queue that no node reports."""
 _KEEPS_MS: Final = 2_000
 """A job with a shorter delay than this keeps its keys, unless another job waits for one."""
-_RESTS_MS: Final = 1_000
+_INACTIVE_POLL_MS: Final = 1_000
 """Interval for rechecking an inactive queue while jobs with keys or tenants wait for it."""
 _ONE: Final = KeyLimit(running=1)
 _RAN: Final = frozenset({JobState.COMPLETED, JobState.FAILED, JobState.DELAYED})
@@ -175,7 +175,7 @@ class Admission:
         if self._lines[GATE_LATER] > 0 and self._later_ms is not None:
             instants.append(self._later_ms)
         if self.resting:
-            instants.append(now_ms + _RESTS_MS)
+            instants.append(now_ms + _INACTIVE_POLL_MS)
         return min(instants, default=None)
 
     # Decisions
@@ -216,7 +216,7 @@ class Admission:
         self._leave(row)
         if state is not JobState.DELAYED:
             return AdmissionStep(row, GONE, ticket=self.serial.release(row.id))
-        return self._to_front(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
+        return self._to_head(row, now_ms) if row.place & ASKS else self._line_up(row, GATE_LATER, due_ms)
 
     def _keeps(self, row: LimitedRow, pause_ms: int) -> bool:
         """Return whether a job keeps its keys during a delay. An elapsed delay may have been followed by another."""
@@ -345,7 +345,7 @@ class Admission:
         if not ready:
             return AdmissionStep(row, LET_IN, without_leave(row.place))
         self._take_back(row, now_ms)
-        return self._to_front(row, now_ms)
+        return self._to_head(row, now_ms)
 
     def admit(self, rows: Iterable[LimitedRow], now_ms: int, begun: Collection[str] = ()) -> list[AdmissionStep]:
         """Decide in order on a wait list's first jobs. Due jobs in `begun` go to the head of their next list."""
@@ -526,7 +526,7 @@ class Admission:
 
     # Bookkeeping
 
-    def _to_front(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
+    def _to_head(self, row: LimitedRow, now_ms: int) -> AdmissionStep:
         """Return an admitted job that could not start to the head of its wait list."""
         about = about_of(row.about)
         if about.serial and not about.keys:

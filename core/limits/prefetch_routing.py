@@ -64,7 +64,7 @@ class PrefetchRouting:
         for one in sorted(let_in, key=attrgetter("place")):
             by_queue.setdefault(one.queue, []).append(one)
         by_queue = {queue: jobs for queue, jobs in by_queue.items() if len(jobs) <= survey.ready.get(queue, 0)}
-        wished = dict(_wishes(survey, [one for jobs in by_queue.values() for one in jobs], lacking))
+        wished = dict(_preferred_pools(survey, [one for jobs in by_queue.values() for one in jobs], lacking))
         plan = decide(survey._replace(ready={
             queue: ready - sum(one.id in wished for one in by_queue.get(queue, ()))
             for queue, ready in survey.ready.items()}))
@@ -97,8 +97,8 @@ def spare_room(survey: Survey, let_in: Iterable[Admitted]) -> dict[str, int]:
     return spare
 
 
-def _wishes(survey: Survey, jobs: Sequence[Admitted],
-            lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
+def _preferred_pools(survey: Survey, jobs: Sequence[Admitted],
+                     lacking: Mapping[str, Counter[Pool]]) -> Iterator[tuple[str, Pool]]:
     """Yield jobs' preferred pools; none during isolation, as only the usual plan knows the reserved nodes."""
     if survey.isolated or any(view.isolating for view in survey.sessions):
         return

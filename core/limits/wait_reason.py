@@ -94,7 +94,7 @@ def told_turn(key: str, holder: str) -> str:
 def told_in_line(where: WaitingJob, now_ms: int) -> tuple[str, str]:
     """Return why a job waits, as a code for scripts and a sentence."""
     if serial_of_line(where.line) is not None:
-        return _told_unstopped(where, now_ms)
+        return _explain_unstopped(where, now_ms)
     stops, key = Stops(where.keys), key_of_line(where.line)
     for one in (key, *where.own) if key is not None else where.own:
         if (stop := stops.last(one)) is None:
@@ -105,10 +105,10 @@ def told_in_line(where: WaitingJob, now_ms: int) -> tuple[str, str]:
         if where.line != GATE_LATER or where.place <= now_ms:
             return "stopped", told
         return "delayed", f"it may begin in {span(where.place - now_ms)}. Besides, {told}"
-    return _told_unstopped(where, now_ms)
+    return _explain_unstopped(where, now_ms)
 
 
-def _told_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
+def _explain_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
     line = where.line
     if line == GATE_LATER and where.place <= now_ms:
         return "next", "the leader checks within a second whether it can be admitted"
@@ -125,10 +125,10 @@ def _told_unstopped(where: WaitingJob, now_ms: int) -> tuple[str, str]:
     key = key_of_line(line)
     if key is None:
         return "next", f"it waits, without its keys, until queue {resting_queue(line)} runs jobs again; {before}"
-    return "key", f"{_told_key(key, where.keys, now_ms)}; {before}"
+    return "key", f"{_explain_key(key, where.keys, now_ms)}; {before}"
 
 
-def _told_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
+def _explain_key(key: str, keys: Sequence[KeyRow], now_ms: int) -> str:
     known = {row.key: row for row in keys}
     limit = limit_of(known, key)
     spent = RateWindow.unpack(known[key].spent) if key in known else RateWindow()
