@@ -135,7 +135,7 @@ def test_what_is_not_allowed_is_refused_with_an_event(bench, listening):
     refusal(bench, node, "not allowed", message=BeatDue(), kind=Kind.TELL, me=f"{CLIENT}4")
     refusal(bench, node, "not allowed", kind=Kind.TELL, me=f"{CLIENT}5")
     refusal(bench, node, "not allowed", kind=Kind.REPLY, me=f"{CLIENT}6")
-    refusal(bench, node, "no message of ours", data=b"\x80\x04\x95cos\nsystem\n", me=f"{CLIENT}7")
+    refusal(bench, node, "not a callboard message", data=b"\x80\x04\x95cos\nsystem\n", me=f"{CLIENT}7")
     bench.cluster.broadcast(PROGRAM_MARK + b"a program's own")
     assert isinstance(Caller(bench, me=f"{CLIENT}9").ask(node, AskStatus()), NodeStatus)
     assert "not readable" not in {line["reason"] for line in node.events.named("cluster.message_refused")}
@@ -146,7 +146,7 @@ def test_what_is_not_allowed_is_refused_with_an_event(bench, listening):
 
 def test_a_newer_versions_message_is_refused_with_an_event_and_its_new_field_let_pass(bench, listening):
     node = listening()
-    refusal(bench, node, "no message of ours", data=encode([9_999, {"queue": "default"}]))
+    refusal(bench, node, "not a callboard message", data=encode([9_999, {"queue": "default"}]))
     newer = encode([82, {"queue": "default", "slots": 9, "colour": "blue"}])
     assert Caller(bench, me=f"{CLIENT}2").ask(node, None, data=newer) == Done(9)
 

@@ -383,8 +383,8 @@ def test_what_it_waits_for_is_said_in_a_sentence():
         return told_in_line(WaitingJob(*place.rows[job_id][1:3], keys, 1), place.now_ms)
 
     assert told("c")[0] == "key"
-    assert told("c")[1].startswith("key stripe lets 1 run at once, and so many do; `callboard limit --key stripe")
-    assert "told to come later: nothing begins under it for 5.0 s" in told("c", throttled=True)[1]
+    assert told("c")[1].startswith("key stripe lets 1 run at once, and is at that limit; `callboard limit --key stripe")
+    assert "throttled by a job: nothing starts under it for 5.0 s" in told("c", throttled=True)[1]
     assert "key api lets 1 begin in 60 s; the next one begins in" in told("e")[1]
     assert told("t15")[0] == "tenant"
     assert "tenant acme" in told("t15")[1]
