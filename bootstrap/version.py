@@ -1,7 +1,7 @@
-"""The version, for setup.cfg, too: to ask the installed package's metadata takes a starting node 20 ms."""
+"""The version, also read by setup.cfg. Reading it from the package's metadata would cost a starting node 20 ms."""
 
 from __future__ import annotations
 
 from typing import Final
 
-VERSION: Final = "0.3.0.dev0"
+VERSION: Final = "1.0.0"
